@@ -43,5 +43,5 @@ pub mod volume;
 pub use agent::run;
 pub use agent::{NodeConfig, NodeError, run_with};
 pub use coffer_model::annotations::report;
-pub use containers::Runtime;
+pub use containers::{HiddenMounts, Runtime};
 pub use machine::default_address;

@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
-use crate::agent::uses;
 use crate::references::containers;
 use crate::volume::source::{Source, unsupported};
+use crate::volume::sub_path;
 
 /// One warning: the event's reason and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub fn pod_warnings(pod: &Pod) -> Vec<PodWarning> {
                 "kubernetes.io~downward-api" => ("downwardAPI", "pod"),
                 _ => ("projected", "volume's sources"),
             };
-            if let Some(sub_path) = uses::sub_path(mount) {
+            if let Some(sub_path) = sub_path::of(mount) {
                 warnings.push(PodWarning {
                     reason: "SubPathNeverUpdates",
                     message: format!(

@@ -120,6 +120,11 @@ impl Chain {
         let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
         let audit_log = audit_log::open(&options.audit_log)?;
         let data = DataDir::open(&options.data_dir)?;
+        let (node_server, kubelets) = node::settings::private_server(&options.runtime).await?;
+        let runs_containers = node_server.is_some();
+        if !runs_containers {
+            node::check_unused(&data.node())?;
+        }
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
         let (kv, encryption) =
@@ -127,8 +132,6 @@ impl Chain {
         let recipients = recipients.persist(&data.encryption()).map_err(Failure::problem)?;
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
-        let (node_server, kubelets) = node::settings::private_server(&options.runtime).await?;
-        let runs_containers = node_server.is_some();
         let file = |name: &str| {
             files.get(name).cloned().ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
         };
@@ -158,6 +161,13 @@ impl Chain {
         parts.spawn(async move { server.serve(listener, certificate).await.map_err(Failure::problem) });
         control_plane.wait_ready().await?;
         let client = |user| kube::Client::new(control_plane.server.in_process(user), "default");
+
+        // The runtime is checked before the operator starts, so that a rejected start interrupts no work.
+        let node_client = client(node_user(&options.node_name));
+        let metrics = control_plane.metrics.clone();
+        let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
+        let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
+
         operator::install(&client(admin()), "its own API server", &*clock, operator::Old::Stored).await?;
         let operator_parts = operator::Parts {
             client: client(service_account("coffer-operator")),
@@ -191,14 +201,10 @@ impl Chain {
             });
         }
         parts.spawn(keys.run(stop.clone()));
-        let node_client = client(node_user(&options.node_name));
-        let metrics = control_plane.metrics.clone();
-        let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
         let (started, registered) = tokio::sync::oneshot::channel();
         node.started = Some(started);
         let node_ready = components.node.clone();
         tokio::spawn(async move { registered.await.map(|_| node_ready.cancel()) });
-        let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
         let node_stop = stop.clone();
         let url = format!("https://{address}");
         parts.spawn(async move {

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::lost_mounts::RunningContainer;
 use super::materialised::Materialised;
 use super::uses::FixedUses;
 use crate::manager::table::Key;
@@ -40,6 +41,8 @@ pub(crate) struct Shared {
     pub(crate) unconfirmed: BTreeSet<Key>,
     /// The status according to the runtime, once it is known.
     pub(crate) status: Option<Json>,
+    /// The containers that have not exited, once the runtime has been queried.
+    pub(crate) running: Option<Vec<RunningContainer>>,
     /// Whether a controller has overwritten the node's conditions.
     pub(super) overwritten: bool,
     pub(super) stale: Vec<Consumer>,

@@ -6,6 +6,7 @@
 mod checkpoint;
 mod gauges;
 pub(crate) mod handle;
+pub(crate) mod lost_mounts;
 pub(crate) mod materialised;
 mod patience;
 mod pod;

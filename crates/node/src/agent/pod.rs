@@ -12,7 +12,7 @@ use super::materialised::Materialised;
 use super::patience::{self, Stage};
 use super::state::PodState;
 use super::uses::{self, FixedUses};
-use super::{Agent, RETRY, status};
+use super::{Agent, RETRY, lost_mounts, status};
 use crate::containers::storage;
 use crate::env::{self, limits};
 use crate::manager::Objects;
@@ -70,6 +70,10 @@ impl Agent {
         if let Some(due) = state.retired.iter().map(|retired| retired.due).min() {
             state.try_again(due);
         }
+        if self.settings.runtime.is_some() && handle.shared.lock().running.is_none() {
+            // It is unknown which mounts the containers have. The supervisor starts another round when it knows.
+            return;
+        }
         let patch = self.publish(handle, &objects, volumes, state);
         if state.reported.as_ref() != Some(&patch) {
             match ended.run_until_cancelled(self.write_status(&pod, patch.clone())).await {
@@ -104,10 +108,19 @@ impl Agent {
             .extend(volumes.values().filter(|one| one.mounted_whole).flat_map(|one| one.consumers.clone()));
         consumers.extend(self.pull_credentials(handle, objects));
         consumers.sort_by(|a, b| a.order().cmp(&b.order()));
+
+        let running = handle.shared.lock().running.clone().unwrap_or_default();
+        let mut lost = Vec::new();
+        for mount in lost_mounts::find(&pod, &running, &volumes) {
+            mount.mark_stale(&mut consumers);
+            self.warn(&pod, "StaleMount", mount.message());
+            lost.push(mount.message());
+        }
+
         let missing =
             consumers.iter().filter(|one| one.state == ConsumerState::Missing).map(|one| &one.message);
         let problems = missing.chain(volumes.values().flat_map(|one| &one.failure)).chain(waiting.values());
-        let problems = problems.filter(|message| !message.is_empty()).cloned().collect();
+        let problems = problems.chain(&lost).filter(|message| !message.is_empty()).cloned().collect();
         let mut shared = handle.shared.lock();
         let status = match self.settings.runtime {
             Some(_) => {

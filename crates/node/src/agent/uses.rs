@@ -2,9 +2,8 @@
 //! which are fixed when a container starts, and pull credentials, which are read at each pull.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
 
-use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
@@ -15,13 +14,16 @@ use crate::manager::table::Kind;
 use crate::references::pull_secrets;
 use crate::report::{ANNOTATION, CONDITION, Consumer, ConsumerKind, ConsumerState, Report};
 use crate::volume::payload::Payload;
+use crate::volume::sub_path;
 
 /// What a container would get from one Secret if it started now.
 pub(crate) struct Use {
     /// With the Secret's newest version.
     consumer: Consumer,
-    /// The digest of the values that it uses, or why it would not start.
+    /// The digest of the values that it uses, or why it cannot get the newest ones.
     digest: Result<String, String>,
+    /// The digest of the files that a subPath mount gets instead, while its volume cannot be updated.
+    kept_digest: Option<String>,
 }
 
 /// What a container got from one Secret.
@@ -53,8 +55,9 @@ impl FixedUses {
     }
 
     /// Records that a container starts with this use.
-    pub(crate) fn give(&mut self, Use { consumer, digest }: &Use) {
-        let held = Held { version: consumer.resource_version.clone(), digest: digest.clone().ok() };
+    pub(crate) fn give(&mut self, Use { consumer, digest, kept_digest }: &Use) {
+        let digest = digest.clone().ok().or_else(|| kept_digest.clone());
+        let held = Held { version: consumer.resource_version.clone(), digest };
         self.0.insert(identity(consumer), held);
     }
 
@@ -68,7 +71,7 @@ impl FixedUses {
     }
 
     /// Compares what the container holds with what it would get now.
-    pub(super) fn compare(&mut self, Use { mut consumer, digest }: Use) -> Consumer {
+    pub(super) fn compare(&mut self, Use { mut consumer, digest, .. }: Use) -> Consumer {
         let newest = std::mem::take(&mut consumer.resource_version);
         consumer.message = digest.clone().err().unwrap_or_default();
         let Some(held) = self.0.get_mut(&identity(&consumer)) else { return consumer };
@@ -110,6 +113,7 @@ pub(crate) fn of_environment(container: &Container, objects: &Objects) -> Vec<Us
     let uses = references.into_iter().filter(|(name, _)| !name.is_empty()).map(|(name, keys)| Use {
         consumer: consumer(ConsumerKind::Environment, name, &container.name, objects.version(name)),
         digest: digest_of_keys(objects, name, &keys),
+        kept_digest: None,
     });
     uses.collect()
 }
@@ -134,15 +138,22 @@ fn digest_of_keys(objects: &Objects, name: &str, keys: &[(Option<&String>, bool)
 pub(crate) fn of_sub_paths(container: &Container, made: &BTreeMap<String, Materialised>) -> Vec<Use> {
     let mut uses = Vec::new();
     for mount in container.volume_mounts.iter().flatten() {
-        let (Some(made), Some(sub_path)) = (made.get(&mount.name), sub_path(mount)) else { continue };
+        let (Some(made), Some(sub_path)) = (made.get(&mount.name), sub_path::of(mount)) else { continue };
         // An expression may expand to a Secret's value, so it is reported as written and stands for all files.
-        let selected = select(made, mount, mount.sub_path.as_deref().unwrap_or_default());
+        let select = |files| sub_path::select(files, mount, mount.sub_path.as_deref().unwrap_or_default());
+        let selected =
+            made.payload.as_ref().ok_or_else(|| made.failure.clone().unwrap_or_default()).and_then(select);
+        // With several sources, it is unknown which of the kept files came from which Secret.
+        let kept =
+            made.kept.as_ref().filter(|_| made.origins.is_empty()).and_then(|files| select(files).ok());
+
         for volume in &made.consumers {
             let origin = made.origins.get(&volume.secret);
-            let digest = selected.as_ref().map_err(String::clone).map(|files| {
+            let digest_of = |files: &Payload| {
                 let own = files.iter().filter(|(path, _)| origin.is_none_or(|paths| paths.contains(*path)));
                 digest::of_entries(own.map(|(path, file)| (path, file.content.expose())))
-            });
+            };
+            let digest = selected.as_ref().map(digest_of).map_err(String::clone);
             let consumer = Consumer {
                 volume: mount.name.clone(),
                 sub_path: sub_path.clone(),
@@ -154,7 +165,7 @@ pub(crate) fn of_sub_paths(container: &Container, made: &BTreeMap<String, Materi
                     volume.resource_version.clone(),
                 )
             };
-            uses.push(Use { consumer, digest });
+            uses.push(Use { consumer, digest, kept_digest: kept.as_ref().map(digest_of) });
         }
     }
     uses
@@ -170,28 +181,6 @@ pub(super) fn pull_credentials(pod: &Pod, objects: &Objects) -> Vec<Consumer> {
         }
     };
     pull_secrets(pod).into_iter().map(one).collect()
-}
-
-/// The `subPath` or `subPathExpr` of a mount, unless it mounts the whole volume.
-pub(crate) fn sub_path(mount: &VolumeMount) -> Option<String> {
-    let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    text(&mount.sub_path).or_else(|| text(&mount.sub_path_expr))
-}
-
-/// The file at `path`, or all files below it.
-pub(crate) fn select(made: &Materialised, mount: &VolumeMount, path: &str) -> Result<Payload, String> {
-    let payload = made.payload.as_ref().ok_or_else(|| made.failure.clone().unwrap_or_default())?;
-    let files = payload.iter().filter(|(name, _)| clean(name).starts_with(clean(path)));
-    let files: Payload = files.map(|(name, file)| (name.clone(), file.clone())).collect();
-    if files.is_empty() {
-        return Err(format!("subPath {:?} is not in the volume", sub_path(mount).unwrap_or_default()));
-    }
-    Ok(files)
-}
-
-/// A path without `.` and empty elements.
-pub(crate) fn clean(path: &str) -> PathBuf {
-    Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
 }
 
 #[cfg(test)]

@@ -1,28 +1,32 @@
 //! The volumes of a pod: what they should hold, and holding it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_types::SecretBytes;
-use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, VolumeMount};
 
+use super::Agent;
 use super::checkpoint::Checkpoint;
 use super::materialised::Materialised;
 use super::patience::Stage;
 use super::state::{PodState, Retired};
 use super::tokens::{self, Wanted};
-use super::{Agent, uses};
 use crate::data_object::DataObject;
+use crate::files::blocking;
 use crate::manager::Objects;
 use crate::manager::table::Kind;
 use crate::references::containers;
 use crate::report::{Consumer, ConsumerKind, ConsumerState};
 use crate::volume::atomic_writer::{AtomicWriter, Written};
+use crate::volume::directory::{DirectoryId, VolumeDirectory};
+use crate::volume::nested::NestedMounts;
 use crate::volume::payload::Payload;
 use crate::volume::projected::{ProjectedSources, projected_payload};
 use crate::volume::source::{Source, fs_group};
+use crate::volume::sub_path::{self, clean};
 use crate::volume::tmpfs::{RETIRED_VERSIONS, check_pod_size};
 
 /// A file on a tmpfs occupies whole pages. A directory counts as one.
@@ -41,26 +45,35 @@ impl Agent {
         state: &mut PodState,
     ) -> Materialised {
         let volume = source.name.as_str();
-        let directory = self.pod_directory(uid).join("volumes").join(source.plugin).join(volume);
-        let secrets = source.names(Kind::Secret);
-        let waits = [Kind::Secret, Kind::ConfigMap]
-            .into_iter()
-            .any(|kind| source.names(kind).iter().any(|name| objects.get(kind, name).is_err()));
-        let wanted =
-            source.projections().iter().filter_map(|one| one.service_account_token.as_ref()).collect();
-        let (tokens, refresh) = self.tokens(pod, wanted, &mut state.tokens).await;
-        if let Some(refresh) = refresh {
-            let left =
-                Duration::try_from(refresh.duration_since(self.config.clock.now())).unwrap_or_default();
-            // The rule says later than, not at.
-            state.try_again(self.config.clock.monotonic() + left + Duration::from_secs(1));
+        let directory = VolumeDirectory::new(&self.pod_directory(uid), source);
+        if !directory.has_version() && state.held.volumes.remove(volume).is_some() {
+            // The directory or the whole tmpfs is gone, and perhaps the checkpoint with it.
+            state.saved = None;
         }
-        let payload = projected_payload(&source.projected, pod, &Seen { objects, tokens })
-            .and_then(|payload| reserve(&mut state.sizes, volume, &payload).map(|()| payload));
-        let versions: BTreeMap<String, String> =
-            secrets.iter().map(|name| (name.clone(), objects.version(name))).collect();
+
+        let waits = named_objects(source, objects).any(|object| object.is_err());
+        let mut payload = self.payload(pod, source, objects, state).await;
+        let mut versions: BTreeMap<String, String> = source
+            .names(Kind::Secret)
+            .into_iter()
+            .map(|name| (name.clone(), objects.version(&name)))
+            .collect();
+
+        // An uninstallation deletes a pod together with its Secrets, which the pod may need to shut down.
+        let is_terminating = pod.metadata.deletion_timestamp.is_some();
+        if is_terminating
+            && named_objects(source, objects).any(|object| matches!(object, Ok(None)))
+            && let Some(held) = state.held.volumes.get(volume)
+            && let Ok(newest) = payload
+        {
+            payload = with_earlier_files(newest, &directory).await;
+            for (secret, version) in versions.iter_mut().filter(|(_, version)| version.is_empty()) {
+                *version = held.get(secret).cloned().unwrap_or_default();
+            }
+        }
+
         let written = match &payload {
-            Ok(payload) => self.write_volume(pod, &directory, payload.clone(), state).await,
+            Ok(payload) => self.write_volume(pod, volume, &directory, payload, state).await,
             Err(message) => Err(message.clone()),
         };
         let failure = match written {
@@ -80,50 +93,60 @@ impl Agent {
                 Some(message)
             }
         };
+
         let held = state.held.volumes.get(volume);
-        let consumers = secrets
-            .into_iter()
-            .map(|secret| {
-                let held = held.and_then(|held| held.get(&secret)).cloned();
-                Consumer {
-                    kind: ConsumerKind::Volume,
-                    place: volume.to_owned(),
-                    volume: String::new(),
-                    sub_path: String::new(),
-                    path: directory.display().to_string(),
-                    state: match (&failure, &held) {
-                        (None, _) => ConsumerState::Current,
-                        // What was there before is still there: a failed update touches nothing.
-                        (Some(_), Some(_)) => ConsumerState::Stale,
-                        (Some(_), None) => ConsumerState::Missing,
-                    },
-                    resource_version: held.unwrap_or_default(),
-                    message: failure.clone().unwrap_or_default(),
-                    secret,
-                }
-            })
-            .collect();
+        let mounts = mounts_of(pod, volume);
+        let needs_kept_files = failure.is_some() && mounts.iter().any(|mount| sub_path::of(mount).is_some());
         Materialised {
+            consumers: consumers(source, &directory.path, objects, held, failure.as_deref()),
             payload: payload.ok().filter(|_| failure.is_none()),
+            kept: if needs_kept_files { read(&directory).await.ok() } else { None },
             origins: origins(source, objects),
-            directory: held.map(|_| directory),
-            mounted_whole: mounts_whole(pod, volume),
+            id: held.and_then(|_| DirectoryId::of(&directory.path).ok()),
+            is_inherited: directory.is_inherited(),
+            directory: held.map(|_| directory.path),
+            mounted_whole: mounts.iter().any(|mount| sub_path::of(mount).is_none()),
             failure,
             waits,
-            consumers,
         }
+    }
+
+    /// The files that the volume should hold now. It also schedules the next refresh of the volume's tokens.
+    async fn payload(
+        &self,
+        pod: &Pod,
+        source: &Source,
+        objects: &Objects,
+        state: &mut PodState,
+    ) -> Result<Payload, String> {
+        let wanted =
+            source.projections().iter().filter_map(|one| one.service_account_token.as_ref()).collect();
+        let (tokens, refresh) = self.tokens(pod, wanted, &mut state.tokens).await;
+        if let Some(refresh) = refresh {
+            let left =
+                Duration::try_from(refresh.duration_since(self.config.clock.now())).unwrap_or_default();
+            // The rule says later than, not at.
+            state.try_again(self.config.clock.monotonic() + left + Duration::from_secs(1));
+        }
+        projected_payload(&source.projected, pod, &Seen { objects, tokens })
     }
 
     /// Whether the volume was flipped.
     async fn write_volume(
         &self,
         pod: &Pod,
-        directory: &Path,
-        payload: Payload,
+        name: &str,
+        volume: &VolumeDirectory,
+        payload: &Payload,
         state: &mut PodState,
     ) -> Result<bool, String> {
+        let mount_points = self.mount_points(pod, name, volume, payload)?;
+        reserve(&mut state.sizes, name, payload)?;
+
+        let directory = volume.path.as_path();
         let files = self.config.files.clone();
-        let volume = directory.to_owned();
+        let volume = volume.clone();
+        let payload = payload.clone();
         let now = self.config.clock.now();
         let mut suffix = [0_u8; 4];
         self.config.random.fill(&mut suffix).map_err(|error| error.to_string())?;
@@ -133,9 +156,9 @@ impl Agent {
         let retired: BTreeSet<String> =
             of_volume.take(RETIRED_VERSIONS).map(|retired| retired.name.clone()).collect();
         let write = move || {
-            create_volume(&volume).map_err(|error| format!("{}: {error}", volume.display()))?;
-            AtomicWriter { files: &*files, directory: &volume, group, retired: &retired }
-                .write(&payload, now, u32::from_le_bytes(suffix))
+            volume.create().map_err(|error| format!("{}: {error}", volume.path.display()))?;
+            AtomicWriter { files: &*files, directory: &volume.path, group, retired: &retired }
+                .write_around(&mount_points, &payload, now, u32::from_le_bytes(suffix))
                 .map_err(|error| error.to_string())
         };
         let written = tokio::task::spawn_blocking(write).await;
@@ -148,6 +171,23 @@ impl Agent {
                 Ok(true)
             }
         }
+    }
+
+    /// The paths in a volume that have to stay free for the containers' other mounts.
+    fn mount_points(
+        &self,
+        pod: &Pod,
+        name: &str,
+        volume: &VolumeDirectory,
+        payload: &Payload,
+    ) -> Result<BTreeSet<PathBuf>, String> {
+        // An inherited directory keeps its links, because running containers may have mounted through them.
+        if self.settings.runtime.is_none() || volume.is_inherited() {
+            return Ok(BTreeSet::new());
+        }
+        let nested = NestedMounts::of(pod, name);
+        nested.check(payload).map_err(|hidden| hidden.to_string())?;
+        Ok(nested.points())
     }
 
     /// Removes the old versions whose readers have had their time.
@@ -204,10 +244,59 @@ impl Agent {
     }
 }
 
-/// Creates a directory that every user of a container can enter, whatever the umask.
-fn create_volume(path: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(path)?;
-    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+/// What the node knows of each Secret and ConfigMap in a volume.
+fn named_objects<'a>(
+    source: &'a Source,
+    objects: &'a Objects,
+) -> impl Iterator<Item = Result<Option<Arc<DataObject>>, String>> + 'a {
+    let of_kind = move |kind| source.names(kind).into_iter().map(move |name| objects.get(kind, &name));
+    [Kind::Secret, Kind::ConfigMap].into_iter().flat_map(of_kind)
+}
+
+async fn read(directory: &VolumeDirectory) -> std::io::Result<Payload> {
+    let directory = directory.clone();
+    blocking(move || directory.read()).await
+}
+
+/// Adds the files that the volume has and `payload` lacks.
+async fn with_earlier_files(mut payload: Payload, directory: &VolumeDirectory) -> Result<Payload, String> {
+    let earlier = read(directory).await.map_err(|error| format!("{}: {error}", directory.path.display()))?;
+    let paths: BTreeSet<PathBuf> = payload.keys().map(|path| clean(path)).collect();
+    payload.extend(earlier.into_iter().filter(|(path, _)| !paths.contains(Path::new(path))));
+    Ok(payload)
+}
+
+/// The report's entry for each Secret in a volume. `held` has the versions that its files were written from.
+fn consumers(
+    source: &Source,
+    directory: &Path,
+    objects: &Objects,
+    held: Option<&BTreeMap<String, String>>,
+    failure: Option<&str>,
+) -> Vec<Consumer> {
+    let consumer = |secret: String| {
+        let version = held.and_then(|held| held.get(&secret)).cloned();
+        let state = match &version {
+            None => ConsumerState::Missing,
+            Some(version) if failure.is_none() && *version == objects.version(&secret) => {
+                ConsumerState::Current
+            }
+            // What was there before is still there: a failed update touches nothing.
+            Some(_) => ConsumerState::Stale,
+        };
+        Consumer {
+            kind: ConsumerKind::Volume,
+            place: source.name.clone(),
+            volume: String::new(),
+            sub_path: String::new(),
+            path: directory.display().to_string(),
+            state,
+            resource_version: version.unwrap_or_default(),
+            message: failure.unwrap_or_default().to_owned(),
+            secret,
+        }
+    };
+    source.names(Kind::Secret).into_iter().map(consumer).collect()
 }
 
 /// Counts a volume against its pod's limit.
@@ -225,6 +314,9 @@ fn reserve(sizes: &mut BTreeMap<String, u64>, volume: &str, payload: &Payload) -
 
 fn origins(source: &Source, objects: &Objects) -> BTreeMap<String, BTreeSet<String>> {
     let mut origins: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    if source.projections().len() == 1 {
+        return origins;
+    }
     for secret in source.projections().iter().filter_map(|projection| projection.secret.as_ref()) {
         let paths = origins.entry(secret.name.clone()).or_default();
         match (secret.items.as_deref().unwrap_or_default(), objects.required(Kind::Secret, &secret.name)) {
@@ -256,9 +348,9 @@ impl ProjectedSources for Seen<'_> {
     }
 }
 
-fn mounts_whole(pod: &Pod, volume: &str) -> bool {
-    containers(pod).iter().any(|container| {
-        let mut mounts = container.volume_mounts.iter().flatten();
-        mounts.any(|mount| mount.name == volume && uses::sub_path(mount).is_none())
-    })
+/// The mounts of a volume in all containers of the pod.
+fn mounts_of(pod: &Pod, volume: &str) -> Vec<VolumeMount> {
+    let mounts =
+        containers(pod).into_iter().flat_map(|container| container.volume_mounts.unwrap_or_default());
+    mounts.filter(|mount| mount.name == volume).collect()
 }

@@ -21,7 +21,7 @@ use crate::containers::{self, storage};
 use crate::files::{blocking, wipe_and_remove};
 use crate::pod_warnings::pod_warnings;
 use crate::report::Report;
-use crate::volume::tmpfs::PODS;
+use crate::volume::tmpfs::{self, PODS};
 
 impl Agent {
     pub(super) async fn work(self: Arc<Self>, handle: Arc<PodHandle>) {
@@ -101,7 +101,11 @@ impl Agent {
         };
         let uid = handle.uid.as_str();
         if let Some(runtime) = &self.settings.runtime {
-            self.persist(uid, "remove the volumes", &|| storage::release(self, uid).boxed()).await;
+            let release = || async {
+                runtime.check_stopped(uid).await?;
+                storage::release(self, uid).await
+            };
+            self.persist(uid, "remove the volumes", &|| release().boxed()).await;
             // The status comes first: without it, a restarted node would run the removed containers again.
             if let Some(status) = status {
                 let (pod, patch) = (handle.pod(), status::patch(uid, &Report::default(), status));
@@ -149,6 +153,11 @@ impl Agent {
     }
 
     async fn remove_directories(&self, uid: &str) -> Result<(), String> {
+        if self.settings.runtime.is_none() {
+            // A node with a runtime may have been started on the same directory since this one was.
+            tmpfs::check_unused(&*self.config.mounter, self.place.directory())
+                .map_err(|error| error.to_string())?;
+        }
         let (directory, uid) = (self.pod_directory(uid), uid.to_owned());
         let logs = self.settings.runtime.as_ref().map(|_| storage::logs_root(self));
         let remove = move || {

@@ -13,9 +13,11 @@ mod start;
 mod status;
 pub(crate) mod storage;
 mod supervisor;
+mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,13 +25,17 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value as Json, json};
 
 use crate::agent::{Agent, NodeConfig};
-use crate::cri::messages::{CGROUP_SYSTEMD, Empty, RuntimeConfigResponse, StatusResponse, VersionResponse};
+use crate::cri::messages::{
+    CGROUP_SYSTEMD, CONTAINER_RUNNING, Empty, RuntimeConfigResponse, StatusResponse, VersionResponse,
+};
 use crate::env::services::Services;
 use crate::machine::{self, Modules};
 use crate::pull::{Plugins, Puller};
 use crate::server::Server;
 use crate::{cri, volume};
 pub(crate) use supervisor::supervise;
+pub use visibility::HiddenMounts;
+use visibility::Visibility;
 
 const UID_LABEL: &str = "io.kubernetes.pod.uid";
 /// Marks this node's sandboxes and containers. It touches no others.
@@ -43,6 +49,9 @@ const DEFAULT_MAX_PODS: u32 = 110;
 /// A container runtime, with everything else that a node needs to run pods on it.
 pub struct Runtime {
     pub(crate) cri: cri::Client,
+    socket: PathBuf,
+    /// Whether the runtime saw a mount of the node when the node connected.
+    visibility: Visibility,
     puller: Puller,
     server: Server,
     services: Services,
@@ -72,19 +81,58 @@ impl Runtime {
         // Older runtimes lack this call; `cgroupDriver` applies to them.
         let settings: RuntimeConfigResponse =
             cri.runtime("RuntimeConfig", Empty {}).await.unwrap_or_default();
-        volume::tmpfs::private_directory(&config.root)
-            .and_then(|()| storage::check_mounting(config))
-            .map_err(|error| format!("cannot mount a tmpfs in {}: {error}", config.root.display()))?;
+
+        let socket = PathBuf::from(path);
+        let cannot_mount = |error| format!("cannot mount a tmpfs in {}: {error}", config.root.display());
+        volume::tmpfs::private_directory(&config.root).map_err(cannot_mount)?;
+        let probe = storage::mount_probe(config).map_err(cannot_mount)?;
+        let visibility = visibility::of(&socket, &probe).await;
+        storage::remove_probe(config, &probe).map_err(cannot_mount)?;
+
         Ok(Self {
             puller: Puller::new(cri.clone(), &config.root, plugins),
             uses_systemd: settings.linux.is_some_and(|driver| driver.value == CGROUP_SYSTEMD),
             services: Services::default(),
             modules: Modules::detect(),
             cri,
+            socket,
+            visibility,
             server,
             version,
             node_ip,
         })
+    }
+
+    /// Checks that the runtime saw the node's mounts at [`Self::connect`]. Otherwise, no container can be started.
+    pub fn check_mounts(&self, config: &NodeConfig) -> Result<(), HiddenMounts> {
+        match &self.visibility {
+            Visibility::Visible => Ok(()),
+            Visibility::Hidden => Err(HiddenMounts(config.root.clone())),
+            Visibility::Unknown(cause) => {
+                tracing::warn!(cause, "cannot check that the container runtime sees the node's mounts");
+                Ok(())
+            }
+        }
+    }
+
+    /// Fails if the runtime is known not to see the tmpfs at `mount_point` now.
+    async fn check_sees(&self, mount_point: &Path) -> Result<(), HiddenMounts> {
+        match visibility::of(&self.socket, mount_point).await {
+            Visibility::Hidden => Err(HiddenMounts(mount_point.to_owned())),
+            Visibility::Visible | Visibility::Unknown(_) => Ok(()),
+        }
+    }
+
+    /// Checks that no container of a pod runs, not even one that a node of another name has started.
+    pub(crate) async fn check_stopped(&self, uid: &str) -> Result<(), String> {
+        let (_, containers) = self.cri.list([(UID_LABEL.to_owned(), uid.to_owned())].into()).await?;
+        match containers.iter().find(|container| container.state == CONTAINER_RUNNING) {
+            Some(container) => Err(format!(
+                "container {} still uses them; start the node with the name and directory that it had before",
+                container.id
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The runtime's name and version, such as `containerd://1.6.20`.

@@ -14,17 +14,39 @@ use k8s_openapi::api::core::v1::{Container, VolumeMount};
 use super::storage;
 use super::supervisor::Supervisor;
 use crate::agent::materialised::Materialised;
-use crate::agent::uses::{clean, select};
 use crate::cri::messages::Mount;
 use crate::env::Environment;
 use crate::env::limits::Budget;
 use crate::files::{tolerate_missing, wipe_and_remove};
 use crate::volume::atomic_writer::{AtomicWriter, DATA};
-use crate::volume::beneath;
+use crate::volume::directory::DirectoryId;
 use crate::volume::payload::Payload;
 use crate::volume::source::fs_group;
+use crate::volume::sub_path::{self, clean};
+use crate::volume::{beneath, nested};
 
 impl Supervisor<'_> {
+    /// The identities of the pod's written volumes. It fails if one has gone since it was written, because the runtime
+    /// would mount an empty directory in its place, and copies for subPaths would be written to the disk.
+    pub(super) fn directories(
+        &self,
+        volumes: &BTreeMap<String, Materialised>,
+    ) -> Result<BTreeMap<String, DirectoryId>, String> {
+        let unchanged = |(name, volume): (&String, &Materialised)| {
+            let present = DirectoryId::of(volume.directory.as_ref()?).ok()?;
+            (volume.id == Some(present)).then(|| (name.clone(), present))
+        };
+        let is_mounted = self.agent.config.mounter.is_mount_point(&self.directory()).unwrap_or(false);
+
+        match volumes.iter().map(unchanged).collect() {
+            Some(directories) if is_mounted => Ok(directories),
+            _ => {
+                self.handle.deliver.notify_one();
+                Err("the pod's volumes were unmounted or removed, and are being set up again".to_owned())
+            }
+        }
+    }
+
     /// Prepares the mounts of a container that is not running.
     pub(super) fn mounts(
         &self,
@@ -48,13 +70,16 @@ impl Supervisor<'_> {
             let volume = volume.ok_or_else(|| {
                 format!("cannot find volume {:?} to mount into container {:?}", mount.name, container.name)
             })?;
-            let path = sub_path(mount, environment)?;
+            let path = expanded_sub_path(mount, environment)?;
             let host = match made {
-                _ if path.is_empty() => volume,
+                _ if sub_path::of(mount).is_none() => volume,
                 Some(made) => {
-                    let files = select(made, mount, &path)
+                    let newest = made.payload.as_ref().or(made.kept.as_ref());
+                    let files = newest
+                        .ok_or_else(|| made.failure.clone().unwrap_or_default())
+                        .and_then(|files| sub_path::select(files, mount, &path))
                         .map_err(|error| format!("volume {:?}: {error}", mount.name))?;
-                    self.copy(&slot, &files).map_err(failed)?.join(clean(&path))
+                    self.copy(&slot, &files).map_err(failed)?.join(sub_path::in_version(&path))
                 }
                 None => self.bind(&slot, &volume, &clean(&path)).map_err(failed)?,
             };
@@ -134,7 +159,7 @@ impl Supervisor<'_> {
 }
 
 /// The expanded subPath, or "". Errors do not show it, since it may come from a Secret.
-fn sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, String> {
+fn expanded_sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, String> {
     let missing = RefCell::new(BTreeSet::new());
     let expanded = Budget::default().expand(mount.sub_path_expr.as_deref().unwrap_or_default(), |name| {
         let value = environment.get(name).filter(|value| !value.is_empty());
@@ -162,13 +187,10 @@ fn descends(path: &Path) -> bool {
 /// Creates the mount points inside a read-only volume, where the runtime cannot.
 fn create_mount_points(outer: &Mount, mounts: &[Mount]) -> io::Result<()> {
     for inner in mounts {
-        if let Ok(rest) = Path::new(&inner.container_path).strip_prefix(&outer.container_path)
-            && !rest.as_os_str().is_empty()
-            && descends(rest)
-        {
+        if let Some(rest) = nested::relative(inner.container_path.as_ref(), outer.container_path.as_ref()) {
             // A privileged container can make the volume writable and leave symlinks in it.
             let volume = Path::new(&outer.host_path);
-            let parent = beneath::open_or_create(volume, rest.parent().unwrap_or(rest))?;
+            let parent = beneath::open_or_create(volume, rest.parent().unwrap_or(&rest))?;
             let point = beneath::pinned(&parent).join(rest.file_name().unwrap_or_default());
             create_mount_point(&point, Path::new(&inner.host_path).is_dir())?;
         }

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use crate::agent::lost_mounts::RunningContainer;
 use crate::cri::Client;
 use crate::cri::messages::{
     CONTAINER_CREATED, CONTAINER_EXITED, CONTAINER_RUNNING, ContainerStatus, ContainerStatusResponse, Id,
     SANDBOX_READY, Sandbox, SandboxStatusResponse,
 };
+use crate::volume::directory::DirectoryId;
 
 /// A container annotation: the image as the pod's spec named it.
 pub(super) const IMAGE: &str = "node.coffer.dev/image";
 /// A container annotation: the number of short runs directly before it.
 pub(super) const CRASHES: &str = "node.coffer.dev/crashes";
+/// A container annotation: the [`DirectoryId`] of each written volume when the container was created, as JSON.
+pub(super) const VOLUMES: &str = "node.coffer.dev/volumes";
 
 /// One run of a container.
 #[derive(Clone, Default)]
@@ -22,6 +26,8 @@ pub(super) struct Instance {
     pub(super) attempt: u32,
     pub(super) image: String,
     pub(super) crashes: u32,
+    /// The value of [`VOLUMES`].
+    pub(super) directories: Option<BTreeMap<String, DirectoryId>>,
     pub(super) status: ContainerStatus,
     /// Whether its startup probe has passed.
     pub(super) started: bool,
@@ -91,6 +97,10 @@ impl Observed {
                         .get(CRASHES)
                         .and_then(|count| count.parse().ok())
                         .unwrap_or(0),
+                    directories: listed
+                        .annotations
+                        .get(VOLUMES)
+                        .map(|json| serde_json::from_str(json).unwrap_or_default()),
                     status: response.status.ok_or("the runtime returned no container status")?,
                     ..Instance::default()
                 });
@@ -98,6 +108,13 @@ impl Observed {
         }
         now.instances.sort_by_key(|one| std::cmp::Reverse(one.attempt));
         Ok(now)
+    }
+
+    /// The containers that have not exited.
+    pub(super) fn running(&self) -> Vec<RunningContainer> {
+        let runs = self.instances.iter().filter(|run| run.exit_code().is_none());
+        runs.map(|run| RunningContainer { name: run.name.clone(), directories: run.directories.clone() })
+            .collect()
     }
 
     /// The ID of the running sandbox.

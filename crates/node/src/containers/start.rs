@@ -35,6 +35,8 @@ impl Supervisor<'_> {
             words.iter().map(|word| String::from_utf8_lossy(word.expose()).into()).collect();
         let args = command.split_off(container.command.as_ref().map_or(0, Vec::len));
         let volumes = self.handle.shared.lock().volumes.clone().unwrap_or_default();
+        let directories = self.directories(&volumes)?;
+        let annotations = [(observed::VOLUMES.to_owned(), serde_json::json!(directories).to_string())].into();
         let mounts = self.mounts(container, &environment, &volumes)?;
         let envs = environment
             .variables()
@@ -44,7 +46,10 @@ impl Supervisor<'_> {
         let uses = uses::of_environment(container, objects)
             .into_iter()
             .chain(uses::of_sub_paths(container, &volumes));
-        Ok((ContainerConfig { command, args, envs, mounts, ..ContainerConfig::default() }, uses.collect()))
+        Ok((
+            ContainerConfig { command, args, envs, mounts, annotations, ..ContainerConfig::default() },
+            uses.collect(),
+        ))
     }
 
     fn environment(&self, container: &Container, objects: &Objects) -> Result<Environment, String> {
@@ -67,6 +72,9 @@ impl Supervisor<'_> {
         let Some(image) = self.handle.deleted.run_until_cancelled(pull).await.transpose()? else {
             return Ok(());
         };
+        // The runtime may have been restarted in another mount namespace since the node started.
+        let visible = self.runtime.check_sees(&self.directory()).await;
+        visible.map_err(|hidden| ("CreateContainerError", hidden.to_string()))?;
         // A pull can take long, and the container gets the values that are current after it.
         let objects = agent.objects(self.handle).await;
         let request = self.request(container, &objects, image).map_err(|error| (CONFIG_ERROR, error))?;
@@ -118,7 +126,9 @@ impl Supervisor<'_> {
                 (observed::IMAGE.to_owned(), named),
                 (observed::CRASHES.to_owned(), crashes.to_string()),
             ]
-            .into(),
+            .into_iter()
+            .chain(config.annotations)
+            .collect(),
             log_path: format!("{name}/{attempt}.log"),
             stdin: container.stdin == Some(true),
             stdin_once: container.stdin_once == Some(true),

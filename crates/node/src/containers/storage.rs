@@ -24,10 +24,15 @@ use crate::volume::tmpfs::POD_TMPFS_SIZE;
 /// The directory of the files that containers mount by subPath.
 pub(super) const COPIES: &str = "subpath-copies";
 
-pub(super) fn check_mounting(config: &NodeConfig) -> io::Result<()> {
+/// Mounts a tmpfs that only serves the checks at the node's start. Returns its path for [`remove_probe`].
+pub(super) fn mount_probe(config: &NodeConfig) -> io::Result<PathBuf> {
     let path = config.root.join("mount-check");
     mount_once(config, &path, POD_TMPFS_SIZE)?;
-    config.mounter.detach(&path)?;
+    Ok(path)
+}
+
+pub(super) fn remove_probe(config: &NodeConfig, path: &Path) -> io::Result<()> {
+    config.mounter.detach(path)?;
     fs::remove_dir(path)
 }
 
@@ -54,13 +59,16 @@ pub(crate) fn prepare(agent: &Agent, uid: &str, pod: &Pod) -> io::Result<()> {
             continue;
         };
         fs::create_dir_all(&path)?;
-        if path.starts_with(&directory) {
+        let in_memory = path.starts_with(&directory);
+        if in_memory {
             let size = source.size_limit.as_ref().and_then(|size| resources::number("memory", size));
             mount_once(config, &path, size.unwrap_or_else(machine::memory).unsigned_abs())?;
             config.mounter.allow_execution(&path)?;
         }
         std::os::unix::fs::chown(&path, None, fs_group(pod))?;
-        let mode = source.mode.map_or(0o777, i32::unsigned_abs) | fs_group(pod).map_or(0, |_| 0o2770);
+        // The kubelet leaves the sticky bit that a new tmpfs has.
+        let default_mode = if in_memory { 0o1777 } else { 0o777 };
+        let mode = source.mode.map_or(default_mode, i32::unsigned_abs) | fs_group(pod).map_or(0, |_| 0o2770);
         fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
     }
     fs::write(marker, "")

@@ -155,6 +155,13 @@ impl Supervisor<'_> {
             }
         }
         self.observed = now;
+
+        let running = Some(self.observed.running());
+        let mut shared = self.handle.shared.lock();
+        if shared.running != running {
+            shared.running = running;
+            self.handle.deliver.notify_one();
+        }
         Ok(())
     }
 

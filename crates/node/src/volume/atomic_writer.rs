@@ -70,6 +70,18 @@ pub struct AtomicWriter<'a> {
 impl AtomicWriter<'_> {
     /// Makes the volume hold exactly `payload`. `now` and `suffix` name the new directory.
     pub fn write(&self, payload: &Payload, now: Timestamp, suffix: u32) -> Result<Written, WriteError> {
+        self.write_around(&BTreeSet::new(), payload, now, suffix)
+    }
+
+    /// Like [`Self::write`], for a volume inside which containers have [other mounts](super::nested).
+    /// No link is created at one of the `mount_points`, and the directories above them are real ones that hold links.
+    pub(crate) fn write_around(
+        &self,
+        mount_points: &BTreeSet<PathBuf>,
+        payload: &Payload,
+        now: Timestamp,
+        suffix: u32,
+    ) -> Result<Written, WriteError> {
         let payload = cleaned(payload)?;
         let current = self.current()?;
         self.remove_leftovers(current.as_deref())?;
@@ -82,15 +94,15 @@ impl AtomicWriter<'_> {
         let changed = current.is_none() || !gone.is_empty() || self.differs(&payload, current.as_deref());
         if !changed {
             // A crash after the flip may have left the names as they were.
-            self.link_names(&payload)?;
-            self.remove_names(&wanted)?;
+            self.link_names(&payload, mount_points)?;
+            self.remove_names(Path::new(""), &wanted, mount_points)?;
             return Ok(Written::Unchanged);
         }
         let name = format!("..{}.{suffix}", now.strftime("%Y_%m_%d_%H_%M_%S"));
         self.write_directory(&name, &payload)?;
         self.flip(&name)?;
-        self.link_names(&payload)?;
-        self.remove_names(&wanted)?;
+        self.link_names(&payload, mount_points)?;
+        self.remove_names(Path::new(""), &wanted, mount_points)?;
         Ok(Written::Flipped { retired: current })
     }
 
@@ -212,20 +224,22 @@ impl AtomicWriter<'_> {
         flipped
     }
 
-    /// Makes the missing links of the top-level names. What is there already is left.
-    fn link_names(&self, payload: &Payload) -> Result<(), WriteError> {
+    /// Makes the missing links that lead to the payload's files. What is there already is left.
+    fn link_names(&self, payload: &Payload, mount_points: &BTreeSet<PathBuf>) -> Result<(), WriteError> {
         // A link belongs to the owner of the first file below it that has one, as upstream.
-        let mut names: BTreeMap<&str, Option<u32>> = BTreeMap::new();
+        let mut names: BTreeMap<&Path, Option<u32>> = BTreeMap::new();
         for (path, file) in payload {
-            let owner = names.entry(first_element(path)).or_default();
-            *owner = owner.or(file.owner);
+            if let Some(name) = link_name(Path::new(path), mount_points) {
+                let owner = names.entry(name).or_default();
+                *owner = owner.or(file.owner);
+            }
         }
         for (name, owner) in names {
+            self.make_parents(name)?;
             let link = self.directory.join(name);
             match self.files.read_link(&link) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    let target = Path::new(DATA).join(name);
-                    self.files.symlink(&target, &link).map_err(at("link", &link))?;
+                    self.files.symlink(&link_target(name), &link).map_err(at("link", &link))?;
                     if let Some(owner) = owner {
                         self.files.set_owner(&link, owner).map_err(at("set the owner of", &link))?;
                     }
@@ -240,20 +254,69 @@ impl AtomicWriter<'_> {
         Ok(())
     }
 
-    /// Removes the links of top-level names that are gone, also those that a crash left behind.
-    fn remove_names(&self, wanted: &BTreeSet<String>) -> Result<(), WriteError> {
-        for (name, is_dir) in self.files.list(self.directory).map_err(at("list", self.directory))? {
-            if is_dir || name.starts_with("..") || wanted.contains(&name) {
+    /// Creates the real directories above a link that is not at the top level.
+    fn make_parents(&self, name: &Path) -> Result<(), WriteError> {
+        let mut directory = self.directory.to_owned();
+        for element in name.parent().into_iter().flatten() {
+            directory.push(element);
+            match self.files.make_dir(&directory, 0o755) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                    // A privileged container may have put a link there, which could lead out of the volume.
+                    if self.files.read_link(&directory).is_ok() {
+                        return Err(at("create the directory", &directory)(error));
+                    }
+                }
+                created => created.map_err(at("create the directory", &directory))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the links in the directory `below` whose files are gone, also those that a crash left behind.
+    fn remove_names(
+        &self,
+        below: &Path,
+        wanted: &BTreeSet<String>,
+        mount_points: &BTreeSet<PathBuf>,
+    ) -> Result<(), WriteError> {
+        let directory = self.directory.join(below);
+        for (name, is_dir) in self.files.list(&directory).map_err(at("list", &directory))? {
+            let name = below.join(name);
+            let text = name.to_string_lossy();
+            if is_dir && leads_to_mount_point(&name, mount_points) {
+                self.remove_names(&name, wanted, mount_points)?;
+            }
+            if is_dir || text.starts_with("..") || wanted.contains(text.as_ref()) {
                 continue;
             }
             let link = self.directory.join(&name);
             // Only our own links: they point into `..data`.
-            if self.files.read_link(&link).is_ok_and(|target| target == Path::new(DATA).join(&name)) {
+            if self.files.read_link(&link).is_ok_and(|target| target == link_target(&name)) {
                 self.files.remove_file(&link).map_err(at("remove", &link))?;
             }
         }
         Ok(())
     }
+}
+
+/// The link through which readers reach `file`: its shortest prefix with no mount point below it.
+/// A file that a mount point covers has none.
+fn link_name<'a>(file: &'a Path, mount_points: &BTreeSet<PathBuf>) -> Option<&'a Path> {
+    if file.ancestors().any(|prefix| mount_points.contains(prefix)) {
+        return None;
+    }
+    let prefixes = file.ancestors().filter(|prefix| !prefix.as_os_str().is_empty());
+    prefixes.take_while(|prefix| !leads_to_mount_point(prefix, mount_points)).last()
+}
+
+fn leads_to_mount_point(path: &Path, mount_points: &BTreeSet<PathBuf>) -> bool {
+    mount_points.iter().any(|point| point.starts_with(path))
+}
+
+/// The relative target of the link `name`: `..data/a` for `a`, and `../..data/a/b` for `a/b`.
+fn link_target(name: &Path) -> PathBuf {
+    let up: PathBuf = name.iter().skip(1).map(|_| "..").collect();
+    up.join(DATA).join(name)
 }
 
 fn at(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> WriteError {

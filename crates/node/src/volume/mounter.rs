@@ -1,9 +1,10 @@
 //! Mounting as a port, and the kernel behind it.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::holders::{Holder, holders_in};
+use super::mount_table::MountTable;
 
 /// `TMPFS_MAGIC` of statfs(2).
 const TMPFS_MAGIC: u64 = 0x0102_1994;
@@ -24,6 +25,10 @@ pub trait Mounter: Send + Sync {
     fn in_memory(&self, path: &Path) -> io::Result<bool>;
     /// Whether something is mounted exactly at `path`.
     fn is_mount_point(&self, path: &Path) -> io::Result<bool>;
+    /// The mount points at and below `path`, including those that another mount hides.
+    fn mount_points_below(&self, _path: &Path) -> io::Result<Vec<PathBuf>> {
+        Ok(Vec::new())
+    }
     /// Mounts the file or directory `source` at `target`.
     fn bind(&self, _source: &Path, _target: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
@@ -39,6 +44,20 @@ pub trait Mounter: Send + Sync {
 pub struct RealMounter;
 
 impl Mounter for RealMounter {
+    fn mount_points_below(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        // The table has canonical paths. The end of `path` may be hidden, or closed to this user.
+        let path = std::path::absolute(path)?;
+        let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
+        let canonical = path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone());
+
+        match MountTable::own() {
+            Ok(table) => Ok(table.points_below(&canonical)),
+            // A machine without /proc runs no containers.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
     fn bind(&self, source: &Path, target: &Path) -> io::Result<()> {
         Ok(rustix::mount::mount_bind(source, target)?)
     }

@@ -39,16 +39,43 @@ impl Place {
 
 /// No tmpfs is to be had. Secret volumes are not materialised then.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "no tmpfs for secret volumes: mounting one at {} failed ({mount}), and none of {} is a directory on a tmpfs; \
-     run with the right to mount (CAP_SYS_ADMIN) or name a directory on a tmpfs with --root-dir",
-    root.display(),
-    candidates.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
-)]
-pub struct NoMemory {
-    root: PathBuf,
-    mount: String,
-    candidates: Vec<PathBuf>,
+#[error(transparent)]
+pub struct NoMemory(NoMemoryCause);
+
+#[derive(Debug, thiserror::Error)]
+enum NoMemoryCause {
+    #[error(
+        "no tmpfs for secret volumes: mounting one at {} failed ({mount}), and none of {} is a directory on a tmpfs; \
+         run with the right to mount (CAP_SYS_ADMIN) or name a directory on a tmpfs with --root-dir",
+        root.display(),
+        candidates.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
+    )]
+    NoTmpfs { root: PathBuf, mount: String, candidates: Vec<PathBuf> },
+    #[error(transparent)]
+    InUse(InUse),
+}
+
+/// Containers may use a directory, so a node without a runtime must neither mount over it nor wipe it.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InUse {
+    /// A node with a runtime has left this mount point of a pod.
+    #[error("containers may still use the volumes that are mounted at {}", .0.display())]
+    Mounted(PathBuf),
+    /// The mounts could not be listed.
+    #[error("cannot list the mounts: {0}")]
+    Unknown(io::Error),
+}
+
+/// Checks that no pod below `root` has a mount of its own, as each pod on a container runtime does.
+pub fn check_unused(mounter: &dyn Mounter, root: &Path) -> Result<(), InUse> {
+    let pods = root.join(PODS);
+    let points = mounter.mount_points_below(&pods).map_err(InUse::Unknown)?;
+    // An administrator may have given the directory of all pods a file system of its own.
+    match points.into_iter().find(|point| !point.ends_with(PODS)) {
+        Some(point) => Err(InUse::Mounted(point)),
+        None => Ok(()),
+    }
 }
 
 /// Size limit of the node's tmpfs in bytes: Secrets are at most 1 MiB each.
@@ -71,15 +98,15 @@ pub(crate) fn check_pod_size(bytes: u64) -> Result<(), String> {
 
 /// Chooses where volumes go: a tmpfs already at or mounted on `root`, else a directory below
 /// the first of `candidates` (the user's runtime directory, /dev/shm) that is on a tmpfs.
-/// It never falls back to a disk.
+/// It never falls back to a disk, and fails if containers [may use `root`](check_unused).
 pub fn choose(
     mounter: &dyn Mounter,
     root: &Path,
     candidates: &[PathBuf],
     instance: &str,
 ) -> Result<Place, NoMemory> {
-    let no_memory =
-        |mount: String| NoMemory { root: root.to_owned(), mount, candidates: candidates.to_vec() };
+    check_unused(mounter, root).map_err(|in_use| NoMemory(NoMemoryCause::InUse(in_use)))?;
+
     let made = private_directory(root);
     let mounted = match made {
         Err(error) => Err(error),
@@ -101,11 +128,16 @@ pub fn choose(
             }
         }
     }
-    Err(no_memory(refused))
+    Err(NoMemory(NoMemoryCause::NoTmpfs {
+        root: root.to_owned(),
+        mount: refused,
+        candidates: candidates.to_vec(),
+    }))
 }
 
 /// Wipes everything below `root` and the directory in memory that [`choose`] would take for it, and unmounts:
 /// for a node that will not come back. A mount that stays busy is detached, and told.
+/// It leaves `root` alone and fails if containers [may use it](check_unused).
 pub async fn clear(
     mounter: &dyn Mounter,
     clock: &dyn Clock,
@@ -119,6 +151,7 @@ pub async fn clear(
     if !root.exists() {
         return Ok(None);
     }
+    check_unused(mounter, root).map_err(io::Error::other)?;
     crate::files::wipe_and_remove(&root.join(PODS))?;
     if !mounter.is_mount_point(root)? {
         return Ok(None);
@@ -190,6 +223,11 @@ mod tests {
         fn is_mount_point(&self, path: &Path) -> io::Result<bool> {
             Ok(path.ends_with("shm"))
         }
+
+        fn mount_points_below(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+            let mounted = self.mounted.lock().expect("no panic");
+            Ok(mounted.iter().filter(|point| point.starts_with(path)).cloned().collect())
+        }
     }
 
     fn place(may_mount: bool, root: &str, candidate: &str) -> Result<(Place, usize), NoMemory> {
@@ -240,6 +278,25 @@ mod tests {
         assert!(!candidate.join("coffer-node-n1").exists());
         let never = base.path().join("never");
         clear(&fake, &clock, &never, &candidates, "n1").await.expect("nothing to clear");
+    }
+
+    #[tokio::test]
+    async fn the_mount_of_a_pod_is_neither_covered_nor_wiped() {
+        let root = tempfile::tempdir().expect("a directory");
+        let pod = root.path().join("pods/uid");
+        std::fs::create_dir_all(&pod).expect("created");
+        std::fs::write(pod.join("password"), "x").expect("written");
+        let fake = Fake { may_mount: true, mounted: Mutex::new(vec![pod.clone()]) };
+
+        let error = choose(&fake, root.path(), &[], "n1").expect_err("in use").to_string();
+        assert!(error.starts_with("containers may still use"), "{error}");
+        let clock = coffer_sim::clock::SimClock::default();
+        clear(&fake, &clock, root.path(), &[], "n1").await.expect_err("in use");
+        assert_eq!(std::fs::read_to_string(pod.join("password")).expect("kept"), "x");
+
+        // A reboot leaves the directories without their mounts.
+        fake.mounted.lock().expect("no panic").clear();
+        choose(&fake, root.path(), &[], "n1").expect("a place");
     }
 
     #[test]

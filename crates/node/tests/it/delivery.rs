@@ -154,3 +154,26 @@ fn an_environment_is_stale_only_when_a_key_that_it_uses_changes() {
         node.end().await;
     });
 }
+
+#[test]
+fn a_sub_path_of_a_dot_is_the_whole_volume_and_data_is_its_current_version() {
+    for (sub_path, after_change) in [(".", Current), ("./", Current), ("..data", Stale), ("..data/k", Stale)]
+    {
+        in_order(async {
+            let world = World::new();
+            world.secret("db", &[("k", "one")]);
+            let mut pod = with_volume("db");
+            pod["containers"][0]["volumeMounts"][0]["subPath"] = json!(sub_path);
+            world.pod("web", pod);
+            let node = world.start();
+            let states = || Vec::from_iter(world.consumers("web").iter().map(|consumer| consumer.state));
+            world.until("the report", || !states().is_empty()).await;
+            assert_eq!(states(), [Current], "{sub_path}");
+
+            world.secret("db", &[("k", "two")]);
+            world.settle().await;
+            assert_eq!(states(), [after_change], "{sub_path}");
+            node.end().await;
+        });
+    }
+}

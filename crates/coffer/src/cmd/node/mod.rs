@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coffer_node::files::RealFiles;
 use coffer_node::volume::mounter::RealMounter;
-use coffer_node::volume::tmpfs;
+use coffer_node::volume::tmpfs::{self, InUse};
 use coffer_node::{NodeConfig, NodeError};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
@@ -95,6 +95,18 @@ pub(crate) fn config(
         metrics,
         started: None,
     }
+}
+
+/// Rejects a start without a runtime on a directory whose volumes containers may still use.
+pub(crate) fn check_unused(root: &Path) -> Result<(), Failure> {
+    tmpfs::check_unused(&RealMounter, root).map_err(|error| match &error {
+        InUse::Mounted(_) => Failure::usage(format!("cannot start without a container runtime: {error}")).next(format!(
+            "add --container-runtime-endpoint, as before; if the containers are gone, unmount their volumes: \
+             umount --recursive {}/*",
+            root.join(tmpfs::PODS).display()
+        )),
+        _ => Failure::problem(error),
+    })
 }
 
 /// Wipes and unmounts what a node left in memory, and says who would not let it go.

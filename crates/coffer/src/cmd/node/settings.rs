@@ -37,14 +37,17 @@ pub(super) async fn standalone(
     mut file: KubeletConfiguration,
     config: &NodeConfig,
 ) -> Result<Settings, Failure> {
+    if config.root.join(KUBELET_DIRECTORY).exists() {
+        return Err(Failure::usage(format!("{} is a kubelet's root directory", config.root.display()))
+            .next("select another with --root-dir"));
+    }
+
     let mut settings = Settings::default();
     let endpoint =
         flags.runtime.container_runtime_endpoint.as_ref().unwrap_or(&file.container_runtime_endpoint);
-    if !endpoint.is_empty() {
-        if config.root.join(KUBELET_DIRECTORY).exists() {
-            return Err(Failure::usage(format!("{} is a kubelet's root directory", config.root.display()))
-                .next("select another with --root-dir"));
-        }
+    if endpoint.is_empty() {
+        super::check_unused(&config.root)?;
+    } else {
         let node_ip = flags.node_ip.or_else(coffer_node::default_address).unwrap_or(LOOPBACK);
         let address = (file.address.unwrap_or(node_ip), flags.port.or(file.port).unwrap_or(KUBELET_PORT));
         let server = Server::bind(address.into(), node_ip, &file).await.map_err(Failure::problem)?;
@@ -96,8 +99,18 @@ async fn connect(
         flags.image_credential_provider_config.as_ref().zip(flags.image_credential_provider_bin_dir.as_ref());
     let plugins =
         paths.map(|(file, programs)| Plugins::load(file, programs)).transpose().map_err(Failure::problem)?;
-    Runtime::connect(config, endpoint, node_ip, server, plugins.unwrap_or_default()).await.map_err(|error| {
-        Failure::unreachable(error)
-            .next("run as root, and check that the runtime is running with its CRI plugin enabled")
-    })
+    let runtime = Runtime::connect(config, endpoint, node_ip, server, plugins.unwrap_or_default())
+        .await
+        .map_err(|error| {
+            Failure::unreachable(error)
+                .next("run as root, and check that the runtime is running with its CRI plugin enabled")
+        })?;
+
+    runtime.check_mounts(config).map_err(|hidden| {
+        Failure::problem(hidden).next(
+            "run Coffer in the runtime's mount namespace: under systemd, remove PrivateTmp, ProtectHome, ProtectSystem \
+             and similar settings; in a container, mount the directory at the same path with shared propagation",
+        )
+    })?;
+    Ok(runtime)
 }

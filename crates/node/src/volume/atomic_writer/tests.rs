@@ -405,3 +405,29 @@ fn s15_a_data_link_that_leads_outside_is_replaced_and_what_is_behind_it_stays() 
         assert_eq!(read(&outside), texts(&[("a", "theirs")]), "{target}");
     }
 }
+
+#[test]
+fn mount_points_stay_outside_the_versions_and_hide_only_what_they_cover() {
+    let volume = tempfile::tempdir().expect("a directory");
+    let volume = volume.path();
+    let mount_points = BTreeSet::from(["conf/db".into(), "p".into()]);
+    let write = |files: &[(&str, &str)], suffix| {
+        let writer = writer(&RealFiles, volume);
+        writer.write_around(&mount_points, &payload(files), Timestamp::UNIX_EPOCH, suffix).expect("written")
+    };
+    let content = |path: &str| std::fs::read_to_string(volume.join(path)).ok();
+
+    let first = [("conf/a", "1"), ("conf/deep/b", "1"), ("conf/db/covered", "1"), ("p", "covered")];
+    write(&first, 1);
+    // The start of a container creates these.
+    std::fs::create_dir(volume.join("conf/db")).expect("nothing is in the way");
+    std::fs::File::create_new(volume.join("p")).expect("nothing is in the way");
+    assert_eq!(write(&first, 2), Written::Unchanged);
+    assert_eq!(content("conf/a").as_deref(), Some("1"));
+
+    write(&[("conf/deep/b", "2"), ("conf/c", "2"), ("p", "covered")], 3);
+    assert_eq!([content("conf/deep/b"), content("conf/c")], [Some("2".to_owned()), Some("2".to_owned())]);
+    assert!(!volume.join("conf/a").is_symlink());
+    assert!(volume.join("conf/db").is_dir());
+    assert_eq!(content("p").as_deref(), Some(""));
+}

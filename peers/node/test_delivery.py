@@ -9,6 +9,7 @@ import json
 import os
 import pathlib
 import secrets
+import shutil
 import signal
 import subprocess
 import time
@@ -16,10 +17,12 @@ import unittest
 
 from api import BUSYBOX, CLUSTER, ROOT, Api, pid, until
 from registry import ADDRESS, USER, Registry
+from tokens import TokenService
 
 MARK = secrets.token_hex(9)
 COFFER = os.environ["COFFER_BINARY"]
 LOGIN = {"username": USER, "password": f"{MARK}-login"}
+RUNTIME = f"--container-runtime-endpoint=unix://{CLUSTER}/containerd.sock"
 
 
 def setUpModule():
@@ -146,8 +149,12 @@ def on_disk(directory, values=(MARK,)):
     return output("unshare", "--mount", "sh", "-c", script, directory, patterns).split()
 
 
-class Delivery(unittest.TestCase):
-    def tearDown(self):
+class Case(unittest.TestCase):
+    def setUp(self):
+        # Unlike tearDown, this runs after the cleanups that a case adds.
+        self.addCleanup(self.check_and_clear)
+
+    def check_and_clear(self):
         seen = f"{call('GET', 'pods')} {call('GET', 'events')} {(CLUSTER / 'node.log').read_text()}"
         call("DELETE", "pods")
         call("DELETE", "secrets")
@@ -156,6 +163,8 @@ class Delivery(unittest.TestCase):
         self.assertEqual(output("ctr", "containers", "ls", "-q"), "")
         self.assertNotIn(str(ROOT), pathlib.Path("/proc/mounts").read_text())
 
+
+class Delivery(Case):
     def test_one_secret_reaches_a_process_in_five_ways_and_survives_restarts(self):
         pod = Pod(
             "app",
@@ -451,6 +460,273 @@ class Delivery(unittest.TestCase):
             until(lambda: kubectl("logs", "p") == "hello\n")
             self.assertEqual((kubectl("exec", "p", "--", "head", "-c2", "/v/t"), tasks()), ("ey", before))
             kubectl("delete", "pod/p")
+
+
+def verdicts(name, *flags):
+    """What `coffer trace` says about each use of a Secret."""
+    command = [COFFER, "trace", f"secret/{name}", "--output=json", *flags]
+    report = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
+    return sorted(f"{one['kind']} {one['state']}" for one in report["consumers"])
+
+
+def restart_container(pod):
+    count = pod.first()["restartCount"]
+    os.kill(int(pod.process().name), signal.SIGKILL)
+    until(lambda: pod.first()["restartCount"] == count + 1 and "running" in pod.first()["state"], 40)
+
+
+def named_volume(name, **source):
+    return {"name": name, "secret": {"secretName": name, **source}}
+
+
+class Up(contextlib.AbstractContextManager):
+    """A data directory of `coffer up` with one pod, `app`, on the cluster's containerd."""
+
+    def __init__(self, name, in_memory=False):
+        directory = CLUSTER / name
+        directory.mkdir()
+        if in_memory:
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
+        self.data = directory / "data"
+        self.log = directory / "log"
+        self.command = [COFFER, "up", f"--data-dir={self.data}"]
+        self.kubeconfig = f"--kubeconfig={self.data}/kubeconfig"
+
+    @contextlib.contextmanager
+    def running(self, *flags):
+        with (
+            self.log.open("a") as log,
+            subprocess.Popen([*self.command, *flags], stdout=subprocess.PIPE, stderr=log) as process,
+        ):
+            try:
+                assert b"KUBECONFIG" in process.stdout.readline(), self.log.read_text()
+                yield
+            finally:
+                process.terminate()
+
+    def kubectl(self, *arguments, **options):
+        return output("kubectl", self.kubeconfig, *arguments, **options)
+
+    def create(self, *objects):
+        command = ["kubectl", self.kubeconfig, "create", "-f-"]
+        subprocess.run(command, input="".join(map(json.dumps, objects)), text=True, check=True)
+
+    def start_pod(self, create_secret=True):
+        """Returns the directory in /proc of a container that mounts the Secret `db` at /v."""
+        if create_secret:
+            self.kubectl("create", "secret", "generic", "db", f"--from-literal=k={MARK}-1")
+        spec = {"containers": [container(mounts=["v:/v"])], "volumes": [volume("db")]}
+        spec |= {"hostNetwork": True, "terminationGracePeriodSeconds": 1}
+        self.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app"}, "spec": spec})
+
+        waited = self.kubectl("wait", "--for=condition=Ready", "--timeout=90s", "pod/app")
+        assert "condition met" in waited, self.kubectl("get", "events")
+        identifier = self.kubectl("get", "pod/app", "-ojsonpath={.status.containerStatuses[0].containerID}")
+        return pathlib.Path("/proc", tasks()[identifier.split("/")[-1]])
+
+    def read(self, path):
+        return self.kubectl("exec", "app", "--", "cat", path)
+
+    def verdicts(self, name):
+        return verdicts(name, self.kubeconfig)
+
+    def reboot(self):
+        """Ends the containers and removes the mounts, but no file."""
+        for task in tasks():
+            output("ctr", "tasks", "kill", "--signal=KILL", task)
+        until(lambda: not tasks())
+        output("umount", "--recursive", *self.data.glob("node/pods/*"))
+
+    def __exit__(self, *_):
+        """Removes the pod from the runtime, also after a failure."""
+        output("umount", self.data / "node")
+        with self.running(RUNTIME):
+            self.kubectl("delete", "pods", "--all")
+            until(lambda: not output("ctr", "containers", "ls", "-q"))
+
+
+class Mounts(Case):
+    """Each case reads the files inside the container, and compares them with the verdicts of `coffer trace`."""
+
+    def reads(self, pod, values):
+        """Waits until each path in the container has its value."""
+        for path, value in values.items():
+            until(lambda path=path, value=value: pod.exec(f"cat {path}") == f"{MARK}-{value}", 30)
+
+    def is_traced(self, name, *expected):
+        with contextlib.suppress(TimeoutError):
+            until(lambda: verdicts(name) == list(expected), 20)
+        self.assertEqual(verdicts(name), list(expected))
+
+    def test_a_replaced_tmpfs_is_stale_until_the_container_restarts(self):
+        secret("db", k=f"{MARK}-1")
+        pod = Pod("app", container(mounts=["v:/v", "v:/sub:k"]), volumes=[volume("db")]).reaches("Running")
+        with down("node"):
+            subprocess.run(["umount", "--lazy", pod.directory], check=True)
+        rotate("db", k=f"{MARK}-2")
+        until(lambda: (pod.directory / "volumes/kubernetes.io~secret/v/k").read_text() == f"{MARK}-2")
+
+        self.reads(pod, {"/v/k": 1, "/sub": 1})
+        self.is_traced("db", "file stale", "subPath stale")
+        pod.shows("StaleMount", "restart the container")
+
+        # The record is in the runtime, so it outlasts the node.
+        with down("node"):
+            rotate("db", k=f"{MARK}-3")
+        until(lambda: (pod.directory / "volumes/kubernetes.io~secret/v/k").read_text() == f"{MARK}-3")
+        self.is_traced("db", "file stale", "subPath stale")
+
+        restart_container(pod)
+        self.reads(pod, {"/v/k": 3, "/sub": 3})
+        self.is_traced("db", "file current", "subPath current")
+
+    def test_a_removed_directory_is_stale_although_the_secret_is_unchanged(self):
+        secret("db", k=f"{MARK}-1")
+        pod = Pod("app", container(mounts=["v:/v"]), volumes=[volume("db")]).reaches("Running")
+        shutil.rmtree(pod.directory / "volumes/kubernetes.io~secret/v")
+        call("PATCH", pod.path, {"metadata": {"labels": {"sync": "now"}}})
+
+        self.assertIn("No such file", pod.exec("cat /v/k"))
+        self.is_traced("db", "file stale")
+
+        restart_container(pod)
+        self.reads(pod, {"/v/k": 1})
+        self.is_traced("db", "file current")
+
+    def test_the_node_starts_only_where_the_runtime_sees_its_mounts(self):
+        command = pathlib.Path(f"/proc/{pid('node')}/cmdline").read_text().split("\0")[:-1]
+        unshare = ["unshare", "--mount", "--kill-child"]
+        in_container = ["--pid", "--mount-proc"]
+        secret("db", k=f"{MARK}-1")
+        with down("node"):
+            for flags in (["--propagation=slave"], ["--propagation=private", *in_container]):
+                ended = subprocess.run(
+                    [*unshare, *flags, *command], capture_output=True, text=True, timeout=30, check=False
+                )
+                self.assertEqual(ended.returncode, 1)
+                self.assertRegex(ended.stderr, "(?s)cannot see the node's mounts.*PrivateTmp")
+
+            for number, flags in enumerate([[], in_container]):
+                with subprocess.Popen([*unshare, "--propagation=unchanged", *flags, *command]) as node:
+                    try:
+                        pod = Pod(f"app{number}", container(mounts=["v:/v"]), volumes=[volume("db")])
+                        self.reads(pod.reaches("Running"), {"/v/k": 1})
+                    finally:
+                        node.kill()
+
+    def test_a_node_with_another_name_wipes_no_running_container(self):
+        up = self.enterContext(Up("renamed"))
+        with up.running(RUNTIME):
+            file = up.start_pod() / "root/v/k"
+        with up.running(RUNTIME, "--node-name=other"):
+            until(lambda: "still uses them" in up.log.read_text() or not file.exists() or not file.read_text())
+            self.assertEqual(file.read_text(), f"{MARK}-1")
+
+    def test_up_needs_the_runtime_until_the_containers_are_gone(self):
+        for medium in ("disk", "tmpfs"):
+            with self.subTest(medium), Up(medium, in_memory=medium == "tmpfs") as up:
+                with up.running(RUNTIME):
+                    process = up.start_pod()
+
+                refused = subprocess.run(up.command, capture_output=True, text=True, timeout=30, check=False)
+                self.assertEqual(refused.returncode, 2)
+                self.assertIn("add --container-runtime-endpoint", refused.stderr)
+                self.assertEqual((process / "root/v/k").read_text(), f"{MARK}-1")
+
+                with up.running(RUNTIME):
+                    up.kubectl("patch", "secret/db", "-p", json.dumps({"stringData": {"k": f"{MARK}-2"}}))
+                    until(lambda up=up: up.read("/v/k") == f"{MARK}-2" and up.verdicts("db") == ["file current"])
+
+                up.reboot()
+                with up.running():
+                    until(lambda up=up: next(up.data.glob("node/pods/*/volumes/*/v/k"), None))
+
+    def test_a_rotation_revokes_nothing_that_a_container_with_a_lost_mount_has(self):
+        service = TokenService()
+        self.addCleanup(service.shutdown)
+        up = self.enterContext(Up("rotation"))
+        flags = [RUNTIME, "--rotation-namespaces=default", "--rotation-settling-time=1s"]
+        with up.running(*flags):
+            up.create(*service.manifests("db"))
+            process = up.start_pod(create_secret=False)
+            first = up.read("/v/k")
+        subprocess.run(["umount", "--lazy", *up.data.glob("node/pods/*")], check=True)
+
+        with up.running(*flags):
+            waited = output(COFFER, "rotate", "es/db", "--wait", "--timeout=75s", up.kubeconfig)
+            self.assertEqual((up.read("/v/k"), len(service.valid)), (first, 2), waited)
+            self.assertIn(first, service.valid.values())
+            self.assertEqual(up.verdicts("db"), ["file stale"])
+
+            os.kill(int(process.name), signal.SIGKILL)
+            until(lambda: first not in service.valid.values(), 240)
+            self.assertEqual([up.read("/v/k")], list(service.valid.values()))
+
+    def test_a_sub_path_restarts_with_the_files_that_its_volume_still_has(self):
+        items = [{"key": "k", "path": "k", "mode": 0o440}, {"key": "other", "path": "other"}]
+        pods = []
+        for name in ("deleted", "reduced"):
+            secret(name, k=f"{MARK}-1", other="x")
+            volumes = [named_volume(name, items=items)]
+            pods.append(Pod(name, container(mounts=[f"{name}:/sub:k"]), volumes=volumes).reaches("Running"))
+        with down("node"):
+            call("DELETE", "secrets/deleted")
+            call("PATCH", "secrets/reduced", {"data": {"other": None}})
+
+        for pod in pods:
+            restart_container(pod.shows("FailedMount"))
+            self.assertEqual(pod.exec("cat /sub; stat -c ' %a' /sub"), f"{MARK}-1 440\n")
+            self.assertEqual(pod.consumers(), ["subPath stale"])
+
+        secret("deleted", k=f"{MARK}-1", other="x")
+        rotate("reduced", k=f"{MARK}-2", other="x")
+        self.is_traced("deleted", "subPath current")
+        self.is_traced("reduced", "subPath stale")
+
+    def test_mounts_inside_a_volume_last_as_long_as_the_container(self):
+        secret("db", k=f"{MARK}-1")
+        secret("outer", a=f"{MARK}-a1", p="placeholder")
+        items = [{"key": "a", "path": "conf/a"}, {"key": "p", "path": "p"}]
+        volumes = [named_volume("outer", items=items), volume("db")]
+        nested = container(mounts=["outer:/app", "v:/app/conf/db", "v:/app/p:k"])
+        pod = Pod("app", nested, volumes=volumes).reaches("Running")
+        self.reads(pod, {"/app/conf/a": "a1", "/app/conf/db/k": 1, "/app/p": 1})
+
+        rotate("outer", a=f"{MARK}-a2")
+        rotate("db", k=f"{MARK}-2")
+        self.reads(pod, {"/app/conf/a": "a2"})
+        # The removal of the old version is what would detach a mount inside it.
+        until(lambda: len(list(pod.directory.glob("volumes/*/outer/..2*"))) == 1)
+        self.reads(pod, {"/app/conf/db/k": 2, "/app/p": 1})
+        self.is_traced("db", "file current", "subPath stale")
+        self.assertEqual(pod.first()["restartCount"], 0)
+
+        shared = Pod("shared", nested, container(mounts=["outer:/etc/app"], name="reader"), volumes=volumes)
+        shared.shows("FailedMount", 'mount at /app/p in container "c" would hide', 'at /etc/app in container "reader"')
+        self.is_traced("outer", "file current", "file missing")
+
+    def test_a_terminating_pod_keeps_the_files_of_an_optional_secret(self):
+        secret("gone", k=f"{MARK}-1")
+        secret("db", other=f"{MARK}-1")
+        script = "trap 'echo TERM' TERM; echo up; while :; do sleep 1; done"
+        sources = [{"secret": {"name": "gone", "optional": True}}, {"secret": {"name": "db"}}]
+        volumes = [named_volume("gone", optional=True), {"name": "p", "projected": {"sources": sources}}]
+        pod = Pod("app", container(script, ["gone:/v", "p:/p"]), volumes=volumes)
+        until(lambda: "up" in pod.log())
+        call("DELETE", f"{pod.path}?gracePeriodSeconds=600")
+        try:
+            # The node has seen the deletion once it has signalled the container.
+            until(lambda: "TERM" in pod.log())
+            call("DELETE", "secrets/gone")
+            self.is_traced("gone", "file stale", "file stale")
+            self.reads(pod, {"/p/k": 1, "/v/k": 1})
+
+            with down("node"):
+                rotate("db", other=f"{MARK}-2")
+            self.reads(pod, {"/p/other": 2, "/p/k": 1, "/v/k": 1})
+            self.is_traced("db", "file current")
+        finally:
+            call("DELETE", f"{pod.path}?gracePeriodSeconds=1")
 
 
 unittest.main(warnings="ignore")

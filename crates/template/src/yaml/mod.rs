@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use coffer_types::codec::{DecodeError, json, yaml};
 use coffer_types::{SecretBytes, Value};
 
-pub use position::{diagnose, position};
+pub use position::{Outline, SyntaxError, diagnose, position};
 
 /// Reads the output of a `KeysAndValues` template: a map of scalars.
 ///

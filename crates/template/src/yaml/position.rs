@@ -1,20 +1,68 @@
 //! Positions in a YAML file, for messages to the person who wrote it. Nothing here quotes the file.
 
+use std::collections::HashMap;
+
 use granit_parser::{ErrorKind, Event, Marker, Parser};
 
 /// Where and why `stream` is not valid YAML, as `line L, column C: cause`. `None` if its syntax is valid.
 pub fn diagnose(stream: &str) -> Option<String> {
-    let result = walk(stream, &mut |_, _, _| {});
-    let (marker, cause) = result.err()?;
-    let line = stream.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
-    Some(
-        match line.chars().take_while(|character| character.is_whitespace()).position(|space| space == '\t') {
-            Some(tab) => {
-                format!("line {}, column {}: a tab indents this line; use spaces", marker.line(), tab + 1)
+    let SyntaxError { line, column, cause } = Outline::of(stream).syntax_error?;
+    Some(format!("line {line}, column {column}: {cause}"))
+}
+
+/// The line of each key and list item of one document, for a reader that reports many problems.
+#[non_exhaustive]
+pub struct Outline {
+    lines: HashMap<Vec<String>, usize>,
+    /// The path of the first key that its map has twice.
+    pub repeated_key: Option<Vec<String>>,
+    /// Why the text is not valid YAML. The keys before that error still have their lines.
+    pub syntax_error: Option<SyntaxError>,
+}
+
+/// A place at which a text is not valid YAML.
+#[non_exhaustive]
+pub struct SyntaxError {
+    /// It counts from 1.
+    pub line: usize,
+    /// It counts from 1.
+    pub column: usize,
+    /// What is wrong there.
+    pub cause: String,
+}
+
+impl Outline {
+    /// Reads the first document of `stream`, and checks the syntax of all.
+    pub fn of(stream: &str) -> Self {
+        let mut lines = HashMap::new();
+        let mut repeated_key = None;
+        let result = walk(stream, &mut |document, path, marker| {
+            if document == 0 && lines.insert(path.to_vec(), marker.line()).is_some() {
+                repeated_key.get_or_insert_with(|| path.to_vec());
             }
-            None => format!("{}: {cause}", show(marker)),
-        },
-    )
+        });
+        let syntax_error = result.err().map(|(marker, cause)| SyntaxError::new(stream, marker, cause));
+        Self { lines, repeated_key, syntax_error }
+    }
+
+    /// The line of what `path` leads to, or else of its nearest parent. It counts from 1.
+    pub fn line(&self, path: &[String]) -> usize {
+        let nearest = (1..=path.len()).rev().find_map(|steps| self.lines.get(&path[..steps]));
+        nearest.or_else(|| self.lines.values().min()).copied().unwrap_or(1)
+    }
+}
+
+impl SyntaxError {
+    fn new(stream: &str, marker: Marker, cause: String) -> Self {
+        let line = marker.line();
+        let text = stream.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+        match text.chars().take_while(|character| character.is_whitespace()).position(|space| space == '\t') {
+            Some(tab) => {
+                Self { line, column: tab + 1, cause: "a tab indents this line; use spaces".to_owned() }
+            }
+            None => Self { line, column: marker.col() + 1, cause },
+        }
+    }
 }
 
 /// The position of a key or list item, as `line L, column C`. `document` counts from 0, and `path` has the keys and

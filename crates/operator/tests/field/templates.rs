@@ -76,8 +76,7 @@ fn template_errors_are_esos_and_contain_no_value() {
     let cases = [
         (
             json!({"data": {"foo": "{{ .unknown }}"}}),
-            "could not execute template: could not execute template: unable to execute template at key foo: \
-             unable to execute template at key foo: template: foo:1:3: executing \"foo\" at <.unknown>: \
+            "could not execute template: unable to execute template at key foo: template: foo:1:3: executing \"foo\" at <.unknown>: \
              map has no entry for key \"unknown\"",
         ),
         (

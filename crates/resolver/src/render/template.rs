@@ -81,7 +81,7 @@ impl Part<'_> {
         let stage = if error.is_parse() { "parse" } else { "execute" };
         let is_secret = self.origin == Origin::Source(SourceKind::Secret);
         let why = if is_secret { error.without_source() } else { error.to_string() };
-        format!("unable to execute template at key {key}: unable to {stage} template at key {key}: {why}")
+        format!("unable to {stage} template at key {key}: {why}")
     }
 }
 
@@ -157,7 +157,7 @@ fn render_parts(
     let wrap = |(origin, why): (Origin, String)| match origin {
         Origin::Source(_) | Origin::Literal => format!("error fetching templateFrom data: {why}"),
         Origin::Data | Origin::Metadata => {
-            format!("could not execute template: could not execute template: {why}")
+            format!("could not execute template: {why}")
         }
     };
     let (mut rendered, mut total) = (Rendered::default(), 0);

@@ -234,7 +234,8 @@ pub(crate) struct Watch {
 }
 
 fn go_duration(text: &str) -> Result<Duration, String> {
-    coffer_providers::duration::parse(text)
+    let with_days = coffer_model::duration::parse(text).filter(|_| text.contains('d'));
+    with_days.map_or_else(|| coffer_providers::duration::parse(text), Ok)
 }
 
 /// kubectl takes a number for seconds.

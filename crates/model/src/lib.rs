@@ -13,6 +13,7 @@
 //! ```
 
 pub mod annotations;
+pub mod duration;
 pub mod eso;
 pub mod hash;
 mod object;

@@ -32,6 +32,7 @@ pub mod push_secret;
 mod released;
 mod store;
 mod sweeper;
+pub mod validation;
 pub mod webhook;
 mod wiring;
 

@@ -231,5 +231,6 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         kinds: Kinds::default(),
         reliant_objects: ReliantObjects::default(),
         unknown_fields: UnknownFields::new(store_fields),
+        name_warnings: Default::default(),
     }
 }

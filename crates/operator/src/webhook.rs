@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value as Json, json};
 
+use crate::context::mistakes::MAX_MISTAKES;
+use crate::validation::{Problem, check_names};
+
 /// Room for two objects of the API server's largest size, as in controller-runtime.
 const BODY_LIMIT: usize = 7 * 1024 * 1024;
 const KINDS: [&str; 3] = ["ExternalSecret", "SecretStore", "ClusterSecretStore"];
@@ -180,7 +183,7 @@ fn admit(kind: &str, request: Question<'_>) -> Json {
         && object.is_object()
         && (request.old_object.json["spec"] == object["spec"]
             || request.old_object.problem.is_some() && tree::check(object).is_err());
-    let warnings = match result {
+    let mut warnings = match result {
         Ok(warnings) => warnings,
         Err(error) if same_spec => error.to_string().lines().map(str::to_owned).collect(),
         Err(error) => {
@@ -188,6 +191,8 @@ fn admit(kind: &str, request: Question<'_>) -> Json {
             return json!({"allowed": false, "status": {"code": 403, "reason": "Forbidden", "message": message}});
         }
     };
+    // The External Secrets Operator accepts any annotation, so even one that stops the refreshes is only a warning.
+    warnings.extend(check_names(object).iter().take(MAX_MISTAKES).map(Problem::to_string));
     json!({"allowed": true, "status": {"code": 200}, "warnings": warnings})
 }
 

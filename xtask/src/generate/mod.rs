@@ -22,6 +22,7 @@ const PAGES: Generators = Generators {
         "the_command_reference_is_current",
         "the_json_schemas_are_current",
         "the_metrics_reference_is_current",
+        "the_page_of_names_is_current",
         "the_reference_of_flags_is_current",
         // It only compares, because `chart::render` writes the manifests.
         "the_plain_manifests_are_current",

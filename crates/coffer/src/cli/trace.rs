@@ -143,9 +143,7 @@ pub(crate) struct InferenceFlags {
 }
 
 fn age(text: &str) -> Result<Duration, &'static str> {
-    let days = text.strip_suffix('d').and_then(|number| number.parse::<u32>().ok());
-    let parsed = days.map(|days| Duration::from_hours(24) * days).or_else(|| go_duration(text).ok());
-    parsed.ok_or("expected days or a duration, such as 90d or 12h")
+    go_duration(text).map_err(|_| "expected days or a duration, such as 90d or 12h")
 }
 
 fn selector(text: &str) -> Result<String, String> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use coffer_model::annotations::names::{Form, Name, SECTIONS};
 use coffer_sim::pages::path;
 use coffer_sim::peers::run;
 use regex::Regex;
@@ -112,22 +113,55 @@ fn links_and_their_anchors_resolve() {
     assert!(!known.is_empty() && broken.is_empty(), "{broken:#?}");
 }
 
-/// The page writes a variable ending in capitals, as in `coffer.dev/merged-HASH`.
+/// The rows of each table come from the table of names. The text around them is written by hand.
 #[test]
-fn the_page_of_names_has_exactly_those_of_the_source() {
+fn the_page_of_names_is_current() {
+    const PAGE: &str = "docs/reference/names.md";
+    let mut page = String::new();
+    let mut section = None;
+    for line in read(&path(PAGE)).lines() {
+        if line.starts_with('#') {
+            section = SECTIONS.iter().find(|section| line.trim_start_matches(['#', ' ']) == section.title);
+        }
+        if section.is_none() || !line.starts_with("| `") {
+            page += &format!("{line}\n");
+        }
+        if let Some(section) = section.filter(|_| line.starts_with("|---")) {
+            page.extend(section.names.iter().map(row_of_name));
+        }
+    }
+    coffer_sim::pages::assert_current(PAGE, &page);
+}
+
+fn row_of_name(row: &Name) -> String {
+    let form = match row.form {
+        Form::Label => " (label)".to_owned(),
+        Form::Other(form) => format!(" ({form})"),
+        _ => String::new(),
+    };
+    let value =
+        row.syntax.map(|syntax| format!(" {} |", syntax.expected.replace('"', "`"))).unwrap_or_default();
+    format!("| `{}`{form} | {} |{value} {} |\n", row.name, row.location, row.description)
+}
+
+/// The table writes a variable ending in capitals, as in `coffer.dev/merged-HASH`.
+#[test]
+fn the_table_of_names_has_exactly_those_of_the_source() {
     let name = Regex::new(r"(?:[a-z]+\.)*coffer\.dev/[A-Za-z][A-Za-z0-9-]*").expect("a pattern");
     let names = |file: PathBuf| Vec::from_iter(name.find_iter(&read(&file)).map(|it| it.as_str().to_owned()));
-    let page = names(path("docs/reference/names.md"));
-    let listed = BTreeSet::from_iter(page.iter().map(|it| it.trim_end_matches(char::is_uppercase)));
+    let rows = SECTIONS.iter().flat_map(|section| section.names);
+    let listed = BTreeSet::from_iter(rows.map(|row| row.name.trim_end_matches(char::is_uppercase)));
     let roots = entries(&path("crates")).into_iter().map(|it| it.join("src")).chain([path("deploy/charts")]);
-    let source = Vec::from_iter(roots.filter(|it| it.is_dir()).flat_map(files_below).flat_map(names));
+    let files = roots.filter(|it| it.is_dir()).flat_map(files_below);
+    let outside_table = files.filter(|file| !file.starts_with(path("crates/model/src/annotations/names")));
+    let source = Vec::from_iter(outside_table.flat_map(names));
     let used = BTreeSet::from_iter(source.iter().map(|name| {
         let is_prefix = |it: &&str| it.ends_with('-') && name.starts_with(*it);
         // kubectl removes an annotation with `NAME-`.
         let exact = [name.as_str(), name.trim_end_matches('-')].into_iter().find(|it| listed.contains(it));
         exact.or_else(|| listed.iter().copied().find(is_prefix)).unwrap_or(name)
     }));
-    assert!(listed == used, "add {:?} to the page, and remove {:?}", &used - &listed, &listed - &used);
+    assert!(listed == used, "add {:?} to the table, and remove {:?}", &used - &listed, &listed - &used);
 }
 
 /// The reference includes the flags of every feature.

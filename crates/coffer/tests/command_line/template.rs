@@ -148,3 +148,32 @@ fn a_typing_mistake_is_reported_with_its_position_and_cause() {
         assert!(errors.contains(message) && !errors.contains("p@ss"), "{wrong}: {errors}");
     }
 }
+
+#[test]
+fn a_setting_is_checked_as_by_the_operator() {
+    for (annotation, code, message) in [
+        (
+            "coffer.dev/retire: 'true'",
+            1,
+            "line 5, column 17: the annotation coffer.dev/retire must be when-unused",
+        ),
+        ("coffer.dev/retrie: when-unused", 0, "did you mean coffer.dev/retire?"),
+        ("coffer.dev/check-login: 'postgres://app:CANARY@db/app'", 1, "must not have a user or password"),
+    ] {
+        let annotated = format!("  name: database\n  annotations: {{{annotation}}}");
+        let (actual, _, errors) =
+            template("-f input --data values.json", example(0).replacen("  name: database", &annotated, 1));
+        assert!(
+            actual == code && errors.contains(message) && !errors.contains("CANARY"),
+            "{actual} {errors}"
+        );
+    }
+}
+
+#[test]
+fn a_missing_value_is_reported_once_and_with_the_flag_that_gives_it() {
+    let (_, _, errors) = template("-f database.yaml", "");
+    assert!(errors.matches("execute template").count() == 2 && errors.contains("--data"), "{errors}");
+    assert!(template("-f input", "{{ .password }}").2.contains("--data"));
+    assert!(!template("-f input", "{{ .password").2.contains("--data"));
+}

@@ -4,6 +4,7 @@ pub mod credentials;
 pub mod history;
 pub mod key_changes;
 pub mod login;
+pub mod names;
 pub mod refresh;
 pub mod report;
 pub mod rotation;

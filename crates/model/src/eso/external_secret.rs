@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
@@ -15,6 +14,7 @@ use super::store::StoreKey;
 use super::template::Template;
 use super::windows::SyncWindows;
 use crate::Labels;
+use crate::duration;
 
 /// The interval of a spec without `refreshInterval`.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -245,7 +245,7 @@ impl Spec {
     /// If it is not a duration, or is negative.
     pub fn interval(&self) -> Result<Duration, SpecError> {
         let interval =
-            self.refresh_interval.as_deref().map_or(Ok(DEFAULT_INTERVAL), duration::parse_non_negative);
+            self.refresh_interval.as_deref().map_or(Ok(DEFAULT_INTERVAL), duration::parse_upstream);
         interval.map_err(SpecError::RefreshInterval)
     }
 }

@@ -66,6 +66,7 @@ pub(crate) async fn list<T>(
     let mut listed = Vec::new();
     while let Some(object) = pages.next().await.map_err(explain)? {
         view.note_unknown_fields(resource, &object);
+        view.note_mistakes(resource, &object);
         listed.extend(keep(object));
     }
     cache.fill(listed);

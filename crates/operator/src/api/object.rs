@@ -3,13 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coffer_model::annotations::login::{CHECK, CHECK_INTERVAL};
-use coffer_model::annotations::rotation::{
-    self, FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE,
-};
+use coffer_model::annotations::rotation;
 use coffer_model::{Labels, Object};
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::events::Reference;
@@ -38,48 +34,6 @@ pub(crate) const FORCE_SYNC: [&str; 2] = [rotation::FORCE_SYNC, PARENT_FORCE_SYN
 /// Whether an edit of the annotations has set one of [`FORCE_SYNC`] to a new value.
 pub(crate) fn requests_refresh(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> bool {
     FORCE_SYNC.into_iter().any(|name| new.get(name).is_some_and(|value| old.get(name) != Some(value)))
-}
-
-/// Whether the annotation `name` of an ExternalSecret asks for no new value.
-pub(crate) fn is_no_request(name: &str) -> bool {
-    const SETTINGS: [&str; 11] = [
-        "coffer.dev/acknowledged-holders",
-        ADOPT,
-        CHECK,
-        CHECK_INTERVAL,
-        KEEP_FOR,
-        FILES_REREAD,
-        PAUSED,
-        REFRESH_AT,
-        RETIRE,
-        RETIRE_AFTER,
-        REVOKE,
-    ];
-    is_bookkeeping(name) || SETTINGS.contains(&name)
-}
-
-/// Whether the releases up to 12a8b946 took the annotation `name` for a request, although it is a tool's. The digests
-/// that they have stored include it.
-pub(crate) fn was_request(name: &str) -> bool {
-    // Those releases knew no subdomains. In the two domains of kubectl, they ignored the same three names as now.
-    const IGNORED_THEN: [&str; 15] = [
-        "argocd.argoproj.io",
-        "config.k8s.io",
-        "config.kubernetes.io",
-        "configmanagement.gke.io",
-        "configsync.gke.io",
-        "helm.sh",
-        "internal.config.kubernetes.io",
-        "kapp.k14s.io",
-        "kubectl.kubernetes.io",
-        "kubernetes.io",
-        "kustomize.toolkit.fluxcd.io",
-        "meta.helm.sh",
-        "objectset.rio.cattle.io",
-        "pulumi.com",
-        "velero.io",
-    ];
-    is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !IGNORED_THEN.contains(&domain))
 }
 
 /// How far the clock of an operator may have been behind the API server's.

@@ -4,9 +4,60 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::annotations::names;
 use coffer_model::hash;
+use coffer_resolver::bookkeeping::is_bookkeeping;
 
 use super::object::FORCE_SYNC;
+
+/// Whether a new value of the annotation `name` asks for new values.
+pub(crate) fn is_request(name: &str) -> bool {
+    !is_bookkeeping(name) && names::requests_value(name)
+}
+
+/// [`is_request`] as 0.1.1 decided it, when most of Coffer's own names counted. The digests that it has stored include
+/// them, so this list never changes.
+pub(crate) fn was_request_in_0_1_1(name: &str) -> bool {
+    const SETTINGS_THEN: [&str; 12] = [
+        "acknowledged-holders",
+        "adopt",
+        "check-interval",
+        "check-login",
+        "files-reread",
+        "keep-for",
+        "notified-at",
+        "paused",
+        "refresh-at",
+        "retire",
+        "retire-after",
+        "revoke",
+    ];
+    let was_setting = name.strip_prefix("coffer.dev/").is_some_and(|name| SETTINGS_THEN.contains(&name));
+    !is_bookkeeping(name) && !was_setting
+}
+
+/// Whether the annotation `name` belongs to a tool that 0.1.0 did not know. The digests of that release include it too.
+pub(crate) fn is_of_tool_unknown_in_0_1_0(name: &str) -> bool {
+    // That release knew no subdomains. In the two domains of kubectl, it ignored the same three names as now.
+    const IGNORED_THEN: [&str; 15] = [
+        "argocd.argoproj.io",
+        "config.k8s.io",
+        "config.kubernetes.io",
+        "configmanagement.gke.io",
+        "configsync.gke.io",
+        "helm.sh",
+        "internal.config.kubernetes.io",
+        "kapp.k14s.io",
+        "kubectl.kubernetes.io",
+        "kubernetes.io",
+        "kustomize.toolkit.fluxcd.io",
+        "meta.helm.sh",
+        "objectset.rio.cattle.io",
+        "pulumi.com",
+        "velero.io",
+    ];
+    is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !IGNORED_THEN.contains(&domain))
+}
 
 /// The `digest` of the other annotations, followed by one for each `force-sync`, with spaces between them.
 pub(crate) fn stamp(

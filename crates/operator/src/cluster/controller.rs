@@ -7,13 +7,13 @@ use std::time::Duration;
 use coffer_model::eso::Condition;
 use coffer_model::eso::cluster::Failure;
 
+use coffer_model::duration;
 use coffer_resolver::spec::CreationPolicy;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
 use coffer_runtime::events::Severity;
 use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
-use coffer_types::go::duration;
 use coffer_types::names::is_qualified_name;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
@@ -62,7 +62,7 @@ impl Parent {
         for selector in &spec.selectors {
             selector.valid().map_err(|error| format!("failed to convert label selector: {error}"))?;
         }
-        let refresh = spec.refresh_time.as_deref().map_or(Ok(DEFAULT_REFRESH), duration::parse_non_negative);
+        let refresh = spec.refresh_time.as_deref().map_or(Ok(DEFAULT_REFRESH), duration::parse_upstream);
         Ok((spec, refresh.map_err(|error| format!("invalid refreshTime: {error}"))?))
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod caches;
 pub(crate) mod lockouts;
 pub(crate) mod metrics;
+pub(crate) mod mistakes;
 pub(crate) mod probes;
 pub(crate) mod reliant;
 pub(crate) mod schedule;

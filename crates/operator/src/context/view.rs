@@ -12,6 +12,7 @@ use coffer_runtime::api::Api;
 use coffer_types::time::Clock;
 
 use super::caches::Caches;
+use super::mistakes::NameWarnings;
 use super::reliant::ReliantObjects;
 use crate::api::kinds::Kinds;
 use crate::crd::unknown_fields::UnknownFields;
@@ -27,6 +28,7 @@ pub(crate) struct View {
     pub(crate) kinds: Kinds,
     pub(crate) reliant_objects: ReliantObjects,
     pub(crate) unknown_fields: UnknownFields,
+    pub(crate) name_warnings: NameWarnings,
 }
 
 /// What the flags set. The public configuration describes each field.

@@ -115,15 +115,19 @@ impl Watches {
         let source = wire::source(&self.client, resource, &self.namespace).reported(outages, name);
         let updates = wire::updates(source, detail, &*self.shared.clock).inspect(|update| match update {
             Update::Event(Event::Apply(object) | Event::InitApply(object)) => self.inspect(resource, object),
-            Update::Event(Event::Delete(object)) => self.shared.unknown_fields.forget(resource, object),
+            Update::Event(Event::Delete(object)) => {
+                self.shared.unknown_fields.forget(resource, object);
+                self.shared.name_warnings.forget(resource, object);
+            }
             _ => {}
         });
         updates.take_until(self.stop.cancelled()).boxed()
     }
 
-    /// An object that exceeds a limit or has an unknown field gets an event.
+    /// An object that exceeds a limit, or has an unknown field or a mistyped setting, gets an event.
     fn inspect(&self, resource: &Resource, object: &Object) {
         self.shared.note_unknown_fields(resource, object);
+        self.shared.note_mistakes(resource, object);
         if let Some(problem) = object.problem
             && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))
         {

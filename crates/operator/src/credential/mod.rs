@@ -25,3 +25,4 @@ pub(crate) mod plan;
 pub(crate) mod report;
 pub mod requests;
 pub(crate) mod rotation;
+pub(crate) mod settings;

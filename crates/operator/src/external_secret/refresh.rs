@@ -37,7 +37,7 @@ use crate::credential::ledger::owner::has_moved;
 use crate::credential::ledger::record::{Destination, Retirement};
 use crate::credential::observe::login::Change;
 use crate::credential::plan::by_age::Reserved;
-use crate::generated::{Class, Entry, NextGeneration, Stored, Trigger, writer};
+use crate::generated::{self, Class, Entry, NextGeneration, Stored, Trigger, writer};
 use crate::generator::{self, Resolved};
 use crate::internal;
 
@@ -395,6 +395,7 @@ impl Refresh<'_> {
         {
             return Ok(failed(Ending::WriteFailed, error.message));
         }
+        let served = stored.current().map(|generation| generation.requests.clone()).unwrap_or_default();
         let written = self.write(stored, &product, target, generators).boxed().await;
         let trigger = super::standing::trigger(self.why, product.trigger, has_moved(shared, object, spec));
         controller.remember(object, |memory| memory.trigger = trigger);
@@ -405,6 +406,10 @@ impl Refresh<'_> {
                 let text =
                     format!("secret {} was deleted, so new values were generated", object.target().name);
                 controller.event(object, Severity::Warning, "Regenerated", text);
+            } else if product.trigger == Some(Trigger::Requested)
+                && let Some(text) = generated::explain(&object.annotations, &(&generation.requests - &served))
+            {
+                controller.event(object, Severity::Normal, "ValuesRequested", text);
             } else if is_put_back {
                 let text = "generated values were emptied or removed, and have been put back. Leave their keys out of other manifests";
                 controller.event(object, Severity::Warning, "ValuesPutBack", text);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::annotations::credentials::{Credential, Credentials, STORES, Term};
 use coffer_model::annotations::history::Trigger;
+use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{Rotation, Undone};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -19,11 +20,11 @@ use crate::credential::act::issue::Run;
 use crate::credential::ledger::companion;
 use crate::credential::ledger::owner::{Owner, Policy, has_moved, is_annotated};
 use crate::credential::ledger::record::Retirement;
-use crate::credential::observe::login::Setting;
 use crate::credential::plan::by_age::Reserved;
 use crate::credential::plan::expiry::{self, Share};
 use crate::credential::plan::when_unused::Refreshes;
 use crate::credential::rotation::{Rotator, Step};
+use crate::credential::settings;
 use crate::generated::{self, writer};
 
 /// The time until a companion that could not be written is tried again.
@@ -118,12 +119,8 @@ impl Controller {
         let share = Share::of(&object.annotations);
         // An emergency ignores a pause and all times, so a mistake in those does not stop it. After any other
         // mistake, the policy has no emergency.
-        let invalid = policy
-            .invalid
-            .map(|it| it.to_string())
-            .or(share.clone().err())
-            .filter(|_| !is_emergency)
-            .or_else(|| Setting::of(object).err());
+        let mut errors = settings::errors(object, spec).into_iter();
+        let invalid = errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message);
         let mut standing =
             CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
         let secrets = &self.shared.caches.secrets;

@@ -24,4 +24,4 @@ pub(crate) use self::generation::{Class, Entry, Generation, Source, encoded};
 pub(crate) use self::next::NextGeneration;
 pub(crate) use self::record::{Record, Section};
 pub(crate) use self::stored::{Location, Stored};
-pub(crate) use self::triggers::{Occasion, Requests, Trigger, requests, trigger};
+pub(crate) use self::triggers::{Occasion, Requests, Trigger, explain, requests, trigger};

@@ -4,13 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coffer_model::annotations::NOTIFIED;
 use coffer_model::hash;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use super::generation::{Entry, Generation, Source};
-use crate::api::object::is_no_request;
+use crate::api::requests::is_request;
 use crate::context::schedule;
 
 /// A digest of each annotation that asks for new values. Only a new one counts, because a manifest that replaces an
@@ -18,8 +17,27 @@ use crate::context::schedule;
 pub(crate) type Requests = BTreeSet<String>;
 
 pub(crate) fn requests(annotations: &BTreeMap<String, String>) -> Requests {
-    let asking = annotations.iter().filter(|(name, _)| !is_no_request(name) && *name != NOTIFIED);
-    asking.map(|(name, value)| hash::text_hash(&format!("{name}={value}"))[..16].to_owned()).collect()
+    let asking = annotations.iter().filter(|(name, _)| is_request(name));
+    asking.map(|(name, value)| digest(name, value)).collect()
+}
+
+/// The text of an event that names the annotations behind the `new` requests, if there are any.
+pub(crate) fn explain(annotations: &BTreeMap<String, String>, new: &Requests) -> Option<String> {
+    const MAX_NAMED: usize = 3;
+    // The request of `coffer.dev/retire` is its name.
+    let asking =
+        annotations.iter().filter(|(name, value)| new.contains(*name) || new.contains(&digest(name, value)));
+    let names = Vec::from_iter(asking.take(MAX_NAMED).map(|(name, _)| name.as_str()));
+    let cause = match names[..] {
+        [] => return None,
+        [name] => format!("the annotation {name} is new or has changed"),
+        _ => format!("the annotations {} are new or have changed", names.join(", ")),
+    };
+    Some(format!("new values were generated, because {cause}"))
+}
+
+fn digest(name: &str, value: &str) -> String {
+    hash::text_hash(&format!("{name}={value}"))[..16].to_owned()
 }
 
 /// Why a whole generation is replaced.

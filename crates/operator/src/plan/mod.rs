@@ -108,6 +108,23 @@ pub struct Report {
     /// The objects that work only in a trusted namespace, sorted by namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub relies_on_trust: Vec<ReliantObject>,
+    /// The labels and annotations that are meant for Coffer and would have no effect, sorted by kind and name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
+}
+
+/// A label or annotation that this operator would warn about.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Warning {
+    /// The object's kind.
+    pub kind: String,
+    /// Its namespace, or "".
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// What is wrong, and what to do.
+    pub message: String,
 }
 
 /// A SecretStore that would send a proof of the caller's identity to an address that its author has chosen.
@@ -197,9 +214,23 @@ pub fn run_with_consent(
             own_secrets,
             own_secrets_not_checked,
             relies_on_trust: view.reliant_objects.all(),
+            warnings: warnings(&view),
         })
     }
     .boxed()
+}
+
+fn warnings(view: &View) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for (object, messages) in view.name_warnings.all() {
+        warnings.extend(messages.into_iter().map(|message| Warning {
+            kind: object.kind.clone(),
+            namespace: object.namespace.clone().unwrap_or_default(),
+            name: object.name.clone(),
+            message,
+        }));
+    }
+    warnings
 }
 
 async fn note_stores(view: &View) -> Vec<Borrower> {

@@ -21,6 +21,7 @@ use tokio::sync::OnceCell;
 use super::{Entry, Verdict, difference};
 use crate::context::view::View;
 use crate::credential::ledger::companion;
+use crate::credential::settings;
 use crate::external_secret::decide::{Action, Decision, decide};
 use crate::external_secret::machine::{self, Ending, Snapshot, Why};
 use crate::external_secret::observe::{self, Observed, Target};
@@ -99,6 +100,9 @@ impl<'a> Rehearsal<'a> {
             return Ok(finding(verdict, "the ExternalSecret is being deleted"));
         }
         let generators = self.check_support(object, spec).await?;
+        if let Some(error) = settings::errors(object, spec).first() {
+            return Err(unknown(error));
+        }
         let stored = observe::stored(view, object, spec).await.map_err(unknown)?;
         let target = Target::read(view, object, spec).await.map_err(unknown)?;
         let earlier = Vec::from_iter(object.previous_target().filter(|_| spec.target.manifest.is_none()));

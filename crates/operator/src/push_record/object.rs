@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::duration;
 use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::eso::template::Template;
@@ -11,7 +12,6 @@ use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_resolver::spec::calls_random_function;
 use coffer_resolver::stores::Store;
 use coffer_runtime::api::Resource;
-use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -19,7 +19,8 @@ use serde_json::{Value as Json, json};
 use super::error::{Error, OtherPushSecret};
 use super::generation::{GenerationStamp, milliseconds};
 use super::ledger::{Ledger, Ownership};
-use crate::api::object::{ADOPT, Meta, is_from_backup, was_request};
+use crate::api::object::{ADOPT, Meta, is_from_backup};
+use crate::api::requests::{is_of_tool_unknown_in_0_1_0, is_request};
 use crate::context::schedule::{self, RARE_INTERVAL};
 use crate::generated::{self, Class};
 
@@ -45,7 +46,8 @@ pub(crate) struct PushSecret {
     pub(crate) parent: Option<String>,
     /// What `status.syncedResourceVersion` is after a push.
     pub(crate) version: String,
-    /// Under an interval of 0, a digest of the manifest without labels, the annotations of tools and `deletionPolicy`.
+    /// Under an interval of 0, a digest of the manifest without labels, `deletionPolicy` and the annotations that request
+    /// nothing.
     pub(crate) request: Option<String>,
     /// A digest of the parts of the template that make values.
     template: String,
@@ -66,11 +68,16 @@ impl PushSecret {
             fields.remove("deletionPolicy");
             digest(json!([annotations, fields]))
         };
-        let request =
-            matches!(interval, Ok(Duration::ZERO)).then(|| request_with(|name| !is_bookkeeping(name)));
+        let request = matches!(interval, Ok(Duration::ZERO))
+            .then(|| request_with(|name| is_request(name) || name == ADOPT));
         let mut ledger = Ledger::decode(&status.synced_push_secrets, legacy);
         if let Some(request) = &request {
-            ledger.rename_request(&request_with(|name| !is_bookkeeping(name) || was_request(name)), request);
+            // Up to 0.1.1, each of Coffer's own names counted, also a mistyped one.
+            ledger.rename_request(&request_with(|name| !is_bookkeeping(name)), request);
+            ledger.rename_request(
+                &request_with(|name| !is_bookkeeping(name) || is_of_tool_unknown_in_0_1_0(name)),
+                request,
+            );
         }
         Self {
             spec: interval.clone().and_then(|_| parse_spec(object)).map(Arc::new),
@@ -254,7 +261,7 @@ fn renders_random(spec: &Json) -> bool {
 }
 
 fn interval(spec: &Json) -> Result<Duration, Error> {
-    duration::parse_non_negative(spec["refreshInterval"].as_str().unwrap_or("1h"))
+    duration::parse_upstream(spec["refreshInterval"].as_str().unwrap_or("1h"))
         .map_err(|error| Error::invalid(format!("invalid refreshInterval: {error}")))
 }
 

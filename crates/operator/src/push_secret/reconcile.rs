@@ -18,9 +18,9 @@ use super::stores::Stores;
 use crate::credential::act::issue::{Delivery, Run};
 use crate::credential::ledger::record::Destination;
 use crate::credential::observe::pushed;
-use crate::internal;
 use crate::push_record::error::Error;
 use crate::push_record::object::{ERRORED, PUSH_SECRETS, PushSecret};
+use crate::{generated, internal};
 
 /// How a push has ended without an error.
 pub(super) enum Finished {
@@ -138,6 +138,12 @@ impl<'a> Reconcile<'a> {
             };
             self.finish_run(if is_unstored { Delivery::NotWanted } else { Delivery::Uncertain }).await;
             return Err(error);
+        }
+        if let Some(last) = object.ledger.generation() {
+            let new = &generated::requests(&object.meta.annotations) - &last.requests;
+            if let Some(text) = generated::explain(&object.meta.annotations, &new) {
+                self.status.all.event(&object.meta, Severity::Normal, "ValuesRequested", &text);
+            }
         }
         self.observer.observe(observed.occasion).await
     }

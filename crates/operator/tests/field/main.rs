@@ -27,6 +27,7 @@ mod logins;
 mod long_lived;
 mod manifest_wins;
 mod memory;
+mod names;
 mod notifications;
 mod outage;
 mod own_secrets;

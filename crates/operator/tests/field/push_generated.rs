@@ -26,6 +26,20 @@ async fn annotate(test: &Pushing, annotations: Json) {
 }
 
 #[tokio::test]
+async fn a_mistyped_annotation_replaces_nothing_and_a_request_is_named() {
+    let test = setting();
+    test.start().await;
+    test.apply("p", once(&["token>t"])).await;
+    annotate(&test, json!({"coffer.dev/adpot": "true"})).await;
+    test.expect_event("p", "did you mean coffer.dev/adopt?");
+    assert_eq!(test.backends.shown(), "main/t=1");
+
+    annotate(&test, json!({"owner": "team-a"})).await;
+    test.expect_event("p", "because the annotation owner is new");
+    assert_eq!(test.backends.shown(), "main/t=2");
+}
+
+#[tokio::test]
 async fn only_a_request_replaces_a_value_that_is_generated_once() {
     for from_upstream in [false, true] {
         let test = setting();

@@ -226,9 +226,15 @@ async fn an_edit_writes_over_a_rotated_value_and_keeps_it() {
 
 #[tokio::test]
 async fn an_upgrade_pushes_nothing_for_an_annotation_that_used_to_be_a_request() {
+    for name in ["link.argocd.argoproj.io/runbook", "coffer.dev/pause"] {
+        upgrade_with_former_request(name).await;
+    }
+}
+
+async fn upgrade_with_former_request(name: &str) {
     let test = Pushing::new();
     let mut object = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
-    object["metadata"]["annotations"] = json!({"link.argocd.argoproj.io/runbook": "1"});
+    object["metadata"]["annotations"] = json!({name: "1"});
     let (stop, task) = test.start().await;
     test.apply("p", object.clone()).await;
     stop.cancel();

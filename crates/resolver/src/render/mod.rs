@@ -11,7 +11,7 @@ use coffer_providers::budget::{self, Budget};
 use coffer_template::{Engine, Limit, Meter, limits};
 
 pub use self::generic::render_generic;
-pub use self::offline::render_offline;
+pub use self::offline::{check_rewrites, render_offline};
 pub use self::sources::{TemplateSources, source_resource};
 pub use self::template::{Rendered, check_syntax, render_template};
 use crate::spec::{ExternalSecret, Spec};

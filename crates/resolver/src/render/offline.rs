@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::sources::TemplateSources;
 use super::{content, render_generic};
 use crate::fetch::rewrite;
-use crate::spec::ExternalSecret;
+use crate::spec::{ExternalSecret, FromEntry};
 use crate::{Error, ErrorKind};
 
 /// The Secret or generic target that the ExternalSecret `manifest` makes of the fetched values `data`. The
@@ -29,7 +29,7 @@ pub fn render_offline(
     let spec = object.spec.as_ref().map_err(Error::clone)?;
     let engine = &engine.with_meter(&Meter::default());
     for (index, entry) in spec.data_from.iter().enumerate() {
-        rewrite::check(engine, &entry.rewrites)
+        check_rewrites(entry, engine)
             .map_err(|why| Error::new(ErrorKind::InvalidSpec, format!("spec.dataFrom[{index}]: {why}")))?;
     }
     if let Some(kind) = &spec.target.manifest {
@@ -43,6 +43,14 @@ pub fn render_offline(
     secret.metadata.labels.take_if(|labels| labels.is_empty());
     secret.metadata.annotations.take_if(|annotations| annotations.is_empty());
     serde_json::to_value(secret).map_err(|_| invalid("the Secret cannot be encoded"))
+}
+
+/// Checks the patterns and templates that rewrite the keys of `entry`.
+///
+/// # Errors
+/// If one of them fails whatever the keys are.
+pub fn check_rewrites(entry: &FromEntry, engine: &Engine) -> Result<(), Error> {
+    rewrite::check(engine, &entry.rewrites)
 }
 
 #[cfg(test)]

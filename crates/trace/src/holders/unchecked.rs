@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use coffer_model::ObjectRef;
+use coffer_model::annotations::names::values;
 use serde::Serialize;
 
 use super::{Confidence, Holds, Match};
@@ -80,12 +81,7 @@ impl FromStr for Acknowledgement {
     type Err = InvalidAcknowledgement;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (start, name) = text.trim().split_once('/').ok_or(InvalidAcknowledgement)?;
-        let (namespace, kind) =
-            start.split_once(':').map_or((None, start), |(namespace, kind)| (Some(namespace), kind));
-        if [namespace.unwrap_or(kind), kind, name].contains(&"") || kind.contains('*') {
-            return Err(InvalidAcknowledgement);
-        }
+        let (namespace, kind, name) = values::acknowledged_holder(text).ok_or(InvalidAcknowledgement)?;
         Ok(Self { namespace: namespace.map(str::to_owned), kind: kind.to_owned(), name: name.to_owned() })
     }
 }

@@ -1,12 +1,10 @@
 //! The annotations that say in which order and at which times a workload is restarted. Pure.
 
-use coffer_model::eso::windows::next_start;
-use coffer_types::go::duration;
+use coffer_model::annotations::names::values;
 use serde_json::Value as Json;
 
 const WAVE: &str = "coffer.dev/restart-wave";
 const WINDOW: &str = "coffer.dev/restart-window";
-const MAX_WINDOW_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Invalid {
@@ -25,29 +23,16 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn new(annotations: &Json) -> Self {
-        let wave = annotations[WAVE].as_str().map_or(Ok(0), |text| text.trim().parse());
-        Self {
-            wave: wave.map_err(|_| Invalid::Wave),
-            window: annotations[WINDOW].as_str().map(str::to_owned),
-        }
+        let wave = annotations[WAVE].as_str().map_or(Some(0), values::restart_wave);
+        Self { wave: wave.ok_or(Invalid::Wave), window: annotations[WINDOW].as_str().map(str::to_owned) }
     }
 
     /// The start of the next window, or `None` if a restart can start at `now`.
     pub(super) fn closed_until(&self, now: i64) -> Result<Option<i64>, Invalid> {
         let Some(window) = &self.window else { return Ok(None) };
-        let start = current_or_next(window, now).ok_or(Invalid::Window)?;
+        let start = values::restart_window(window, now).ok_or(Invalid::Window)?;
         Ok(Some(start).filter(|start| now < *start))
     }
-}
-
-fn current_or_next(window: &str, now: i64) -> Option<i64> {
-    let (schedule, length) = window.trim().rsplit_once(' ').filter(|_| window.len() <= MAX_WINDOW_BYTES)?;
-    let length = i64::try_from(duration::parse_non_negative(length).ok()?.as_secs()).ok()?;
-    // `@every` has no fixed start.
-    if length < 60 || schedule.starts_with("@every") {
-        return None;
-    }
-    next_start(schedule.trim_end(), now - length)
 }
 
 #[cfg(test)]

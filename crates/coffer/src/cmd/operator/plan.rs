@@ -84,6 +84,7 @@ pub(super) async fn run(
             push_table(report),
             child_table(report),
             field_table(report),
+            warning_table(report),
             own_secrets(report),
             trust_table(report),
             kind_list(&plan),
@@ -261,6 +262,18 @@ fn field_table(report: &Report) -> String {
         vec![field.namespace.clone(), format!("{}/{}", field.kind, field.name), field.path.clone()]
     }));
     format!("\n{}\nCoffer would keep these fields, but ignore them.\n", columns(&rows, ""))
+}
+
+/// Empty if every setting has an effect.
+fn warning_table(report: &Report) -> String {
+    if report.warnings.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![["NAMESPACE", "OBJECT", "WARNING"].map(str::to_owned).to_vec()];
+    rows.extend(report.warnings.iter().map(|warning| {
+        vec![warning.namespace.clone(), format!("{}/{}", warning.kind, warning.name), warning.message.clone()]
+    }));
+    format!("\n{}", columns(&rows, ""))
 }
 
 /// Empty if every object is of a kind that Coffer has.

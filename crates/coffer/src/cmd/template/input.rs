@@ -7,6 +7,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_operator::validation::{Problem, Severity, check_names};
 use coffer_providers::contract::SecretMap;
 use coffer_template::yaml;
 use coffer_types::SecretBytes;
@@ -52,15 +53,25 @@ impl Input {
             || text.lines().any(names_rendered_kind)
     }
 
-    /// Rejects an ExternalSecret or PushSecret with a misspelled field, value or version.
+    /// Rejects an ExternalSecret or PushSecret with a misspelled field, value or version, or with a setting that would
+    /// stop its refreshes. A setting without an effect gets a warning.
     pub(super) fn check_manifests(&self) -> Result<(), Failure> {
         let (text, crds) = (self.text()?, coffer_operator::crd::all_serving_v1beta1());
         for (index, document) in self.parse()?.iter().enumerate() {
-            if let Err(Mistake { path, cause }) = schema::check(document, &crds) {
+            let locate = |path: &[String]| {
                 let position =
                     (1..=path.len()).rev().find_map(|steps| yaml::position(text, index, &path[..steps]));
-                let position = position.unwrap_or_else(|| format!("document {}", index + 1));
-                return Err(self.invalid(format!("{position}: {}: {cause}", path.join("."))));
+                position.unwrap_or_else(|| format!("document {}", index + 1))
+            };
+            if let Err(Mistake { path, cause }) = schema::check(document, &crds) {
+                return Err(self.invalid(format!("{}: {}: {cause}", locate(&path), path.join("."))));
+            }
+            for problem in setting_problems(document) {
+                let message = format!("{}: {problem}", locate(&problem.path));
+                if problem.severity == Severity::Error {
+                    return Err(self.invalid(message));
+                }
+                crate::say(&format!("coffer: warning: {}: {message}", self.name));
             }
         }
         Ok(())
@@ -134,6 +145,21 @@ impl Input {
         });
         entries.collect()
     }
+}
+
+/// The problems with Coffer's names in an ExternalSecret or PushSecret, or in those of a list.
+fn setting_problems(document: &Json) -> Vec<Problem> {
+    if matches!(document["kind"].as_str(), Some("ExternalSecret" | "PushSecret")) {
+        return check_names(document);
+    }
+    let mut problems = Vec::new();
+    for (index, item) in document["items"].as_array().into_iter().flatten().enumerate() {
+        for mut problem in setting_problems(item) {
+            problem.path.splice(..0, ["items".to_owned(), index.to_string()]);
+            problems.push(problem);
+        }
+    }
+    problems
 }
 
 /// Whether `line` is the `kind` of a manifest that the command renders, whose `apiVersion` may be misspelled.

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_model::eso;
 use coffer_operator::push_secret;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::render::{TemplateSources, render_offline};
+use coffer_resolver::render::{TemplateSources, check_syntax, render_offline};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_template::{Data, Engine};
@@ -20,6 +21,8 @@ use crate::cli::template::Template;
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
 use crate::{print, put_secret};
+
+const GIVE_VALUES: &str = "give the fetched values with --data or --source-secret";
 
 /// Prints nothing unless everything renders.
 pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
@@ -48,7 +51,10 @@ pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
             input.name
         )));
     } else {
-        engine.render(&input.name, input.content.expose(), Data::Flat(&data)).map_err(Failure::problem)?
+        engine.render(&input.name, input.content.expose(), Data::Flat(&data)).map_err(|error| {
+            let lacks_values = data.is_empty() && !error.is_parse();
+            Failure::problem(error).next(if lacks_values { GIVE_VALUES } else { "" })
+        })?
     };
     put_secret(&rendered)?;
     Ok(Exit::Done)
@@ -92,7 +98,14 @@ fn manifests(
             "ClusterExternalSecret" | "ClusterPushSecret" => Err("only ExternalSecrets and PushSecrets can be rendered".to_owned()),
             _ => continue,
         };
-        objects.push(object.map_err(|error| input.invalid(format!("{kind} {name:?}: {error}")))?);
+        objects.push(object.map_err(|error| {
+            let lacks_values = data.is_empty() && has_valid_template(&manifest, &sources, engine);
+            input.invalid(format!("{kind} {name:?}: {error}")).next(if lacks_values {
+                GIVE_VALUES
+            } else {
+                ""
+            })
+        })?);
     }
     if objects.is_empty() {
         return Err(input
@@ -100,6 +113,15 @@ fn manifests(
             .next("use --raw to render the file as a bare template"));
     }
     Ok(objects)
+}
+
+/// Whether `manifest` has a template that could render if it had values.
+fn has_valid_template(manifest: &Json, sources: &TemplateSources, engine: &Engine) -> bool {
+    let spec = &manifest["spec"];
+    let template =
+        if manifest["kind"] == "PushSecret" { &spec["template"] } else { &spec["target"]["template"] };
+    template.is_object()
+        && eso::decode(template).is_ok_and(|template| check_syntax(&template, engine, sources).is_ok())
 }
 
 fn add_sources(sources: &mut TemplateSources, input: &Input) -> Result<(), Failure> {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::annotations::NOTIFIED;
 use coffer_model::annotations::login::Checked;
 use coffer_model::annotations::rotation::{
     self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, UNDO, Undone,
@@ -19,7 +18,7 @@ use serde::de::IgnoredAny;
 
 use super::owner::Owner;
 use crate::api::denial::{is_denial, without_rendered_text};
-use crate::api::object::{controller_reference, is_no_request, was_request};
+use crate::api::object::controller_reference;
 use crate::api::requests;
 use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::internal;
@@ -39,19 +38,23 @@ pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
 
 /// Changes with each edit of `owner` that asks for undone values. A label, a setting or a deployment tool does not.
 fn request_digest(owner: &ExternalSecret) -> String {
-    digest_with(owner, |_| false)
+    digest_with(owner, requests::is_request)
 }
 
 /// Whether no edit of `owner` has asked for the `undone` values, which an earlier release may have recorded.
 pub(crate) fn stays_undone(owner: &ExternalSecret, undone: &Undone) -> bool {
-    [request_digest(owner), digest_with(owner, was_request)]
-        .iter()
-        .any(|it| requests::is_served(it, &undone.request))
+    let rules_of_releases: [fn(&str) -> bool; 3] =
+        [requests::is_request, requests::was_request_in_0_1_1, |name| {
+            requests::was_request_in_0_1_1(name) || requests::is_of_tool_unknown_in_0_1_0(name)
+        }];
+    rules_of_releases
+        .into_iter()
+        .any(|counts| requests::is_served(&digest_with(owner, counts), &undone.request))
 }
 
-fn digest_with(owner: &ExternalSecret, also_counts: fn(&str) -> bool) -> String {
+fn digest_with(owner: &ExternalSecret, counts: fn(&str) -> bool) -> String {
     let mut annotations = owner.annotations.clone();
-    annotations.retain(|name, _| also_counts(name) || !is_no_request(name) && name != NOTIFIED);
+    annotations.retain(|name, _| counts(name));
     requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
 }
 

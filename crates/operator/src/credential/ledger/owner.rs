@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::annotations::login::CHECK_INTERVAL;
+use coffer_model::annotations::names::values;
+pub(crate) use coffer_model::annotations::names::values::MAX_CHECK_INTERVAL;
 use coffer_model::annotations::rotation::{
-    self, FORCE_SYNC, KEEP_FOR, PAUSED, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, Rotation, WHEN_UNUSED,
+    self, FORCE_SYNC, KEEP_FOR, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, Rotation, WHEN_UNUSED,
 };
+use coffer_model::duration;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
-use coffer_types::go::duration::parse_non_negative;
 use coffer_types::time::{Timestamp, rfc3339_micro};
 use serde_json::{Value as Json, json};
 
@@ -19,11 +21,6 @@ use super::record::{Record, Retirement};
 use super::saved::Saved;
 use crate::context::shared::Shared;
 use crate::context::view::View;
-
-/// A shorter deadline would end before a rollout and its searches.
-const MIN_DEADLINE: Duration = Duration::from_secs(60);
-/// A server is surveyed at least this often, because a login that nobody has marked for a week counts as overdue.
-pub(crate) const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// An ExternalSecret with a valid spec.
 #[derive(Clone, Copy)]
@@ -66,53 +63,22 @@ pub(crate) struct Policy {
     pub(crate) is_paused: bool,
     /// The GeneratorStates that an emergency names.
     pub(crate) leaked: BTreeSet<String>,
-    /// The first mistake in the annotations. It stops the refreshes.
-    pub(crate) invalid: Option<InvalidPolicy>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
-pub(crate) enum InvalidPolicy {
-    #[error("the annotation {RETIRE} must be {WHEN_UNUSED}")]
-    Retirement,
-    #[error("the annotation {RETIRE} needs a target that is a Secret, is written and is not immutable")]
-    Target,
-    #[error("the annotation {RETIRE_AFTER} must be a duration of at least 1m, such as 72h")]
-    Deadline,
-    #[error("the annotation {PAUSED} must be true or false")]
-    Pause,
-    #[error("the annotation {KEEP_FOR} must be a duration, such as 168h")]
-    KeepFor,
-    #[error("the annotation {RETIRE_AFTER} must not be shorter than {KEEP_FOR}")]
-    EarlyDeadline,
-    #[error("the annotation {CHECK_INTERVAL} must be a duration of at most 24h, such as 6h")]
-    CheckInterval,
+    /// Whether `coffer.dev/keep-for` is set, and is no duration.
+    pub(crate) is_keep_for_invalid: bool,
 }
 
 impl Policy {
     pub(crate) fn of(view: &View, object: &ExternalSecret, spec: &Spec) -> Self {
         let text = |name: &str| object.annotations.get(name).map(String::as_str);
-        let duration = |name: &str| parse_non_negative(text(name)?).ok();
         let is_annotated = is_annotated(object);
         let is_requested = text(RETIRE) == Some(WHEN_UNUSED);
-        let retire_after = duration(RETIRE_AFTER).filter(|it| MIN_DEADLINE <= *it);
-        let keep_for = duration(KEEP_FOR);
+        let retire_after = text(RETIRE_AFTER).and_then(values::retire_after);
+        let keep_for = text(KEEP_FOR).and_then(duration::parse);
         let is_deadline_early = retire_after.is_some() && retire_after < keep_for;
         let is_leaving = !is_annotated
             && is_rotatable(spec)
             && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused && it.follows_edits);
 
-        let mistakes = [
-            (text(KEEP_FOR).is_some() && keep_for.is_none(), InvalidPolicy::KeepFor),
-            (is_deadline_early, InvalidPolicy::EarlyDeadline),
-            (is_annotated && !is_requested, InvalidPolicy::Retirement),
-            (is_annotated && !is_rotatable(spec), InvalidPolicy::Target),
-            (text(RETIRE_AFTER).is_some() && retire_after.is_none(), InvalidPolicy::Deadline),
-            (text(PAUSED).is_some_and(|it| it.parse::<bool>().is_err()), InvalidPolicy::Pause),
-            (
-                text(CHECK_INTERVAL).is_some() && own_check_interval(object).is_none(),
-                InvalidPolicy::CheckInterval,
-            ),
-        ];
         let rotates = is_requested && is_rotatable(spec);
         Self {
             retirement: if rotates { Retirement::WhenUnused } else { Retirement::ByAge },
@@ -122,7 +88,7 @@ impl Policy {
             retire_after: retire_after.filter(|_| !is_deadline_early),
             is_paused: rotation::is_paused(&object.annotations),
             leaked: leaked(object).filter(|_| rotates || is_leaving).map(str::to_owned).collect(),
-            invalid: mistakes.into_iter().find_map(|(applies, mistake)| applies.then_some(mistake)),
+            is_keep_for_invalid: text(KEEP_FOR).is_some() && keep_for.is_none(),
         }
     }
 
@@ -189,10 +155,10 @@ pub(crate) fn check_interval(view: &View, owner: Option<&ExternalSecret>) -> Dur
 }
 
 fn own_check_interval(owner: &ExternalSecret) -> Option<Duration> {
-    parse_non_negative(owner.annotations.get(CHECK_INTERVAL)?).ok().filter(|it| *it <= MAX_CHECK_INTERVAL)
+    values::check_interval(owner.annotations.get(CHECK_INTERVAL)?)
 }
 
-fn is_rotatable(spec: &Spec) -> bool {
+pub(crate) fn is_rotatable(spec: &Spec) -> bool {
     spec.target.manifest.is_none() && !spec.target.immutable && spec.target.creation != CreationPolicy::None
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::{Credential, Term};
+use coffer_model::annotations::names::values;
 use coffer_model::annotations::rotation::REFRESH_AT;
 use coffer_types::time::Timestamp;
 
@@ -25,14 +26,9 @@ impl Default for Share {
 }
 
 impl Share {
-    /// From the annotations of an ExternalSecret.
-    pub(crate) fn of(annotations: &BTreeMap<String, String>) -> Result<Self, String> {
-        let Some(text) = annotations.get(REFRESH_AT) else { return Ok(Self::default()) };
-        let percent = text.strip_suffix('%').and_then(|number| number.parse().ok());
-        let percent = percent.filter(|percent| (10..=90).contains(percent));
-        percent
-            .map(Self)
-            .ok_or_else(|| format!("the annotation {REFRESH_AT} must be from 10% to 90%, such as 67%"))
+    /// From the annotations of an ExternalSecret. `None` if it sets no valid share.
+    pub(crate) fn of(annotations: &BTreeMap<String, String>) -> Option<Self> {
+        values::refresh_at(annotations.get(REFRESH_AT)?).map(Self)
     }
 
     /// The time at which this share of the span from `start` to `end` has passed.
@@ -119,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_share_is_a_percentage_within_limits() {
-        let parse = |text: &str| Share::of(&[(REFRESH_AT.to_owned(), text.to_owned())].into()).ok();
+        let parse = |text: &str| Share::of(&[(REFRESH_AT.to_owned(), text.to_owned())].into());
         assert_eq!(["10%", "90%"].map(parse), [Some(Share(10)), Some(Share(90))]);
         assert_eq!(["9%", "91%", "67", "0.5", "", "-20%"].map(parse), [None; 6]);
     }

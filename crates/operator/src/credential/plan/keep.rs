@@ -10,7 +10,7 @@ use coffer_resolver::spec::Spec;
 use coffer_types::time::Timestamp;
 
 use super::deadline;
-use crate::credential::ledger::owner::{InvalidPolicy, Policy};
+use crate::credential::ledger::owner::Policy;
 use crate::credential::ledger::record::Record;
 
 const DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -20,9 +20,7 @@ pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Time
     record.keep_for = match policy.keep_for {
         Some(time) => Some(time.as_secs()),
         // A mistyped time must not end the credentials that it was to keep.
-        None if policy.invalid == Some(InvalidPolicy::KeepFor) => {
-            record.keep_for.max(Some(DEFAULT.as_secs()))
-        }
+        None if policy.is_keep_for_invalid => record.keep_for.max(Some(DEFAULT.as_secs())),
         // The credentials keep their policy when its annotations are removed together.
         None => record.keep_for.filter(|_| !policy.is_annotated),
     };

@@ -87,7 +87,7 @@ async fn a_pause_requests_no_value_and_holds_no_emergency() {
 
 #[tokio::test]
 async fn an_invalid_deadline_or_pause_is_named() {
-    for (name, text) in [(RETIRE_AFTER, "3d"), (RETIRE_AFTER, "59s"), (PAUSED, "yes")] {
+    for (name, text) in [(RETIRE_AFTER, "3w"), (RETIRE_AFTER, "59s"), (PAUSED, "yes")] {
         let site = Site::running(rotated(leased("24h")), LONG).await;
         site.annotate(name, text.into());
         site.pass(1).await;

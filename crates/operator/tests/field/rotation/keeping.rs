@@ -41,9 +41,17 @@ async fn an_emergency_and_a_deletion_ignore_keep_for() {
 }
 
 #[tokio::test]
+async fn keep_for_accepts_days() {
+    let mut site = Site::surveyed(leased("24h")).await;
+    site.annotate(KEEP_FOR, "7d".into());
+    site.rotate_and_pass(100).await;
+    assert_eq!((site.record().keep_for, site.live()), (Some(7 * 24 * 3600), vec![1, 2]));
+}
+
+#[tokio::test]
 async fn a_mistake_about_a_time_is_named_and_revokes_nothing() {
     for (name, text) in
-        [(KEEP_FOR, "7d"), (RETIRE_AFTER, "1m"), (RETIRE_AFTER, "3d"), (REFRESH_AT, "soon"), (PAUSED, "yes")]
+        [(KEEP_FOR, "1w"), (RETIRE_AFTER, "1m"), (RETIRE_AFTER, "3w"), (REFRESH_AT, "soon"), (PAUSED, "yes")]
     {
         let mut site = Site::surveyed(leased("24h")).await;
         site.annotate(KEEP_FOR, "1h".into());

@@ -1,13 +1,14 @@
 //! An undo outlasts the faults of its companion.
 
 use coffer_model::annotations::rotation::{RECORD, RETIRE};
+use coffer_model::{Labels, hash};
 use coffer_operator::plan;
 use serde_json::{Value as Json, json};
 
 use super::outside::WRONG;
 use super::site::{COMPANION, NAME, Site, rotated};
 use super::{LONG, READY};
-use crate::world::{SECRETS, external_secret};
+use crate::world::{ES, SECRETS, external_secret};
 
 /// The store still has the value that is undone. No reconcile has seen the request yet.
 async fn undoing() -> Site {
@@ -72,4 +73,26 @@ async fn an_undo_that_its_companion_has_not_recorded_yet_stays_in_force() {
         assert_eq!(site.services.delivered().as_deref(), Some("old"));
         site.outside().rejects_companion = false;
     }
+}
+
+#[tokio::test]
+async fn an_undo_outlasts_a_mistyped_annotation_also_if_0_1_1_has_recorded_that() {
+    const MISTYPED: &str = "coffer.dev/pause";
+    let mut site = undoing().await;
+    site.pass(1).await;
+    site.annotate(MISTYPED, "true".into());
+    site.pass(700).await;
+    assert_eq!(site.services.delivered().as_deref(), Some("old"));
+
+    let generation = site.world.api.get(ES, "ns", NAME).unwrap()["metadata"]["generation"].as_i64().unwrap();
+    let digest = |annotations: Labels| hash::synced_version(generation, &Labels::new(), &annotations);
+    let earlier = digest([(MISTYPED.to_owned(), "true".to_owned())].into());
+    site.world.api.edit(SECRETS, "ns", COMPANION, |companion| {
+        let record = &mut companion["metadata"]["annotations"][RECORD];
+        *record = record.as_str().unwrap().replace(&digest(Labels::new()), &earlier).into();
+        assert!(record.as_str().unwrap().contains(&earlier));
+    });
+    site.start().await;
+    site.pass(700).await;
+    assert_eq!(site.services.delivered().as_deref(), Some("old"));
 }

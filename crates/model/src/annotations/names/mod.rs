@@ -1,0 +1,147 @@
+//! The table of every name under `coffer.dev`, and the mistakes that it reveals. Pure.
+//!
+//! A row says which kinds read the name, how its value is parsed, and whether it requests a generated value. The
+//! operator, its webhook and the commands all consult this table, and the manual's page of names is generated from it.
+//!
+//! ```
+//! use coffer_model::annotations::names::{self, Kind};
+//!
+//! let annotations = [("coffer.dev/pause".to_owned(), "true".to_owned())].into();
+//! let mistakes = names::mistakes(Kind::ExternalSecret, &Default::default(), &annotations);
+//! assert_eq!(mistakes[0].remedy.as_deref(), Some("did you mean coffer.dev/paused?"));
+//! assert!(!names::requests_value("coffer.dev/pause"));
+//! ```
+
+mod mistakes;
+mod records;
+mod settings;
+mod spelling;
+pub mod values;
+
+pub use self::mistakes::{Mistake, mistakes};
+pub use self::spelling::is_meant_for_coffer;
+use self::values::Syntax;
+
+/// The names under one heading of the manual.
+#[non_exhaustive]
+pub struct Section {
+    /// The heading.
+    pub title: &'static str,
+    /// The rows of its table.
+    pub names: &'static [Name],
+}
+
+/// The whole table.
+pub static SECTIONS: [Section; 9] = [
+    Section { title: "Names that you set", names: settings::SETTINGS },
+    Section { title: "Names that commands set", names: settings::REQUESTS },
+    Section { title: "Syncing", names: records::SYNCING },
+    Section { title: "Pushing", names: records::PUSHING },
+    Section { title: "Credentials, rotations and restarts", names: records::CREDENTIALS },
+    Section { title: "Encryption keys and replication", names: records::KEYS },
+    Section { title: "API server, node and chart", names: records::COMPONENTS },
+    Section { title: "Names that are never stored", names: records::UNSTORED },
+    Section { title: "Names without effect", names: records::RETIRED },
+];
+
+/// One row of the table.
+#[non_exhaustive]
+pub struct Name {
+    /// The name. A final `HASH` stands for any ending.
+    pub name: &'static str,
+    /// Who writes the name.
+    pub writer: Writer,
+    /// What the name is, such as an annotation or a label.
+    pub form: Form,
+    /// The kinds on which Coffer reads the name. A record lists only ExternalSecrets and PushSecrets here.
+    pub kinds: &'static [Kind],
+    /// The parser of its value, if a person writes that.
+    pub syntax: Option<&'static Syntax>,
+    /// Whether a new value of this annotation requests new generated values.
+    pub requests_value: bool,
+    /// Where the name occurs, in the manual's Markdown.
+    pub location: &'static str,
+    /// What the name does or holds, in the manual's Markdown.
+    pub description: &'static str,
+}
+
+/// Who writes a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Writer {
+    /// A person, in a manifest.
+    Person,
+    /// A command, to carry a request to a controller.
+    Command,
+    /// Coffer, as one of its records.
+    Coffer,
+}
+
+/// What a name is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Form {
+    /// An annotation.
+    Annotation,
+    /// A label.
+    Label,
+    /// Anything else, such as a finalizer, as the manual calls it.
+    Other(&'static str),
+}
+
+/// The kinds of object that the table distinguishes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// An ExternalSecret.
+    ExternalSecret,
+    /// A PushSecret.
+    PushSecret,
+    /// A Secret.
+    Secret,
+    /// A ConfigMap.
+    ConfigMap,
+    /// A Deployment, StatefulSet, DaemonSet or Argo Rollout.
+    Workload,
+    /// An EtcdEncryptionConfig.
+    EtcdEncryptionConfig,
+    /// Any object that has no setting, and the template of a pod.
+    Other,
+}
+
+impl Kind {
+    /// Classifies the `kind` of a manifest.
+    pub fn of(kind: &str) -> Self {
+        match kind {
+            "ExternalSecret" => Self::ExternalSecret,
+            "PushSecret" => Self::PushSecret,
+            "Secret" => Self::Secret,
+            "ConfigMap" => Self::ConfigMap,
+            "Deployment" | "StatefulSet" | "DaemonSet" | "Rollout" => Self::Workload,
+            "EtcdEncryptionConfig" => Self::EtcdEncryptionConfig,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The names that a person sets.
+pub fn settings() -> &'static [Name] {
+    settings::SETTINGS
+}
+
+/// The row of `name`, which has to be spelled exactly.
+pub fn find(name: &str) -> Option<&'static Name> {
+    let mut rows = SECTIONS.iter().flat_map(|section| section.names);
+    rows.find(|row| match row.name.strip_suffix("HASH") {
+        Some(prefix) => name.starts_with(prefix),
+        None => row.name == name,
+    })
+}
+
+/// Whether a new value of the annotation `name` requests new generated values, unless a deployment tool has set it.
+///
+/// Other people's annotations do, as in the External Secrets Operator. A name that is meant for Coffer does only if its
+/// row says so, which makes a typing mistake harmless.
+pub fn requests_value(name: &str) -> bool {
+    !is_meant_for_coffer(name) || find(name).is_some_and(|row| row.requests_value)
+}

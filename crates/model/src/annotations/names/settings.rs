@@ -1,0 +1,208 @@
+//! The rows of the names that people and commands set.
+
+use super::{Form, Kind, Name, Writer, values};
+use crate::annotations::login::{CHECK, CHECK_INTERVAL};
+use crate::annotations::rotation::{
+    FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, UNDO,
+};
+
+const SETTING: Name = Name {
+    name: "",
+    writer: Writer::Person,
+    form: Form::Annotation,
+    kinds: &[],
+    syntax: None,
+    requests_value: false,
+    location: "",
+    description: "",
+};
+
+const REQUEST: Name = Name { writer: Writer::Command, ..SETTING };
+
+pub(super) const SETTINGS: &[Name] = &[
+    Name {
+        name: "coffer.dev/adopt",
+        kinds: &[Kind::ExternalSecret, Kind::PushSecret],
+        syntax: Some(&values::SWITCH),
+        location: "ExternalSecret, PushSecret",
+        description: "It unblocks a [sync](../syncing/operator.md#when-it-waits) or a [push](../syncing/push-secrets.md#when-a-push-waits) whose message names it.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/token-verified",
+        kinds: &[Kind::Secret],
+        syntax: Some(&values::UID),
+        location: "Secret",
+        description: "You confirm that a restored [generated token](../syncing/generators.md) still works.",
+        ..SETTING
+    },
+    // The operator treats the addition of this one as a request if a generator calls a service.
+    Name {
+        name: RETIRE,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::RETIREMENT),
+        location: "ExternalSecret",
+        description: "Each new value starts a [rotation](../rotation/rotate.md).",
+        ..SETTING
+    },
+    Name {
+        name: CHECK_INTERVAL,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::INTERVAL),
+        location: "ExternalSecret",
+        description: "It lengthens the time between its [checks and surveys](credentials.md#timing-of-checks-and-surveys).",
+        ..SETTING
+    },
+    Name {
+        name: KEEP_FOR,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::DURATION),
+        location: "ExternalSecret",
+        description: "Under `coffer.dev/retire`, a replaced credential [stays valid for at least this time](../rotation/life-cycle.md#time-for-holders-that-coffer-cannot-see).",
+        ..SETTING
+    },
+    Name {
+        name: RETIRE_AFTER,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::DEADLINE),
+        location: "ExternalSecret",
+        description: "A replaced credential is [revoked after this time](../rotation/life-cycle.md#a-deadline-and-a-pause), whoever holds it.",
+        ..SETTING
+    },
+    Name {
+        name: PAUSED,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::PAUSE),
+        location: "ExternalSecret",
+        description: "Its refreshes, restarts and revocations [wait](../rotation/life-cycle.md#a-deadline-and-a-pause).",
+        ..SETTING
+    },
+    Name {
+        name: REFRESH_AT,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::SHARE),
+        location: "ExternalSecret",
+        description: "A credential that [expires](../rotation/expiry.md) is replaced after this share of its lifetime. The default is `67%`.",
+        ..SETTING
+    },
+    Name {
+        name: CHECK,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::LOGIN),
+        location: "ExternalSecret",
+        description: "A changed credential is delivered only after it has [logged in](../rotation/login-check.md).",
+        ..SETTING
+    },
+    Name {
+        name: FILES_REREAD,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::SWITCH),
+        location: "ExternalSecret",
+        description: "A rotation does not restart pods that only mount the Secret, because their programs read the files again.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/acknowledged-holders",
+        kinds: &[Kind::Secret],
+        syntax: Some(&values::HOLDERS),
+        location: "Secret",
+        description: "Waits and rotations pass these [objects that Coffer cannot check](../rotation/references.md), such as `Ingress/web,GitRepository/*`.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/restart-wave",
+        kinds: &[Kind::Workload],
+        syntax: Some(&values::WAVE),
+        location: "Workload",
+        description: "Lower waves [restart](../rotation/restarts.md) first.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/restart-window",
+        kinds: &[Kind::Workload],
+        syntax: Some(&values::WINDOW),
+        location: "Workload",
+        description: "Automatic restarts begin only in this window.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/restart-all-at-once",
+        kinds: &[Kind::Secret, Kind::ConfigMap],
+        syntax: Some(&values::SWITCH),
+        location: "Secret, ConfigMap",
+        description: "Its workloads [restart together](../rotation/restarts.md#restart-all-at-once), and no failure halts them.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/evict-only-pod",
+        kinds: &[Kind::Workload],
+        syntax: Some(&values::SWITCH),
+        location: "Workload",
+        description: "A restart may evict the workload's only pod.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/skip-pod-checks",
+        kinds: &[Kind::Workload],
+        syntax: Some(&values::SWITCH),
+        location: "Workload",
+        description: "A restart does not check that the cluster would admit a new pod.",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/sync-rules",
+        form: Form::Label,
+        kinds: &[Kind::ConfigMap],
+        syntax: Some(&values::SWITCH),
+        location: "ConfigMap in `kube-system`",
+        description: "The ConfigMap holds [replication rules](../encryption/sync.md#rules).",
+        ..SETTING
+    },
+    Name {
+        name: "coffer.dev/sync-order",
+        kinds: &[Kind::ConfigMap],
+        syntax: Some(&values::ORDER),
+        location: "The same ConfigMap",
+        description: "Prefixes with a lower number are copied first. The default is 0.",
+        ..SETTING
+    },
+];
+
+pub(super) const REQUESTS: &[Name] = &[
+    Name {
+        name: ROTATE,
+        kinds: &[Kind::ExternalSecret],
+        requests_value: true,
+        location: "ExternalSecret",
+        description: "`coffer rotate` asks for a rotation. The operator removes the annotation.",
+        ..REQUEST
+    },
+    Name {
+        name: REVOKE,
+        kinds: &[Kind::ExternalSecret],
+        location: "ExternalSecret",
+        description: "The listed credentials are to be revoked as soon as they are replaced, even if they are in use.",
+        ..REQUEST
+    },
+    Name {
+        name: UNDO,
+        kinds: &[Kind::Secret],
+        location: "Companion Secret",
+        description: "`coffer rotate --undo` names the generation to restore. The operator removes the annotation.",
+        ..REQUEST
+    },
+    Name {
+        name: "coffer.dev/request",
+        kinds: &[Kind::EtcdEncryptionConfig],
+        location: "EtcdEncryptionConfig",
+        description: "`coffer keys` asks the key manager for a rotation or a rollback.",
+        ..REQUEST
+    },
+    Name {
+        name: "coffer.dev/pause",
+        kinds: &[Kind::EtcdEncryptionConfig],
+        location: "EtcdEncryptionConfig",
+        description: "`coffer keys pause` or a procedure of `coffer sync` pauses key rotation.",
+        ..REQUEST
+    },
+];

@@ -1,0 +1,101 @@
+//! Recognizes the settings that people have mistyped.
+
+use strsim::osa_distance;
+
+use super::settings::SETTINGS;
+use super::{Kind, Name};
+
+const DOMAIN: &str = "coffer.dev";
+const PRODUCT: &str = "coffer";
+/// The most letters by which a mistyped setting differs. Two swapped letters count as one.
+const MAX_DISTANCE: usize = 2;
+/// A longer name is far from every setting, and is not compared.
+const MAX_COMPARED_BYTES: usize = 64;
+
+/// Whether `name` is in Coffer's domain, or is a setting with a mistake in that domain, such as `cofer.dev/paused`.
+pub fn is_meant_for_coffer(name: &str) -> bool {
+    let domain = name.split_once('/').map_or("", |(domain, _)| domain).to_ascii_lowercase();
+    let is_in_domain =
+        domain.strip_suffix(DOMAIN).is_some_and(|start| start.is_empty() || start.ends_with('.'));
+    is_in_domain || intended_setting(name, Kind::Other).is_some()
+}
+
+/// The setting that is nearest to `name`. Among equally near ones, those that apply to `kind` come first.
+pub(super) fn intended_setting(name: &str, kind: Kind) -> Option<&'static Name> {
+    if MAX_COMPARED_BYTES < name.len() {
+        return None;
+    }
+    let typed = with_usual_domain(&name.to_ascii_lowercase());
+    if !may_name_coffer(&typed) {
+        return None;
+    }
+
+    let ranked = SETTINGS.iter().map(|setting| (distance(&typed, setting.name), setting));
+    let near = ranked.filter(|(distance, _)| *distance <= MAX_DISTANCE);
+    near.min_by_key(|(distance, setting)| (*distance, !setting.kinds.contains(&kind)))
+        .map(|(_, setting)| setting)
+}
+
+/// Replaces a domain such as `coffer.io` or `coffer`.
+fn with_usual_domain(name: &str) -> String {
+    match name.split_once('/') {
+        Some((domain, rest)) if domain.split('.').next() == Some(PRODUCT) => format!("{DOMAIN}/{rest}"),
+        _ => name.to_owned(),
+    }
+}
+
+/// Spares nearly all annotations of other programs the comparison with each setting.
+fn may_name_coffer(name: &str) -> bool {
+    name.contains(PRODUCT)
+        || name.get(..PRODUCT.len()).is_some_and(|start| osa_distance(start, PRODUCT) <= MAX_DISTANCE)
+}
+
+/// The number of letters by which two names differ. Their separators and the order of their words do not count.
+fn distance(typed: &str, known: &str) -> usize {
+    let mut typed_words = words(typed);
+    let mut known_words = words(known);
+    let in_given_order = osa_distance(&typed_words.concat(), &known_words.concat());
+
+    typed_words.sort_unstable();
+    known_words.sort_unstable();
+    in_given_order.min(osa_distance(&typed_words.concat(), &known_words.concat()))
+}
+
+fn words(name: &str) -> Vec<&str> {
+    name.split(|character: char| !character.is_alphanumeric()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_is_recognized_in_spite_of_its_spelling() {
+        for (typed, expected) in [
+            ("coffer.dev/retrie", "coffer.dev/retire"),
+            ("coffer.dev/keepFor", "coffer.dev/keep-for"),
+            ("coffer.dev/keep_for", "coffer.dev/keep-for"),
+            ("coffer.dev/login-check", "coffer.dev/check-login"),
+            ("coffer.dev/login-checks", "coffer.dev/check-login"),
+            ("coffer.io/paused", "coffer.dev/paused"),
+            ("coffer/paused", "coffer.dev/paused"),
+            ("dev.coffer/paused", "coffer.dev/paused"),
+            ("coffer.dev.paused", "coffer.dev/paused"),
+        ] {
+            assert_eq!(
+                intended_setting(typed, Kind::ExternalSecret).map(|it| it.name),
+                Some(expected),
+                "{typed}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_names_of_other_programs_are_not_claimed() {
+        for name in
+            ["force-sync", "paused", "coffee.dev/owner", "notcoffer.dev/team", "example.com/paused", "é", ""]
+        {
+            assert!(!is_meant_for_coffer(name), "{name}");
+        }
+    }
+}

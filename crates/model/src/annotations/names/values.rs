@@ -1,0 +1,96 @@
+//! The parsers of the settings' values. The controllers read a setting with the function that validates it.
+
+use std::time::Duration;
+
+use crate::annotations::rotation::WHEN_UNUSED;
+use crate::duration;
+use crate::eso::windows::next_start;
+
+/// A shorter deadline would end before a rollout and its searches.
+const MIN_DEADLINE: Duration = Duration::from_secs(60);
+/// A server is surveyed at least this often, because a login that nobody has marked for a week counts as overdue.
+pub const MAX_CHECK_INTERVAL: Duration = Duration::from_hours(24);
+const MIN_WINDOW: Duration = Duration::from_secs(60);
+const MAX_WINDOW_BYTES: usize = 256;
+
+/// The values that a setting accepts.
+#[non_exhaustive]
+pub struct Syntax {
+    /// Completes the sentence "the annotation must be".
+    pub expected: &'static str,
+    /// Whether a value is valid.
+    pub accepts: fn(&str) -> bool,
+    /// Whether an invalid value stops the work on its object. Otherwise the setting only has no effect.
+    pub is_strict: bool,
+}
+
+const fn strict(expected: &'static str, accepts: fn(&str) -> bool) -> Syntax {
+    Syntax { expected, accepts, is_strict: true }
+}
+
+const fn lenient(expected: &'static str, accepts: fn(&str) -> bool) -> Syntax {
+    Syntax { expected, accepts, is_strict: false }
+}
+
+pub(super) const SWITCH: Syntax = lenient("true or false", |text| text.parse::<bool>().is_ok());
+pub(super) const PAUSE: Syntax = Syntax { is_strict: true, ..SWITCH };
+pub(super) const RETIREMENT: Syntax = strict(WHEN_UNUSED, |text| text == WHEN_UNUSED);
+pub(super) const DURATION: Syntax =
+    strict("a duration, such as 7d or 12h", |text| duration::parse(text).is_some());
+pub(super) const DEADLINE: Syntax =
+    strict("a duration of at least 1m, such as 72h", |text| retire_after(text).is_some());
+pub(super) const INTERVAL: Syntax =
+    strict("a duration of at most 24h, such as 6h", |text| check_interval(text).is_some());
+pub(super) const SHARE: Syntax = strict("from 10% to 90%, such as 67%", |text| refresh_at(text).is_some());
+pub(super) const WAVE: Syntax = strict("a whole number", |text| restart_wave(text).is_some());
+pub(super) const ORDER: Syntax = strict("a whole number", |text| text.parse::<i64>().is_ok());
+pub(super) const WINDOW: Syntax =
+    strict("a cron schedule that occurs and a duration of at least 1m, such as \"0 2 * * 6 4h\"", |text| {
+        restart_window(text, 0).is_some()
+    });
+pub(super) const HOLDERS: Syntax = lenient("a list of [NAMESPACE:]KIND/NAME, separated by commas", |text| {
+    text.split(',').all(|item| item.trim().is_empty() || acknowledged_holder(item).is_some())
+});
+pub(super) const UID: Syntax = lenient("the UID of the ExternalSecret", |text| text.contains('-'));
+/// Only the operator knows the protocols of a login check, so its validator adds the parser.
+pub(super) const LOGIN: Syntax = strict("a URL and options", |_| true);
+
+/// The value of `coffer.dev/retire-after`.
+pub fn retire_after(text: &str) -> Option<Duration> {
+    duration::parse(text).filter(|deadline| MIN_DEADLINE <= *deadline)
+}
+
+/// The value of `coffer.dev/check-interval`.
+pub fn check_interval(text: &str) -> Option<Duration> {
+    duration::parse(text).filter(|interval| *interval <= MAX_CHECK_INTERVAL)
+}
+
+/// The percentage in `coffer.dev/refresh-at`.
+pub fn refresh_at(text: &str) -> Option<u32> {
+    text.strip_suffix('%')?.parse().ok().filter(|percent| (10..=90).contains(percent))
+}
+
+/// The value of `coffer.dev/restart-wave`.
+pub fn restart_wave(text: &str) -> Option<i32> {
+    text.trim().parse().ok()
+}
+
+/// The start of the `coffer.dev/restart-window` that is open at the Unix second `now`, or else of the next one.
+pub fn restart_window(text: &str, now: i64) -> Option<i64> {
+    let (schedule, length) = text.trim().rsplit_once(' ').filter(|_| text.len() <= MAX_WINDOW_BYTES)?;
+    let length = duration::parse(length).filter(|length| MIN_WINDOW <= *length)?;
+    // `@every` has no fixed start.
+    if schedule.starts_with("@every") {
+        return None;
+    }
+    next_start(schedule.trim_end(), now - i64::try_from(length.as_secs()).ok()?)
+}
+
+/// The namespace, the kind and the name in one item of `coffer.dev/acknowledged-holders`.
+pub fn acknowledged_holder(item: &str) -> Option<(Option<&str>, &str, &str)> {
+    let (start, name) = item.trim().split_once('/')?;
+    let (namespace, kind) =
+        start.split_once(':').map_or((None, start), |(namespace, kind)| (Some(namespace), kind));
+    let has_empty_part = namespace == Some("") || kind.is_empty() || name.is_empty();
+    (!has_empty_part && !kind.contains('*')).then_some((namespace, kind, name))
+}

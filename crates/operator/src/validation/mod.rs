@@ -1,0 +1,72 @@
+//! Validates a manifest with the operator's own rules, without a cluster. Pure.
+//!
+//! The webhook and the commands that read manifests share this module. It calls the parsers of the controllers, so an
+//! error here is one that the operator would report. No message quotes the value of an annotation.
+//!
+//! ```
+//! let manifest = serde_json::json!({
+//!     "kind": "ExternalSecret",
+//!     "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "true"}},
+//! });
+//! let problems = coffer_operator::validation::check_names(&manifest);
+//! assert_eq!(problems[0].to_string(), "the annotation coffer.dev/retire must be when-unused");
+//! ```
+
+mod names;
+
+use std::fmt;
+
+pub use self::names::check_names;
+
+/// What a problem means for its object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Severity {
+    /// The object is rejected, or does not do its work.
+    Error,
+    /// The object works, but probably not as its author has meant.
+    Warning,
+}
+
+/// One thing that is wrong with a manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// What it means for the object.
+    pub severity: Severity,
+    /// The keys and list indexes that lead to it.
+    pub path: Vec<String>,
+    /// What is wrong.
+    pub message: String,
+    /// What to do, unless the message says that.
+    pub remedy: Option<String>,
+}
+
+impl Problem {
+    /// An error at `path`.
+    pub fn error(path: &[&str], message: impl fmt::Display) -> Self {
+        let path = path.iter().map(|step| (*step).to_owned()).collect();
+        Self { severity: Severity::Error, path, message: message.to_string(), remedy: None }
+    }
+
+    /// A warning at `path`.
+    pub fn warning(path: &[&str], message: impl fmt::Display) -> Self {
+        Self { severity: Severity::Warning, ..Self::error(path, message) }
+    }
+
+    /// Adds what to do.
+    #[must_use]
+    pub fn with_remedy(self, remedy: impl fmt::Display) -> Self {
+        Self { remedy: Some(remedy.to_string()), ..self }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.remedy {
+            Some(remedy) => write!(formatter, "{}; {remedy}", self.message),
+            None => formatter.write_str(&self.message),
+        }
+    }
+}

@@ -4,6 +4,14 @@ use tonic::{Code, ConnectError, Status};
 
 use crate::kv::KvError;
 
+/// A learner rejects a call with this message before it executes anything. Its code differs between versions.
+const LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+/// Whether the member is a learner, which serves almost nothing until it is promoted.
+pub(super) fn is_from_learner(status: &Status) -> bool {
+    status.message().starts_with(LEARNER)
+}
+
 /// The deadline passed. Whether the call took effect is unknown.
 #[derive(Debug)]
 pub(super) enum CallError {
@@ -14,8 +22,18 @@ pub(super) enum CallError {
 }
 
 impl CallError {
+    /// Whether the request cannot have taken effect, so that even a write may go to another endpoint.
+    pub(super) fn had_no_effect(&self) -> bool {
+        self.not_sent() || matches!(self, Self::Status(status) if is_from_learner(status))
+    }
+
+    /// Whether the server knows the user, and does not allow it this call.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self, Self::Status(status) if status.code() == Code::PermissionDenied)
+    }
+
     /// Whether the request cannot have reached a server.
-    pub(super) fn not_sent(&self) -> bool {
+    fn not_sent(&self) -> bool {
         let Self::Status(status) = self else { return false };
         let mut source: Option<&(dyn std::error::Error + 'static)> = Some(status);
         while let Some(error) = source {
@@ -49,6 +67,7 @@ impl CallError {
             _ if text.starts_with("etcdserver: requested lease not found") => KvError::LeaseNotFound,
             _ if text.starts_with("etcdserver: request is too large") => KvError::TooLarge,
             _ if text.starts_with("etcdserver: request timed out") => KvError::Timeout,
+            _ if is_from_learner(status) => KvError::Unavailable(format!("{endpoint}: {text}")),
             // From the server's transport, before etcd measures the request.
             Code::ResourceExhausted if text.contains("larger than max") => KvError::TooLarge,
             Code::ResourceExhausted => KvError::Refused(text.to_owned()),

@@ -22,6 +22,7 @@ use tonic::{Code, ConnectError, Status};
 
 use super::EtcdConfig;
 use super::dial::{BoxError, Dialer};
+use super::error::is_from_learner;
 
 const TE: HeaderName = HeaderName::from_static("te");
 
@@ -83,8 +84,9 @@ impl Line {
     ) -> Result<Bytes, Status> {
         let body = framed(request)?;
         let result = self.exchange(self.sender().await?, path, body).await;
-        // A load balancer sends the next connection to a member that has a leader.
-        if result.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
+        // A load balancer sends the next connection to a member that votes and has a leader.
+        if result.as_ref().is_err_and(|status| status.code() == Code::Unavailable || is_from_learner(status))
+        {
             *self.open.lock() = None;
         }
         result

@@ -1,7 +1,8 @@
 //! The etcd engine: a client for clusters of version 3.4 to 3.6 and later.
 //!
 //! * Reads move on to the next endpoint when one does not answer. Writes do so only when the request
-//!   cannot have reached a server; otherwise the caller is told that the outcome is unknown.
+//!   cannot have reached a server, or a learner has rejected it; otherwise the caller is told that the
+//!   outcome is unknown.
 //! * Every call has a deadline on the injected clock. Connections send keepalives while in use, so a
 //!   watch over a dead connection ends with an error instead of staying silent.
 //! * A watch that breaks ends; whoever watches knows best where to start again.
@@ -173,7 +174,8 @@ impl EtcdKv {
         };
         let mut deadline = None;
         loop {
-            let responses = join_all(engine.endpoints.iter().map(|endpoint| engine.status(endpoint))).await;
+            let responses =
+                join_all(engine.endpoints.iter().map(|endpoint| engine.check_version(endpoint))).await;
             if let Some(first) = responses.iter().position(Result::is_ok) {
                 engine.preferred.store(first, Ordering::Relaxed);
                 return Ok(engine);
@@ -208,18 +210,24 @@ impl EtcdKv {
         }
     }
 
-    /// Asks one server for its version and size.
-    async fn status(&self, endpoint: &Endpoint) -> Result<wire::StatusResponse, KvError> {
+    /// Checks that one server responds, and records whether its version supports progress requests.
+    async fn check_version(&self, endpoint: &Endpoint) -> Result<(), KvError> {
         let call = endpoint
             .unary::<_, wire::StatusResponse>("/etcdserverpb.Maintenance/Status", wire::StatusRequest {});
-        let status = self.deadline(call).await.map_err(|error| match error.meaning(&endpoint.url) {
-            KvError::Timeout => KvError::Unavailable(format!("{}: timed out", endpoint.url)),
-            error => error,
-        })?;
-        if !version::supports_progress(&status.version) {
-            self.supports_progress.store(false, Ordering::Relaxed);
+        match self.deadline(call).await {
+            Ok(status) if version::supports_progress(&status.version) => {}
+            Ok(_) => self.supports_progress.store(false, Ordering::Relaxed),
+            // With authentication, etcd 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 show their status only to root.
+            // All of them support progress requests.
+            Err(error) if error.is_denial() => endpoint.known.store(true, Ordering::Relaxed),
+            Err(error) => {
+                return Err(match error.meaning(&endpoint.url) {
+                    KvError::Timeout => KvError::Unavailable(format!("{}: timed out", endpoint.url)),
+                    error => error,
+                });
+            }
         }
-        Ok(status)
+        Ok(())
     }
 
     /// Calls the endpoints in turn, from the one that answered last.
@@ -246,7 +254,7 @@ impl EtcdKv {
             let endpoint = &self.endpoints[number];
             if !endpoint.known.load(Ordering::Relaxed) {
                 // It may be of an older version than those known so far.
-                if let Err(error) = self.status(endpoint).await {
+                if let Err(error) = self.check_version(endpoint).await {
                     failures.push(error);
                     continue;
                 }
@@ -257,7 +265,7 @@ impl EtcdKv {
                     return Ok((answer, endpoint.url.clone()));
                 }
                 Err(error) => {
-                    let another = error.not_sent() || (repeat == Repeat::Safe && error.of_endpoint());
+                    let another = error.had_no_effect() || (repeat == Repeat::Safe && error.of_endpoint());
                     if error.of_endpoint() {
                         // Others start with the next one.
                         self.preferred.store((number + 1) % self.endpoints.len(), Ordering::Relaxed);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coffer_sim::clock::SimClock;
+use coffer_sim::mocks::{MockServer, Request, Response};
 use coffer_sim::peers::free_port;
 use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
 use coffer_store::kv::{Kv, KvError, Txn};
@@ -232,4 +233,42 @@ async fn endpoints_that_make_no_sense_are_named() {
         assert!(error.to_string().contains(expected), "{error} should say {expected:?}");
         assert_eq!(matches!(error, ConnectError::Unreachable(_)), endpoints == [dead.clone()]);
     }
+}
+
+/// A member that responds to `Status` with the first of these, and to every other call with the second.
+fn member(status: Response, other: Response) -> MockServer<impl coffer_sim::mocks::Mock> {
+    MockServer::https(move |request: &Request| {
+        Some(if request.path.ends_with("/Status") { status.clone() } else { other.clone() })
+    })
+}
+
+#[tokio::test]
+async fn writes_and_reads_pass_over_a_learner() {
+    let voter = Etcd::start().await;
+    // etcd 3.4 rejects a call as unavailable, and later versions as a failed precondition.
+    for code in [14, 9] {
+        let rejection = Response::grpc_error(code, "etcdserver: rpc not supported for learner");
+        let learner = member(Response::grpc(&()), rejection);
+        // Each new client starts with the learner.
+        let connect = async || {
+            let config = config(vec![learner.url().to_owned(), voter.url()]);
+            EtcdKv::connect(EtcdConfig { ca: Some(learner.ca_pem().into()), ..config })
+                .await
+                .expect("connects")
+        };
+        put(&connect().await, "/a", "1").await;
+        assert_eq!(connect().await.range(single("/a")).await.expect("read").items.len(), 1);
+        let rejected = learner.requests().iter().filter(|it| !it.request.path.ends_with("/Status")).count();
+        assert_eq!(rejected, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_user_who_may_not_read_the_status_connects() {
+    let server = member(Response::grpc_error(7, "etcdserver: permission denied"), Response::grpc(&()));
+    let config = EtcdConfig { ca: Some(server.ca_pem().into()), ..config(vec![server.url().to_owned()]) };
+    let kv = EtcdKv::connect(config).await.expect("connects");
+    kv.range(single("/a")).await.expect("read");
+    assert!(kv.supports_progress());
+    assert_eq!(server.requests().len(), 2, "the status is requested once");
 }

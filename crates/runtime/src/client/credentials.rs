@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::kubeconfig::User;
 use super::{Config, load};
 
-/// Token, certificate and CA files are read again after this time, as client-go does for tokens.
+/// The kubeconfig and its token, certificate and CA files are read again after this time, as client-go does for tokens.
 pub(super) const RELOAD: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]

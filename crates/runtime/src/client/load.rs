@@ -79,7 +79,10 @@ impl Sources {
             .ok_or_else(|| format!("it has no cluster {:?}", context.cluster))?;
         let user = find(&file.users, &context.user).map(|entry| entry.user.clone()).unwrap_or_default();
         user.validate()?;
-        self.config(cluster.cluster.clone(), user, &context.namespace)
+
+        let config = self.config(cluster.cluster.clone(), user, &context.namespace)?;
+        let origin = Self { context: Some(name.to_owned()), ..self.clone() };
+        Ok(Config { origin: Some(Arc::new(origin)), ..config })
     }
 
     pub(super) fn config(&self, cluster: Cluster, mut user: User, namespace: &str) -> Result<Config, String> {
@@ -109,6 +112,7 @@ impl Sources {
             proxies,
             interactive,
             requests: None,
+            origin: None,
         })
     }
 
@@ -137,6 +141,25 @@ impl Sources {
         let file = || std::fs::read_to_string(self.service_account_dir.join("namespace")).ok();
         let name = self.variable("POD_NAMESPACE").map(str::to_owned).or_else(file)?;
         Some(name.trim().to_owned()).filter(|name| !name.is_empty())
+    }
+}
+
+impl Config {
+    /// This configuration with the credentials and the CA that its kubeconfig has now. Tools such as kubeadm embed
+    /// them there, and renew them by rewriting the file.
+    ///
+    /// `None` if the file is gone or invalid, or if the context now leads to another server.
+    pub(super) fn renewed(&self) -> Option<Self> {
+        let origin = self.origin.as_ref()?;
+        // A pipe can be read only once, and opening it again would block.
+        if origin.paths().iter().any(|path| path.exists() && !path.is_file()) {
+            return None;
+        }
+        let current = origin.load().ok().filter(|current| current.cluster.server == self.cluster.server)?;
+
+        let Cluster { certificate_authority, certificate_authority_data, .. } = current.cluster;
+        let cluster = Cluster { certificate_authority, certificate_authority_data, ..self.cluster.clone() };
+        Some(Self { cluster, user: current.user, ..self.clone() })
     }
 }
 

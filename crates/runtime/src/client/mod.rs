@@ -3,6 +3,7 @@
 //! The `kube` crate provides the API on top. Its own loader and transport are not used: they put
 //! credentials into errors, never refresh some of them, and cannot notice a dead connection.
 
+mod addresses;
 mod credentials;
 mod exec;
 mod kubeconfig;
@@ -66,7 +67,7 @@ pub enum ConfigError {
 pub struct Config {
     /// The default namespace.
     pub namespace: String,
-    /// Whether a request is repeated when the server is busy.
+    /// Whether a request is repeated when the server is busy, and a GET when its connection breaks.
     pub retry: bool,
     /// Whether a request that is not a watch fails after a silence, by default of 40 seconds.
     pub deadline: bool,
@@ -77,6 +78,8 @@ pub struct Config {
     proxies: Arc<Proxies>,
     interactive: bool,
     requests: Option<Arc<Family>>,
+    /// Selects the same context again, for renewed credentials. `None` if they are not from a kubeconfig.
+    origin: Option<Arc<Sources>>,
 }
 
 impl Config {
@@ -112,7 +115,7 @@ impl Config {
         let mut server = self.server.clone();
         // Both fail only for URLs without a host.
         let _ = (server.set_username(""), server.set_password(None));
-        Self { server, user: User::default(), ..self.clone() }
+        Self { server, user: User::default(), origin: None, ..self.clone() }
     }
 
     /// The same credentials for another server of the cluster. `None` unless `url` is an HTTPS URL.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use coffer_http::tls::{Trust, client_config};
 use coffer_http::{HttpsError, Lifetime, Proxies, Tls};
 use parking_lot::Mutex;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
 use super::Config;
+use super::addresses::Resolver;
 
 /// Requests per connection. kube-apiserver allows 100 HTTP/2 streams, and more would wait behind watches.
 const STREAMS: usize = 80;
@@ -20,7 +20,7 @@ pub(super) struct Pool {
     pub(super) base: String,
     tls: rustls::ClientConfig,
     proxies: Arc<Proxies>,
-    dial: Option<Dial>,
+    pub(super) resolver: Resolver,
     connections: Mutex<Vec<Connection>>,
 }
 
@@ -49,7 +49,7 @@ impl Pool {
             trust = trust.with_server_name(name)?;
             // Gateways route by SNI, which reqwest takes from the URL.
             if direct && name.parse::<IpAddr>().is_err() && url.set_host(Some(name)).is_ok() {
-                dial = config.server.host_str().map(|host| Dial(format!("{host}:0")));
+                dial = config.server.host_str().map(str::to_owned);
                 proxies = Arc::default();
             }
         }
@@ -58,7 +58,7 @@ impl Pool {
             base: url.as_str().trim_end_matches('/').to_owned(),
             tls,
             proxies,
-            dial,
+            resolver: Resolver::of_host(dial),
             connections: Mutex::default(),
         })
     }
@@ -98,22 +98,7 @@ impl Pool {
     }
 
     fn builder(&self, tls: rustls::ClientConfig) -> reqwest::ClientBuilder {
-        let builder = coffer_http::client_builder(tls, self.proxies.clone());
-        match &self.dial {
-            Some(dial) => builder.dns_resolver(dial.clone()),
-            None => builder,
-        }
-    }
-}
-
-/// Resolves every name to the addresses of one host.
-#[derive(Clone)]
-struct Dial(String);
-
-impl Resolve for Dial {
-    fn resolve(&self, _: Name) -> Resolving {
-        let host = self.0.clone();
-        Box::pin(async move { Ok(Box::new(tokio::net::lookup_host(host).await?) as Addrs) })
+        coffer_http::client_builder(tls, self.proxies.clone()).dns_resolver(self.resolver.clone())
     }
 }
 
@@ -128,7 +113,7 @@ mod tests {
                 base: String::new(),
                 tls: client_config(Trust::insecure(), None).unwrap(),
                 proxies: Arc::default(),
-                dial: None,
+                resolver: Resolver::default(),
                 connections: Mutex::default(),
             };
             let client =

@@ -1,5 +1,7 @@
 //! Sends the `kube` client's requests, with current credentials, deadlines and retries.
 
+use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use coffer_types::time::Clock;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::header::{AUTHORIZATION, RETRY_AFTER, UPGRADE};
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use tokio::sync::Mutex;
@@ -22,10 +24,12 @@ use super::pool::{Connection, Pool};
 
 /// How long the server may be silent during a request. It ends slow writes itself after 34 s.
 pub(super) const DEADLINE: Duration = Duration::from_secs(40);
-/// Retries of a request to a busy server, as in client-go.
+/// Retries of a request to a busy server or over a broken connection, as in client-go.
 const RETRIES: u32 = 10;
 const FEW_RETRIES: u32 = 2;
 const LONGEST_RETRY_DELAY: u64 = 30;
+/// The pause before a GET is repeated whose connection broke, as in client-go.
+const BROKEN_CONNECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// Marks a request whose sender retries by itself. All [`RETRIES`] would hide a busy server from it for minutes.
 #[derive(Clone, Copy)]
@@ -44,6 +48,8 @@ pub(super) struct Transport {
 }
 
 struct Login {
+    /// What the credentials were loaded from. It outlasts a kubeconfig that has become invalid.
+    config: Config,
     credentials: Credentials,
     pool: Arc<Pool>,
     rejected: AtomicBool,
@@ -56,7 +62,7 @@ impl Login {
             Some(old) if old.credentials.tls == credentials.tls => old.pool.clone(),
             _ => Arc::new(Pool::new(config, &credentials.tls).map_err(|error| error.to_string())?),
         };
-        Ok(Self { credentials, pool, rejected: false.into() })
+        Ok(Self { config: config.clone(), credentials, pool, rejected: false.into() })
     }
 
     fn same_as(&self, other: &Self) -> bool {
@@ -84,7 +90,14 @@ impl Transport {
         let mut refreshed = false;
         loop {
             let login = self.login().await?;
-            let response = self.attempt(&login, &request).await?;
+            let response = match self.attempt(&login, &request).await {
+                Err(error) if 0 < retries && is_repeatable(&request) && is_broken_connection(&*error) => {
+                    retries -= 1;
+                    self.clock.sleep(BROKEN_CONNECTION_DELAY).await;
+                    continue;
+                }
+                result => result?,
+            };
             if response.status() == StatusCode::UNAUTHORIZED && !refreshed {
                 refreshed = true;
                 login.rejected.store(true, Ordering::Relaxed);
@@ -114,13 +127,19 @@ impl Transport {
     }
 
     async fn reload(&self, old: &Login) -> Result<Login, String> {
-        match Login::load(&self.config, &*self.clock, Some(old)).await {
+        let renewed = old.config.renewed();
+        match Login::load(renewed.as_ref().unwrap_or(&old.config), &*self.clock, Some(old)).await {
             // A certificate and its key are not replaced at the same instant.
             Err(error) if !old.credentials.from_plugin => {
                 tracing::warn!(error, "cannot reload the API credentials; keeping the previous ones");
                 let expires = self.clock.now().checked_add(RELOAD).ok();
                 let credentials = Credentials { expires, ..old.credentials.clone() };
-                Ok(Login { credentials, pool: old.pool.clone(), rejected: false.into() })
+                Ok(Login {
+                    config: old.config.clone(),
+                    credentials,
+                    pool: old.pool.clone(),
+                    rejected: false.into(),
+                })
             }
             other => other,
         }
@@ -136,8 +155,7 @@ impl Transport {
         let mut headers = request.headers().clone();
         headers.extend(self.impersonation.clone());
         headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
-        let mut query = request.uri().query().unwrap_or_default().split('&');
-        let watch = query.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"));
+        let watch = is_watch(request);
         let Connection { client, lifetime, .. } = if headers.contains_key(UPGRADE) {
             login.pool.upgrading_client(self.clock.monotonic())?
         } else {
@@ -152,6 +170,9 @@ impl Transport {
         }
         let mut received = received?;
         self.is_silent.store(false, Ordering::Relaxed);
+        if let Some(address) = received.remote_addr() {
+            login.pool.resolver.record_response(address);
+        }
         let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
         // They carry the connection of an upgrade.
         let extensions = std::mem::take(received.extensions_mut());
@@ -171,7 +192,7 @@ impl Transport {
         Ok(response)
     }
 
-    fn count(&self, method: &http::Method, status: Option<StatusCode>) {
+    fn count(&self, method: &Method, status: Option<StatusCode>) {
         let Config { requests: Some(requests), server, .. } = &self.config else { return };
         let port = server.port_or_known_default().unwrap_or_default();
         let host = format!("{}:{port}", server.host_str().unwrap_or_default());
@@ -195,6 +216,34 @@ impl Transport {
             }
         }
     }
+}
+
+fn is_watch(request: &Request<Bytes>) -> bool {
+    let mut query = request.uri().query().unwrap_or_default().split('&');
+    query.any(|pair| matches!(pair, "watch=true" | "watch=1" | "follow=true"))
+}
+
+/// Whether a request may be sent again although the server may have received it. An upgrade can start a command, and
+/// the sender of a watch starts it again by itself.
+fn is_repeatable(request: &Request<Bytes>) -> bool {
+    request.method() == Method::GET && !request.headers().contains_key(UPGRADE) && !is_watch(request)
+}
+
+/// Whether the peer reset or closed the connection, as a load balancer does when it has chosen a server that is down.
+fn is_broken_connection(error: &(dyn Error + 'static)) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+
+    let mut causes = std::iter::successors(Some(error), |&cause| match cause.downcast_ref::<io::Error>() {
+        // `source` skips the error that an I/O error wraps.
+        Some(wrapper) => Some(wrapper.get_ref()?),
+        None => cause.source(),
+    });
+    causes.any(|cause| {
+        if let Some(error) = cause.downcast_ref::<io::Error>() {
+            return matches!(error.kind(), ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof);
+        }
+        cause.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message)
+    })
 }
 
 /// client-go's rule: a 429 or 5xx is retried only if the server says when.

@@ -60,7 +60,11 @@ async fn client_certificate_files_are_reloaded() {
         Arc::new(Metrics { registry: Arc::default(), authorizer: None }),
         Default::default(),
     ));
-    let api = world.api(&cluster, "client-certificate: admin.crt, client-key: admin.key").await.unwrap();
+    world.write("config", &kubeconfig(&cluster, "client-certificate: admin.crt, client-key: admin.key"));
+    let mut config = world.sources(&["config"]).load().unwrap();
+    // A rejected certificate can look like a reset, and a retry would wait for the simulated clock.
+    config.retry = false;
+    let api = Api::new(config.connect(Arc::new(world.clock.clone())).await.unwrap());
     // The last step leaves a key that does not match: the previous pair stays in use.
     for (from, to, works) in
         [("admin.crt", "admin.crt", false), ("admin.key", "admin.key", true), ("sa.key", "admin.key", true)]
@@ -102,5 +106,65 @@ async fn a_proxy_page_proves_no_absence_and_retries_are_limited() {
         assert!(error.contains(&status.to_string()) && !error.contains("hunter2"), "{error}");
         assert_eq!(server.requests().len(), requests);
         assert_eq!(server.requests()[0].request.path, "/k8s/c-1/api/v1/namespaces/ns/secrets/db");
+    }
+}
+
+#[tokio::test]
+async fn credentials_in_a_kubeconfig_are_reloaded_while_its_context_keeps_the_server() {
+    let world = World::new();
+    let api = world.api(CLUSTER, "token: first").await.unwrap();
+    let other_context =
+        kubeconfig(CLUSTER, "token: third").replace("current-context: c", "current-context: d");
+    for (content, expected) in [
+        (kubeconfig(CLUSTER, "token: second"), "second"),
+        ("half a file: [".to_owned(), "second"),
+        (kubeconfig("server: 'https://127.0.0.1:1'", "token: foreign"), "second"),
+        (other_context, "third"),
+    ] {
+        world.write("config", &content);
+        world.clock.advance(Duration::from_secs(60));
+        assert_eq!(get(&api).await.unwrap()["token"], expected, "{content}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_get_is_repeated_after_its_connection_broke() {
+    // The method, the connections that break, whether they are reset or closed, and whether the request succeeds.
+    let cases = [
+        ("GET", 1, true, true),
+        ("GET", 10, false, true),
+        ("GET", 11, true, false),
+        ("POST", 1, true, false),
+    ];
+    for (method, broken, resets, succeeds) in cases {
+        let world = World::new();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        world.write("config", &kubeconfig(&format!("server: '{}'", listener.local_addr().unwrap()), ""));
+        let mut config = world.sources(&["config"]).load().unwrap();
+        config.deadline = false;
+        let client = config.connect(Arc::new(world.clock.clone())).await.unwrap();
+        let server = tokio::spawn(async move {
+            for number in 0.. {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                // Closing a socket that has unread bytes resets it.
+                let mut head = vec![stream.read_u8().await.unwrap()];
+                while (broken <= number || !resets) && !head.ends_with(b"\r\n\r\n") {
+                    head.push(stream.read_u8().await.unwrap());
+                }
+                if broken <= number {
+                    stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}").await.unwrap();
+                }
+            }
+        });
+
+        let request = http::Request::builder().method(method).uri("/").body(Vec::new()).unwrap();
+        let request = tokio::spawn(async move { client.request_text(request).await });
+        while !request.is_finished() {
+            tokio::task::yield_now().await;
+            world.clock.advance(Duration::from_secs(1));
+        }
+        let result = request.await.unwrap();
+        assert_eq!(result.is_ok(), succeeds, "{method} {broken}: {result:?}");
+        server.abort();
     }
 }

@@ -30,5 +30,6 @@ pub mod outage;
 pub mod pages;
 pub mod queue;
 pub mod random;
+pub mod reload;
 pub mod serve;
 pub mod site;

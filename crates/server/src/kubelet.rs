@@ -1,7 +1,10 @@
 //! What the server asks kubelets: the logs of containers, and streams into them.
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use coffer_http::tls::{Trust, client_config};
+use coffer_runtime::reload::Reloading;
 use coffer_types::Value;
 use http::{HeaderMap, Method, Request};
 use http_body_util::Empty;
@@ -25,9 +28,11 @@ pub enum KubeletError {
     Authority(String),
 }
 
+type HttpsClient = Client<HttpsConnector<HttpConnector>, Empty<Bytes>>;
+
 /// A client of all kubelets.
 pub struct Kubelets {
-    client: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    client: Reloading<HttpsClient>,
     /// `--kubelet-preferred-address-types`.
     address_types: Vec<String>,
 }
@@ -43,9 +48,7 @@ impl Kubelets {
         authority: &[u8],
         address_types: Vec<String>,
     ) -> Result<Self, KubeletError> {
-        let trust = Trust::new(Some(authority))
-            .map_err(|_| KubeletError::Authority("it contains no PEM certificate".to_owned()))?;
-        Self::trusting(trust, certificate, key, address_types)
+        Ok(Self { client: Reloading::fixed(client(certificate, key, Some(authority))?), address_types })
     }
 
     /// Accepts any kubelet certificate, as kube-apiserver does without `--kubelet-certificate-authority`.
@@ -57,19 +60,19 @@ impl Kubelets {
         key: &[u8],
         address_types: Vec<String>,
     ) -> Result<Self, KubeletError> {
-        Self::trusting(Trust::insecure(), certificate, key, address_types)
+        Ok(Self { client: Reloading::fixed(client(certificate, key, None)?), address_types })
     }
 
-    fn trusting(
-        trust: Trust,
-        certificate: &[u8],
-        key: &[u8],
-        address_types: Vec<String>,
-    ) -> Result<Self, KubeletError> {
-        let tls = client_config(trust, Some((certificate, key)))
-            .map_err(|error| KubeletError::Client(error.to_string()))?;
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), address_types })
+    /// Uses the files from which this client was created whenever they change. Without an `authority`, it then accepts
+    /// any kubelet certificate.
+    #[must_use]
+    pub fn reloading(self, certificate: PathBuf, key: PathBuf, authority: Option<PathBuf>) -> Self {
+        let paths = [certificate, key].into_iter().chain(authority).collect();
+        let client = Reloading::new(self.client.current(), paths, |contents| {
+            let authority = contents.get(2).map(|pem| pem.expose());
+            client(contents[0].expose(), contents[1].expose(), authority).map_err(|error| error.to_string())
+        });
+        Self { client, ..self }
     }
 
     /// Where a node's kubelet listens.
@@ -109,7 +112,7 @@ impl Kubelets {
         let request = Request::builder().method(method).uri(&url).body(Empty::new());
         let mut request = request.map_err(|_| failed("the address is not valid"))?;
         *request.headers_mut() = headers;
-        self.client.request(request).await.map_err(|error| {
+        self.client.current().request(request).await.map_err(|error| {
             let mut cause: &dyn std::error::Error = &error;
             while let Some(deeper) = cause.source() {
                 cause = deeper;
@@ -117,4 +120,16 @@ impl Kubelets {
             failed(&cause.to_string())
         })
     }
+}
+
+fn client(certificate: &[u8], key: &[u8], authority: Option<&[u8]>) -> Result<HttpsClient, KubeletError> {
+    let trust = match authority {
+        Some(pem) => Trust::new(Some(pem))
+            .map_err(|_| KubeletError::Authority("it contains no PEM certificate".to_owned()))?,
+        None => Trust::insecure(),
+    };
+    let tls = client_config(trust, Some((certificate, key)))
+        .map_err(|error| KubeletError::Client(error.to_string()))?;
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
+    Ok(Client::builder(TokioExecutor::new()).build(connector))
 }

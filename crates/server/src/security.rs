@@ -235,7 +235,7 @@ fn authenticator(
     random: &dyn Random,
 ) -> Result<Authn, SecurityError> {
     let clock = verifier.clock.clone();
-    let mut tokens = token_authenticators(config, config.audiences(), Arc::new(verifier))?;
+    let mut tokens = token_authenticators(config, access, config.audiences(), Arc::new(verifier))?;
     tokens.extend(access.token_authenticators());
     let tokens = TokenCache::new(Arc::new(TokenUnion(tokens)), clock.clone(), random)?;
     let x509 = config.client_ca.as_deref().map(|pem| X509::new(pem, clock)).transpose()?;
@@ -264,11 +264,14 @@ fn verification_keys(signing: &SigningKey, pems: &[Vec<u8>]) -> Result<Vec<Publi
 /// Upstream's order: token file, legacy service account tokens, bound ones, bootstrap tokens.
 fn token_authenticators(
     config: &SecurityConfig,
+    access: &Access,
     api_audiences: &[String],
     verifier: Arc<Verifier>,
 ) -> Result<Vec<Arc<dyn TokenAuthenticator>>, SecurityError> {
     let mut authenticators: Vec<Arc<dyn TokenAuthenticator>> = Vec::new();
-    if let Some((path, text)) = &config.token_file {
+    if let Some(tokens) = &access.static_tokens {
+        authenticators.push(Arc::new(tokens.clone()));
+    } else if let Some((path, text)) = &config.token_file {
         let file = TokenFile::parse(path, text, api_audiences.to_vec()).map_err(SecurityError::TokenFile)?;
         authenticators.push(Arc::new(file));
     }

@@ -189,12 +189,13 @@ fn refused(flags: &Apiserver, error: Error) -> Failure {
 
 /// Who asks kubelets for logs, if that is wanted.
 fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
-    let (Some(certificate), Some(key)) = (&flags.kubelet_client_certificate, &flags.kubelet_client_key)
+    let (Some(certificate_file), Some(key_file)) =
+        (&flags.kubelet_client_certificate, &flags.kubelet_client_key)
     else {
         return Ok(None);
     };
-    let certificate = read_for("--kubelet-client-certificate", certificate)?;
-    let key = SecretBytes::new(read_for("--kubelet-client-key", key)?);
+    let certificate = read_for("--kubelet-client-certificate", certificate_file)?;
+    let key = SecretBytes::new(read_for("--kubelet-client-key", key_file)?);
     let address_types = flags.kubelet_preferred_address_types.clone();
     let made = match &flags.kubelet_certificate_authority {
         Some(file) => {
@@ -206,6 +207,9 @@ fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
             Kubelets::unverified(&certificate, key.expose(), address_types)
         }
     };
+    let authority_file = flags.kubelet_certificate_authority.clone();
+    let made =
+        made.map(|kubelets| kubelets.reloading(certificate_file.clone(), key_file.clone(), authority_file));
     made.map(Some).map_err(|error| {
         Failure::problem(error).next("the three files of --kubelet-client-certificate, --kubelet-client-key and --kubelet-certificate-authority must contain PEM")
     })

@@ -69,6 +69,14 @@ pub(crate) async fn load(
             .await
             .map_err(Failure::problem)?;
     }
+    if let Some(file) = watch("--token-auth-file", regular(flags.token_auth_file.as_deref())).await? {
+        let path = file.name.clone();
+        access.reload_tokens(file, security).map_err(|error| {
+            Failure::problem(SecurityError::TokenFile(error)).next(format!(
+                "the lines of --token-auth-file {path} must be: token,user,uid,\"group,group\""
+            ))
+        })?;
+    }
     let clients = authority("--client-ca-file", flags.client_ca_file.as_deref(), clock).await?;
     access.set_authorities(clients, front_proxy(proxy, clock).await?).map_err(Failure::usage)?;
     Ok(access)
@@ -144,7 +152,16 @@ async fn issuers(
     if config.anonymous.is_some() && flags.anonymous_auth.is_some() {
         return Err(Failure::usage(ANONYMOUS));
     }
-    access.set_authentication(config, file, security, services).map_err(Failure::problem)
+    access.set_authentication(config, file, security, services).map_err(Failure::problem)?;
+    if let Some(file) = watch("--oidc-ca-file", regular(flags.oidc.oidc_ca_file.as_deref())).await? {
+        access.reload_oidc_ca(oidc, file, security, services);
+    }
+    Ok(())
+}
+
+/// A pipe can be read only once, so it is not reloaded.
+fn regular(path: Option<&Path>) -> Option<&Path> {
+    path.filter(|path| path.is_file())
 }
 
 fn oidc(flags: Oidc) -> Result<OidcFlags, Failure> {

@@ -57,12 +57,11 @@ impl Server {
             None => serving(&KeyPair::generate("system:nodes", node_ip)?)?,
         };
         certificate.reload()?;
-        let read = |path| std::fs::read(path).map_err(|error| format!("clientCAFile: {error}"));
-        let clients = file.client_ca_file.as_ref().map(read).transpose()?;
+        let clients = file.client_ca_file.as_deref().map(tls::Clients::from_file).transpose()?;
         if clients.is_none() {
             tracing::warn!("kubectl logs and exec need authentication.x509.clientCAFile in --config");
         }
-        Self::listen(address, certificate, clients.as_deref()).await
+        Self::listen(address, certificate, clients).await
     }
 
     /// Listens on a free port for an API server in this process. Returns the server with its certificate, and the
@@ -70,15 +69,19 @@ impl Server {
     pub async fn private(node_ip: IpAddr) -> Result<(Self, String, KeyPair), String> {
         let (own, client) =
             (KeyPair::generate("system:nodes", node_ip)?, KeyPair::generate("system:masters", node_ip)?);
-        let server =
-            Self::listen((node_ip, 0).into(), serving(&own)?, Some(client.certificate.as_bytes())).await?;
+        let server = Self::listen(
+            (node_ip, 0).into(),
+            serving(&own)?,
+            Some(tls::Clients::fixed(client.certificate.as_bytes())?),
+        )
+        .await?;
         Ok((server, own.certificate, client))
     }
 
     async fn listen(
         address: SocketAddr,
         certificate: Certificate,
-        clients: Option<&[u8]>,
+        clients: Option<tls::Clients>,
     ) -> Result<Self, String> {
         let listener = TcpListener::bind(address)
             .await

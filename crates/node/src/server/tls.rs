@@ -1,9 +1,11 @@
 //! The server's certificate and the verification of its clients'.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use coffer_http::tls::{self, Bundle, Usage};
+use coffer_runtime::reload::Reloading;
 use coffer_runtime::serve::Certificate;
 use coffer_types::SecretBytes;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -34,21 +36,37 @@ impl KeyPair {
     }
 }
 
-/// A client may omit its certificate, but one that it presents must chain to the PEM bundle `clients`.
-pub(super) fn acceptor(certificate: Certificate, clients: Option<&[u8]>) -> Result<TlsAcceptor, String> {
+/// A client may omit its certificate, but one that it presents must chain to the CA of `clients`.
+pub(super) fn acceptor(certificate: Certificate, clients: Option<Clients>) -> Result<TlsAcceptor, String> {
     let builder =
         ServerConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
-    let builder =
-        match clients.map(Bundle::from_pem).transpose().map_err(|error| format!("clientCAFile: {error}"))? {
-            Some(bundle) => builder.with_client_cert_verifier(Arc::new(Clients(bundle))),
-            None => builder.with_no_client_auth(),
-        };
+    let builder = match clients {
+        Some(clients) => builder.with_client_cert_verifier(Arc::new(clients)),
+        None => builder.with_no_client_auth(),
+    };
     Ok(Arc::new(builder.with_cert_resolver(Arc::new(certificate))).into())
 }
 
+/// The CA of the server's clients.
 #[derive(Debug)]
-struct Clients(Bundle);
+pub(super) struct Clients(Reloading<Arc<Bundle>>);
+
+impl Clients {
+    pub(super) fn fixed(pem: &[u8]) -> Result<Self, String> {
+        Ok(Self(Reloading::fixed(bundle(pem)?)))
+    }
+
+    /// Uses the file's present content at each handshake.
+    pub(super) fn from_file(path: &Path) -> Result<Self, String> {
+        let first = bundle(&std::fs::read(path).map_err(|error| format!("clientCAFile: {error}"))?)?;
+        Ok(Self(Reloading::new(first, vec![path.to_owned()], |contents| bundle(contents[0].expose()))))
+    }
+}
+
+fn bundle(pem: &[u8]) -> Result<Arc<Bundle>, String> {
+    Bundle::from_pem(pem).map(Arc::new).map_err(|error| format!("clientCAFile: {error}"))
+}
 
 impl ClientCertVerifier for Clients {
     fn verify_client_cert(
@@ -57,7 +75,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.0.verify(leaf, intermediates, Usage::Client, now);
+        let verified = self.0.current().verify(leaf, intermediates, Usage::Client, now);
         verified.map(|()| ClientCertVerified::assertion()).map_err(|error| Error::General(error.to_string()))
     }
 

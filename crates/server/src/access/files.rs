@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use coffer_config::authentication::{self, AuthenticationConfiguration};
+use coffer_config::authentication::{self, AuthenticationConfiguration, OidcFlags};
 use coffer_config::authorization::{self, AuthorizationConfiguration};
+use coffer_http::tls::Bundle;
 
 use super::reload::Target;
 use super::{Services, Stat};
-use crate::authn::{FrontProxy, JwtIssuers, X509};
+use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenFile, TokenUser, X509};
 use crate::authz::{Abac, Authorizers};
 
 pub(super) struct AuthorizationFile {
@@ -48,6 +49,58 @@ impl Target for AuthenticationFile {
         issuers.check().await?;
         self.current.store(Arc::new(issuers));
         Ok(())
+    }
+}
+
+/// `--oidc-ca-file`.
+pub(super) struct OidcCaFile {
+    pub(super) flags: OidcFlags,
+    pub(super) current: Arc<ArcSwap<JwtIssuers>>,
+    pub(super) audiences: Vec<String>,
+    pub(super) services: Services,
+}
+
+#[async_trait]
+impl Target for OidcCaFile {
+    async fn apply(&self, content: &[u8]) -> Result<(), String> {
+        // Without a bundle, the issuer would be verified with the system's roots.
+        Bundle::from_pem(content).map_err(|_| "it contains no PEM certificate")?;
+        let certificate_authority = String::from_utf8_lossy(content).into_owned();
+        let flags = OidcFlags { certificate_authority, ..self.flags.clone() };
+        let config = flags.configuration(&[]).map_err(|error| error.to_string())?;
+
+        let issuers = JwtIssuers::new(&config.jwt, self.audiences.clone(), &self.services)?;
+        issuers.check().await?;
+        self.current.store(Arc::new(issuers));
+        Ok(())
+    }
+}
+
+/// `--token-auth-file`. Clones share the tokens.
+#[derive(Clone)]
+pub(crate) struct StaticTokens {
+    pub(super) path: String,
+    pub(super) current: Arc<ArcSwap<TokenFile>>,
+    pub(super) audiences: Vec<String>,
+}
+
+#[async_trait]
+impl Target for StaticTokens {
+    async fn apply(&self, content: &[u8]) -> Result<(), String> {
+        let text = str::from_utf8(content).map_err(|_| "it is not text")?;
+        self.current.store(Arc::new(TokenFile::parse(&self.path, text, self.audiences.clone())?));
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl TokenAuthenticator for StaticTokens {
+    async fn authenticate(
+        &self,
+        token: &str,
+        audiences: Option<&[String]>,
+    ) -> Result<Option<TokenUser>, String> {
+        self.current.load_full().authenticate(token, audiences).await
     }
 }
 

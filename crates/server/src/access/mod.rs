@@ -9,16 +9,18 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 pub use coffer_auth::outbound::Services;
-use coffer_config::authentication::{Anonymous, AuthenticationConfiguration};
+use coffer_config::authentication::{Anonymous, AuthenticationConfiguration, OidcFlags};
 use coffer_config::authorization::AuthorizationConfiguration;
 use coffer_types::Status;
 use coffer_types::time::Clock;
 use futures::future::join_all;
 
-use self::files::{AuthenticationFile, AuthorizationFile, CaFile};
+use self::files::{AuthenticationFile, AuthorizationFile, CaFile, OidcCaFile, StaticTokens};
 pub use self::reload::LoadedFile;
 use self::reload::{AUTHENTICATION_METRICS, AUTHORIZATION_METRICS, Reloader};
-use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenCache, TokenWebhook, X509, trust};
+use crate::authn::{
+    FrontProxy, JwtIssuers, TokenAuthenticator, TokenCache, TokenFile, TokenWebhook, X509, trust,
+};
 use crate::authz::{Abac, Authorizers};
 use crate::controllers::root_ca::Verifies;
 use crate::ports::Objects;
@@ -52,6 +54,7 @@ pub struct Access {
     pub(crate) client_ca: Option<Arc<X509>>,
     pub(crate) front_proxy: Option<FrontProxy>,
     pub(crate) verifies_server: Option<Verifies>,
+    pub(crate) static_tokens: Option<StaticTokens>,
     issuers: Option<Arc<ArcSwap<JwtIssuers>>>,
     token_webhook: Option<Arc<dyn TokenAuthenticator>>,
     reloaders: Vec<Reloader>,
@@ -96,6 +99,36 @@ impl Access {
                 AuthenticationFile { initial, current, reserved, audiences, services: services.clone() };
             self.reloaders.push(Reloader::new(file, target).with_metrics(AUTHENTICATION_METRICS, services));
         }
+        Ok(())
+    }
+
+    /// Reloads the CA of the issuer that `flags` describe. Call it after [`Self::set_authentication`].
+    pub fn reload_oidc_ca(
+        &mut self,
+        flags: OidcFlags,
+        file: LoadedFile,
+        security: &SecurityConfig,
+        services: &Services,
+    ) {
+        let Some(current) = self.issuers.clone() else { return };
+        let audiences = security.audiences().to_vec();
+        let target = OidcCaFile { flags, current, audiences, services: services.clone() };
+        self.reloaders.push(Reloader::new(file, target));
+    }
+
+    /// Takes the static tokens from `file` instead of [`SecurityConfig::token_file`], and reloads it.
+    pub fn reload_tokens(&mut self, file: LoadedFile, security: &SecurityConfig) -> Result<(), String> {
+        let audiences = security.audiences().to_vec();
+        let text = String::from_utf8_lossy(file.content.expose());
+        let initial = TokenFile::parse(&file.name, &text, audiences.clone())?;
+
+        let tokens = StaticTokens {
+            path: file.name.clone(),
+            current: Arc::new(ArcSwap::from_pointee(initial)),
+            audiences,
+        };
+        self.static_tokens = Some(tokens.clone());
+        self.reloaders.push(Reloader::new(file, tokens));
         Ok(())
     }
 

@@ -131,6 +131,30 @@ fn a_replaced_client_ca_applies_to_open_connections() {
     until("the recovery", || server.coffer()?.log().find("valid again"));
 }
 
+#[test]
+fn the_token_file_and_the_ca_of_an_issuer_are_reloaded() {
+    let (files, issuer) = (Files::new(), MockIssuer::start());
+    let foreign = Pki::create(&files.0.path().join("foreign"));
+    let flags = [
+        files.flag("oidc-ca-file", read(&foreign, "ca.crt")),
+        format!("--oidc-issuer-url={}", issuer.url("plain")),
+        "--oidc-client-id=cluster".to_owned(),
+    ];
+    let mut server = Server::start(Side::Coffer, &files, &flags);
+    let clients = ["added", &issuer.token("plain", &json!({}))].map(|token| server.user(token));
+    let accepted = || clients.each_ref().map(|client| client.whoami() != 401);
+    assert_eq!(accepted(), [false, false]);
+
+    files.write("token-auth-file", "damaged");
+    until("the error", || server.coffer()?.log().find("cannot reload the file"));
+    assert_ne!(server.user("bob").whoami(), 401);
+
+    files.write("token-auth-file", "added,new,new-uid\n");
+    files.write("oidc-ca-file", issuer.0.ca_pem());
+    until("both files", || (accepted() == [true, true]).then_some(()));
+    until("the revocation", || (server.user("ann").whoami() == 401).then_some(()));
+}
+
 fn deciding_file(client: &Client) -> usize {
     let (code, status) = client.get(SECRETS);
     assert_eq!(code, 403, "{status}");

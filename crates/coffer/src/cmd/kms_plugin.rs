@@ -140,7 +140,10 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         }
         None => Transit::new(config).map_err(|error| invalid_transit(error, "--transit-token-file")),
     };
-    Ok(Arc::new(transit?))
+    Ok(Arc::new(match flags.transit_ca_file.clone() {
+        Some(file) => transit?.reloading_authority(file),
+        None => transit?,
+    }))
 }
 
 fn invalid_transit(error: TransitError, file_flags: &str) -> Failure {

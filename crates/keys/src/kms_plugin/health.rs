@@ -19,6 +19,8 @@ const INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long `Status` waits for its check. By default, an API server waits three seconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many checks must find the write key missing before the API servers are made to stop writing.
+const MISSING_KEY_CHECKS: u32 = 2;
 /// What a check encrypts. It has the size of an API server's seed.
 const PROBE: &[u8; 32] = b"coffer kms-plugin: health check.";
 
@@ -36,6 +38,8 @@ struct State {
     started: Duration,
     /// The last ID of a write key that worked.
     key_id: String,
+    /// How many checks have found the write key missing since the last one passed.
+    missing_key_checks: u32,
     /// The probe under the write key. It is decrypted once more when that key changes.
     witness: Option<KmsEncrypted>,
     /// Whether a write key was replaced and did not decrypt afterwards. Only a restart clears this, because
@@ -51,6 +55,16 @@ impl Monitor {
     /// The last ID of a write key that worked; empty if none has.
     pub(super) fn key_id(&self) -> String {
         self.state.lock().key_id.clone()
+    }
+
+    /// The key ID with which `Status` reports a failure.
+    ///
+    /// kube-apiserver keeps writing with its cached seed for as long as it gets that seed's key ID, however unhealthy
+    /// the plugin is. That bridges an outage. But under a key that is gone, those values would be lost at its next
+    /// restart, so the ID is then left out.
+    pub(super) fn key_id_while_unhealthy(&self) -> String {
+        let state = self.state.lock();
+        if state.missing_key_checks < MISSING_KEY_CHECKS { state.key_id.clone() } else { String::new() }
     }
 
     /// Encrypts and decrypts a value, and returns the ID of the write key. It logs changes after the first check.
@@ -69,6 +83,13 @@ impl Monitor {
             return result;
         }
         state.started = started;
+        match &result {
+            Ok(_) => state.missing_key_checks = 0,
+            Err(BackendError::NoSuchKey(_)) => {
+                state.missing_key_checks = state.missing_key_checks.saturating_add(1)
+            }
+            Err(_) => {}
+        }
         let verdict = result.clone().map(|key_id| state.key_id = key_id);
         if state.result.as_ref().is_some_and(|last| *last != verdict) {
             match &result {

@@ -239,7 +239,7 @@ impl Plugin {
     async fn status(self, _: StatusRequest) -> Result<StatusResponse, Status> {
         let (healthz, key_id) = match self.count("Status", self.monitor.status().await) {
             Ok(key_id) => (WELL.to_owned(), key_id),
-            Err(error) => (error.to_string(), self.monitor.key_id()),
+            Err(error) => (error.to_string(), self.monitor.key_id_while_unhealthy()),
         };
         Ok(StatusResponse { version: VERSION.to_owned(), healthz, key_id })
     }

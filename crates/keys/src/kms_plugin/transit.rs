@@ -18,6 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_crypto::kms::{Annotations, KmsEncrypted};
 use coffer_http::{HttpsError, Network as _, Proxies, SystemNetwork, Tls, redact_url};
+use coffer_runtime::reload::Reloading;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use serde_json::{Value, json};
@@ -73,6 +74,7 @@ pub enum TransitError {
 /// The backend.
 pub struct Transit {
     session: Session,
+    network: Arc<SystemNetwork>,
     mount: String,
     key: String,
 }
@@ -90,6 +92,18 @@ impl Transit {
         Self::with_source(config, Source::AppRole(role))
     }
 
+    /// Trusts the CA in `file` whenever that changes. [`TransitConfig::authority`] is its first content.
+    #[must_use]
+    pub fn reloading_authority(mut self, file: PathBuf) -> Self {
+        let network = self.network.clone();
+        let transport = &mut self.session.client.transport;
+        *transport = Reloading::new(transport.current(), vec![file], move |contents| {
+            let tls = Tls { authority: Some(contents[0].expose().to_vec()), identity: None };
+            network.transport(tls.into()).map_err(|error| error.to_string())
+        });
+        self
+    }
+
     fn with_source(config: TransitConfig, source: Source) -> Result<Self, TransitError> {
         if !config.address.starts_with("http://") && !config.address.starts_with("https://") {
             return Err(TransitError::Address(redact_url(&config.address)));
@@ -98,14 +112,14 @@ impl Transit {
         check_name("key", &config.key)?;
 
         let tls = Tls { authority: config.authority, identity: None };
-        let network = SystemNetwork::new(config.proxies, config.clock.clone());
+        let network = Arc::new(SystemNetwork::new(config.proxies, config.clock.clone()));
         let client = Client {
-            transport: network.transport(tls.into()).map_err(TransitError::Tls)?,
+            transport: Reloading::fixed(network.transport(tls.into()).map_err(TransitError::Tls)?),
             address: config.address.trim_end_matches('/').to_owned(),
             namespace: config.namespace,
         };
         let session = Session::new(client, source, config.clock).map_err(TransitError::Token)?;
-        Ok(Self { session, mount: config.mount.trim_matches('/').to_owned(), key: config.key })
+        Ok(Self { session, network, mount: config.mount.trim_matches('/').to_owned(), key: config.key })
     }
 
     /// The newest version of the key, and the name of any version.

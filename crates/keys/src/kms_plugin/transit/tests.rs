@@ -7,6 +7,8 @@ use coffer_http::Answer;
 use coffer_runtime::health::Health;
 use coffer_runtime::metrics::Registry;
 use coffer_sim::SimClock;
+use coffer_sim::mocks::{self, MockServer};
+use coffer_sim::peers::Pki;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::Request;
@@ -16,6 +18,8 @@ use super::*;
 use crate::kms_plugin::health::Monitor;
 
 const HOUR: u64 = 3600;
+/// The error of a fault that a proxy reports, in a format of its own.
+const PROXY: &str = "proxy";
 const END: &str = r#"coffer_kms_token_end_timestamp_seconds{key="transit/k/v1/0"}"#;
 
 /// Times are in seconds.
@@ -95,6 +99,7 @@ impl coffer_http::Transport for Server {
         let (status, body) = match response {
             Ok(body) => (200, body),
             Err((0, _)) => std::future::pending().await,
+            Err((status, PROXY)) => (status, json!({"message": "no route"})),
             Err((status, error)) => (status, json!({"errors": [error]})),
         };
         Ok(Answer { status, headers: Default::default(), body: SecretBytes::new(body.to_string().into()) })
@@ -127,10 +132,12 @@ impl World {
         model.clock.set_wall(Timestamp::UNIX_EPOCH);
         let clock = Arc::new(model.clock.clone());
         let server = Arc::new(Mutex::new(model));
-        let transport = Arc::new(Server(server.clone()));
+        let transport = Reloading::fixed(Arc::new(Server(server.clone())) as Arc<dyn coffer_http::Transport>);
         let client = Client { transport, address: "http://bao.invalid".to_owned(), namespace: None };
         let session = Session::new(client, source, clock.clone()).expect("readable");
-        let transit = Arc::new(Transit { session, mount: "transit".to_owned(), key: "k".to_owned() });
+        let network = Arc::new(SystemNetwork::new(Proxies::default(), clock.clone()));
+        let transit =
+            Arc::new(Transit { session, network, mount: "transit".to_owned(), key: "k".to_owned() });
         let monitor = Arc::new(Monitor::new(transit.clone(), clock));
         let metrics = Registry::default();
         let health = monitor.export(&metrics);
@@ -191,6 +198,32 @@ fn each_fault_fails_the_check_with_its_cause_and_ends_by_itself() {
         world.server.lock().fault = None;
         world.pass(16);
         assert!(world.health.failing().is_empty(), "{fault:?}");
+    }
+}
+
+#[test]
+fn the_key_id_is_withdrawn_only_after_the_server_has_twice_said_that_the_key_is_gone() {
+    for (fault, is_withdrawn) in
+        [(("/keys/", 404, ""), true), (("/", 404, PROXY), false), (("/", 503, "Vault is sealed"), false)]
+    {
+        let world = World::with_app_role();
+        world.server.lock().fault = Some(fault);
+        for expected in [false, is_withdrawn] {
+            world.check().expect_err("a fault");
+            assert_eq!(world.monitor.key_id_while_unhealthy().is_empty(), expected, "{fault:?}");
+        }
+
+        world.server.lock().fault = Some(("/", 503, ""));
+        world.check().expect_err("an outage");
+        assert_eq!(
+            world.monitor.key_id_while_unhealthy().is_empty(),
+            is_withdrawn,
+            "an outage brings no key back"
+        );
+
+        world.server.lock().fault = None;
+        world.check().expect("restored");
+        assert_eq!(world.monitor.key_id_while_unhealthy(), "transit/k/v1/0");
     }
 }
 
@@ -296,4 +329,66 @@ fn the_end_of_a_token_in_a_file_shows_until_a_valid_one_replaces_it() {
         assert!(world.token_end().is_none_or(|end| HOUR < end));
         assert_eq!(world.server.lock().expired_uses, 0);
     }
+}
+
+/// A backend with real connections to `address`, which trusts the CA in the file `ca` of `directory`.
+fn connect(address: &str, directory: &std::path::Path) -> Transit {
+    let [token_file, ca_file] = ["token", "ca"].map(|name| directory.join(name));
+    std::fs::write(&token_file, "made-up").expect("written");
+    let config = TransitConfig {
+        address: address.to_owned(),
+        mount: "transit".to_owned(),
+        key: "k".to_owned(),
+        namespace: None,
+        token_file,
+        authority: Some(std::fs::read(&ca_file).expect("a CA")),
+        proxies: Proxies::default(),
+        clock: Arc::new(SimClock::default()),
+    };
+    Transit::new(config).expect("valid").reloading_authority(ca_file)
+}
+
+fn active_server(request: &mocks::Request) -> Option<mocks::Response> {
+    let key = json!({"data": {"latest_version": 1, "keys": {"1": 0}}});
+    (request.header("x-vault-token") == "made-up").then(|| mocks::Response::json(200, &key))
+}
+
+#[tokio::test]
+async fn one_redirect_of_a_standby_is_followed_unless_it_drops_tls() {
+    let standby_of = |url: &str| {
+        let url = url.to_owned();
+        move |request: &mocks::Request| {
+            Some(mocks::Response::new(307, "").header("location", &format!("{url}{}", request.path)))
+        }
+    };
+    let (plain, secure) = (MockServer::http(active_server), MockServer::https(active_server));
+    let standby = MockServer::https(standby_of(secure.url()));
+    let cases = [
+        (MockServer::https(standby_of(secure.url())), true),
+        (MockServer::http(standby_of(plain.url())), true),
+        (MockServer::https(standby_of(plain.url())), false),
+        (MockServer::https(standby_of(standby.url())), false),
+    ];
+    for (server, is_followed) in cases {
+        let directory = tempfile::tempdir().expect("a directory");
+        let bundle = [server.ca_pem(), secure.ca_pem(), standby.ca_pem()].concat();
+        std::fs::write(directory.path().join("ca"), bundle).expect("written");
+        match connect(server.url(), directory.path()).current_key_id().await {
+            Ok(key_id) => assert!(is_followed && key_id == "transit/k/v1/0"),
+            Err(error) => assert!(!is_followed && error.to_string().contains("redirect"), "{error}"),
+        }
+    }
+    assert_eq!(plain.requests().len(), 1, "no token went from HTTPS to HTTP");
+}
+
+#[tokio::test]
+async fn a_new_ca_is_trusted_without_a_restart() {
+    let (server, directory) = (MockServer::https(active_server), tempfile::tempdir().expect("a directory"));
+    let ca_file = directory.path().join("ca");
+    std::fs::copy(Pki::create(&directory.path().join("old")).path("ca.crt"), &ca_file).expect("copied");
+    let transit = connect(server.url(), directory.path());
+    transit.current_key_id().await.expect_err("an unknown issuer");
+
+    std::fs::write(&ca_file, server.ca_pem()).expect("written");
+    transit.current_key_id().await.expect("trusted");
 }

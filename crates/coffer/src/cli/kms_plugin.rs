@@ -25,7 +25,7 @@ pub(crate) struct KmsPlugin {
     #[arg(long, value_name = "ADDR", default_value = "0")]
     pub(crate) healthz_addr: ListenAddress,
 
-    /// Key file, with lines of NAME: BASE64 (32 bytes). The first is the write key: add a line at the top to rotate; servers notice within a minute
+    /// Key file, with lines of NAME: BASE64 (32 bytes); the first is the write key. To rotate, add a key as the last line on every node, and only then move it to the top; servers notice within a minute
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
 

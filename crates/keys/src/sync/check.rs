@@ -2,8 +2,9 @@
 
 mod left_out;
 mod orphans;
+mod services;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use super::checkpoint::{Checkpoint, require_active, require_data};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
 use super::pair::Problem;
+use super::readability::Readability;
 use super::rules::BUNDLES;
 use super::{Error, KeyProof, Link, Rules, Side, printable, volumes};
 pub(super) use left_out::{jobs_left_out, left_out};
@@ -47,9 +49,13 @@ impl Finding {
     }
 
     fn add(&mut self, item: &KeyValue) {
+        self.add_key(printable(&item.key));
+    }
+
+    fn add_key(&mut self, key: String) {
         self.count += 1;
         if self.count <= MAX_LISTED {
-            self.keys.push(printable(&item.key));
+            self.keys.push(key);
         }
     }
 }
@@ -83,6 +89,12 @@ pub struct Differences {
     pub undecryptable: Finding,
     /// The Standby's own objects whose owners no longer exist.
     pub orphaned: Finding,
+    /// The Services that share an address or a node port on the Standby.
+    pub conflicting: Finding,
+    /// What the first of those Services share, as sentences.
+    pub conflicts: Vec<String>,
+    /// Whether the Standby's API server decrypts what the Standby stores.
+    pub(super) readability: Readability,
     /// The number of keys in which the Standby's own controllers caused the only difference.
     pub left_to_controllers: usize,
     /// What a failover would lack although no rule ignores it, as sentences.
@@ -148,6 +160,7 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
         found.problem = left_out::nothing_selected(link, rules).await?;
     }
     found.orphaned = orphans::find(link, rules, &gate, target_revision).await?;
+    found.record_conflicts(services::conflicts(link, rules, &gate, target_revision).await?);
     found.conclude();
     Ok(found)
 }
@@ -163,9 +176,29 @@ impl Differences {
         ]
     }
 
-    /// The same, and the orphaned objects.
+    /// The same, the orphaned objects and the conflicting Services.
     pub fn all_findings(&self) -> impl Iterator<Item = (&'static str, &Finding)> {
-        self.findings().into_iter().chain([("orphaned", &self.orphaned)])
+        self.findings().into_iter().chain([("orphaned", &self.orphaned), ("conflicting", &self.conflicting)])
+    }
+
+    fn record_conflicts(&mut self, conflicts: Vec<services::Conflict>) {
+        self.conflicts = conflicts.iter().take(MAX_NAMED).map(ToString::to_string).collect();
+        for key in BTreeSet::from_iter(conflicts.into_iter().flat_map(|conflict| conflict.keys)) {
+            self.conflicting.add_key(key);
+        }
+    }
+
+    /// Counts the values that the Standby has failed to read as undecryptable.
+    pub(super) fn record_readability(&mut self, readability: Readability) {
+        if let Readability::Failed { values } = &readability {
+            for value in values {
+                if !self.undecryptable.keys.contains(&value.key) {
+                    self.undecryptable.add_key(value.key.clone());
+                }
+            }
+        }
+        self.readability = readability;
+        self.conclude();
     }
 
     pub(super) fn conclude(&mut self) {
@@ -191,6 +224,14 @@ impl Differences {
                 "Orphaned objects have no owner left. Delete them on the Standby, or ignore them with a rule.",
             ),
             (
+                0 < self.conflicting.count,
+                "Recreate one Service of each conflict with another address or node port.",
+            ),
+            (
+                self.readability.failure().is_some(),
+                "Both sites need the same provider name, and every version of its key.",
+            ),
+            (
                 self.problem.is_none() && 0 < self.missed.count,
                 "If missed keys were deleted on the Standby, restart `coffer sync run` to copy them again.",
             ),
@@ -201,7 +242,8 @@ impl Differences {
             ),
         ];
         let advice = advice.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
-        advice.chain(self.problem.as_ref().map(Problem::to_string)).collect()
+        let evidence = self.conflicts.iter().cloned().chain(self.readability.failure());
+        evidence.chain(advice).chain(self.problem.as_ref().map(Problem::to_string)).collect()
     }
 
     /// Returns the source's side of the entry.
@@ -252,10 +294,11 @@ impl Differences {
 /// The first two headings are those of Alauda's monitor, which runbooks match.
 impl fmt::Display for Differences {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let was_read = matches!(self.readability, Readability::Proven | Readability::Failed { .. });
         for (kind, finding) in self.all_findings() {
-            if kind == "undecryptable" && !self.keys_verified {
+            if kind == "undecryptable" && !self.keys_verified && !was_read {
                 writeln!(out, "LOCAL ETCD {kind} keys: not checked")?;
-            } else if kind != "orphaned" || 0 < finding.count {
+            } else if !matches!(kind, "orphaned" | "conflicting") || 0 < finding.count {
                 writeln!(out, "{}", finding.lines(kind, MAX_LISTED).join("\n"))?;
             }
         }
@@ -271,6 +314,9 @@ impl fmt::Display for Differences {
         }
         if self.left_to_controllers > 0 {
             writeln!(out, "Keys that only the Standby's controllers changed: {}", self.left_to_controllers)?;
+        }
+        if let Some(caveat) = self.readability.caveat() {
+            writeln!(out, "{caveat}")?;
         }
         self.left_out.iter().chain(&self.advice()).try_for_each(|message| writeln!(out, "{message}"))?;
         let verdict = if self.consistent { "Consistent" } else { "Not consistent" };

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use coffer_store::kv::{KeyValue, Op, RangeRequest, Revision, SharedValue, Txn, prefix_end};
+use coffer_store::kv::{
+    Compare, KeyValue, KvError, Op, RangeRequest, Revision, SharedValue, Txn, prefix_end,
+};
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, Witnesses};
@@ -191,6 +193,15 @@ pub(super) fn lost_claim(owner: Option<&KeyValue>, claim: Revision) -> Error {
     let message = "the target no longer has this replicator's claim, so it was probably restored from an earlier \
                    snapshot; check which site is the Active, and review `coffer sync plan` before you restart";
     Error::Misconfigured(message.to_owned())
+}
+
+/// Whether the target has raised its NOSPACE alarm. etcd then rejects any transaction with a write, even this one,
+/// whose condition never holds.
+pub(super) async fn is_target_full(link: &Link) -> bool {
+    let compare = vec![Compare::ModRevision(owner_key(link), Revision::MAX)];
+    let put = Op::Put { key: owner_key(link), value: SharedValue(Bytes::new()), lease: 0 };
+    let result = link.target.txn(Txn { compare, success: vec![put], failure: Vec::new() }).await;
+    matches!(result, Err(KvError::Refused(cause)) if cause.contains("database space exceeded"))
 }
 
 /// Takes the target over, and returns the revision of the claim.

@@ -6,20 +6,31 @@ use std::time::Duration;
 use coffer_runtime::api::{Api, CONFIG_MAPS, NAMESPACES, ObjectKey};
 use coffer_runtime::lease::{DEFAULT_TIMES, Election, ElectionConfig, Ended};
 use coffer_runtime::outage::Cause;
-use coffer_types::time::rfc3339;
+use coffer_types::time::{Timestamp, rfc3339};
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::checkpoint::cluster_id;
-use super::pair::{self, MarkerStatus, Problem, Reason, StandbyReport};
+use super::checkpoint::{cluster_id, is_target_full};
+use super::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
 use super::promotion::Promotion;
-use super::{Error, Link, Replicator, Rules, Side, load_rules};
+use super::{Error, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
+use crate::rotation::report::{self as rotation, Report};
 
 const MANAGER: &str = "coffer-sync";
 /// An unchanged report is renewed this often, so that the Active can tell that it is current.
 const HEARTBEAT: Duration = Duration::from_secs(30);
-/// Rules are read once in this many poll intervals.
+/// The rules and the Standby's status are read once in this many poll intervals.
 const RULES_INTERVAL: u32 = 5;
+/// How long a node of the Standby may be unhealthy before the Active is notified. A restart takes less.
+const NODE_TOLERANCE: Duration = Duration::from_secs(120);
+
+/// What the Standby's API server adds to the report.
+#[derive(Default)]
+struct Findings {
+    not_ready: Mutex<Option<Problem>>,
+    kms: Mutex<Option<KmsReport>>,
+}
 
 /// A replicator as part of the Standby cluster.
 pub struct Standby<'a> {
@@ -59,6 +70,7 @@ impl Standby<'_> {
         match (outcome, ended) {
             (Some(Err(error)), _) => Err(error),
             (_, Ended::Shutdown) => Ok(()),
+            _ if is_target_full(&replicator.link).await => Err(Error::TargetFull),
             _ => Err(Error::Displaced),
         }
     }
@@ -118,28 +130,70 @@ impl Standby<'_> {
     async fn mark(&self) -> Result<(), Error> {
         self.require_unpromoted().await?;
         let observed = self.replicator.observed.lock().clone();
-        let status = observed.gate.map(|gate| MarkerStatus {
-            source: gate.active.clone(),
-            problem: observed.problem,
-            ..MarkerStatus::default()
+        let status = observed.gate.map(|gate| {
+            let status = MarkerStatus {
+                source: gate.active.clone(),
+                problem: observed.problem,
+                ..MarkerStatus::default()
+            };
+            let mut status = self.replicator.rules().published(status);
+            if let Some(summary) = self.replicator.surplus.summary() {
+                status[surplus::FIELD] = json!(summary);
+            }
+            status
         });
-        publish(&self.api, pair::MARKER, status.map(|status| self.replicator.rules().published(status))).await
+        publish(&self.api, pair::MARKER, status).await
     }
 
     async fn keep_report(&self) -> Infallible {
         let Some(active) = &self.active else { return std::future::pending().await };
-        let mut sent = None;
-        loop {
-            self.replicator.pause().await;
-            self.record("report", "cannot report to the Active", self.report(active, &mut sent).await);
+        let findings = Findings::default();
+        let send = async {
+            let mut sent = None;
+            loop {
+                self.replicator.pause().await;
+                let result = self.report(active, &findings, &mut sent).await;
+                self.record("report", "cannot report to the Active", result);
+            }
+        };
+        tokio::select! {
+            never = send => never,
+            never = self.observe_readiness(&findings) => never,
+            never = kms_probe::run(self.replicator, &self.api, &findings.kms) => never,
         }
     }
 
-    async fn report(&self, active: &Api, sent: &mut Option<(StandbyReport, Duration)>) -> Result<(), Error> {
+    async fn observe_readiness(&self, findings: &Findings) -> Infallible {
+        let clock = &self.replicator.link.clock;
+        loop {
+            // An API server that does not respond ends the Lease, and with it the reports.
+            if let Ok(status) = rotation::status(&self.api).await {
+                *findings.not_ready.lock() = status.and_then(|status| not_ready(&status, clock.now()));
+            }
+            clock.sleep(self.replicator.options.poll_interval * RULES_INTERVAL).await;
+        }
+    }
+
+    /// `sent` is the last report without its time, and when it was sent.
+    async fn report(
+        &self,
+        active: &Api,
+        findings: &Findings,
+        sent: &mut Option<(Json, Duration)>,
+    ) -> Result<(), Error> {
         let (observed, clock) = (self.replicator.observed.lock().clone(), &self.replicator.link.clock);
         let Some(gate) = observed.gate.filter(|_| observed.reachable) else { return Ok(()) };
         let keyring = gate.standby.clone().unwrap_or_default();
-        let report = StandbyReport { keyring, problem: observed.problem, observed_at: String::new() };
+        // A key that is not loaded yet is usually no failure, and must not hide why it never will be.
+        let problem = match (observed.problem, findings.not_ready.lock().clone()) {
+            (Some(problem), Some(not_ready)) if problem.reason == Reason::KeyNotLoaded => Some(not_ready),
+            (problem, not_ready) => problem.or(not_ready),
+        };
+        let mut report = json!(StandbyReport { keyring, problem, observed_at: String::new() });
+        if let Some(kms) = &*findings.kms.lock() {
+            report[KmsReport::FIELD] = json!(kms);
+        }
+
         match sent {
             Some((last, at)) if *last == report && clock.monotonic() < *at + HEARTBEAT => return Ok(()),
             Some(_) => {}
@@ -153,11 +207,30 @@ impl Standby<'_> {
                 .await?
             }
         }
-        let dated = StandbyReport { observed_at: rfc3339(clock.now()), ..report.clone() };
-        publish(active, pair::REPORT, Some(json!(dated))).await?;
+
+        let mut dated = report.clone();
+        dated["observedAt"] = rfc3339(clock.now()).into();
+        publish(active, pair::REPORT, Some(dated)).await?;
         *sent = Some((report, clock.monotonic()));
         Ok(())
     }
+}
+
+/// Why the Standby would not load a new key, according to its own status.
+fn not_ready(status: &Report, now: Timestamp) -> Option<Problem> {
+    let message = if status.is_current(now) {
+        let mut conditions = status.conditions.iter();
+        let deployed = conditions.find(|it| it.kind == "Deployed" && it.status != "True")?;
+        let tolerated_until = deployed.last_transition_time.checked_add(NODE_TOLERANCE).ok()?;
+        if now < tolerated_until {
+            return None;
+        }
+        format!("the Standby reports {}: {}", deployed.reason, deployed.message)
+    } else {
+        "the Standby's key manager has not reported in the last 5 minutes; start `coffer keys run` there"
+            .to_owned()
+    };
+    Some(Problem { reason: Reason::StandbyNotReady, message })
 }
 
 /// Checks that `api` serves the target. A marker on the wrong cluster would demote the Active.

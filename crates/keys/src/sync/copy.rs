@@ -9,7 +9,7 @@ use super::batch::Change;
 use super::checkpoint::{self, Checkpoint};
 use super::diff::{Diff, Entry};
 use super::owners::{Lineage, next_generation};
-use super::rules::{BUNDLES, Span};
+use super::rules::Span;
 use super::survey::Permit;
 use super::volumes::{Volumes, is_volume};
 use super::withheld::Withheld;
@@ -29,7 +29,6 @@ struct FullCopy<'a> {
     volumes: Vec<Change>,
     /// Changed objects with owners. Their values are fetched again, to limit memory use.
     dependents: Vec<(Bytes, Lineage)>,
-    surplus: u64,
 }
 
 /// Stores the permit's checkpoint and scope. From then on, a restart resumes this copy.
@@ -48,8 +47,7 @@ pub(super) async fn run(
     checkpoint: Checkpoint,
 ) -> Result<Checkpoint, Error> {
     Volumes(writer).sweep(permit.covers(writer.link)).await?;
-    let mut copy =
-        FullCopy { writer, permit, checkpoint, volumes: Vec::new(), dependents: Vec::new(), surplus: 0 };
+    let mut copy = FullCopy { writer, permit, checkpoint, volumes: Vec::new(), dependents: Vec::new() };
     for (stage, is_last) in writer.rules.stages().into_iter().zip([false, true]) {
         for span in stage {
             copy.span(span).await?;
@@ -58,13 +56,6 @@ pub(super) async fn run(
     }
     write(writer, &copy.volumes, &copy.checkpoint).await?;
     Volumes(writer).admit(None).await?;
-    if copy.surplus > 0 {
-        let keys = copy.surplus;
-        tracing::warn!(
-            keys,
-            "the target has surplus keys; `coffer sync check` lists them and `coffer sync plan --prune` shows how to delete them"
-        );
-    }
     let mut checkpoint = copy.checkpoint;
     checkpoint.complete = true;
     let record = checkpoint.record();
@@ -94,13 +85,7 @@ impl FullCopy<'_> {
         let source = match entry {
             Entry::Both { source, .. } | Entry::Missed(source) if allowed => source,
             Entry::Surplus(item) if allowed => return Some(Change::delete(item)),
-            Entry::Surplus(_) => {
-                let is_expected = entry.key().starts_with(&link.key(BUNDLES))
-                    || self.writer.rules.left_to_controllers(&entry);
-                self.surplus += u64::from(!is_expected);
-                return None;
-            }
-            Entry::Both { .. } | Entry::Missed(_) => return None,
+            Entry::Both { .. } | Entry::Missed(_) | Entry::Surplus(_) => return None,
         };
         self.checkpoint.record().witnesses.add_item(&source);
         if is_volume(link, &source.key) {

@@ -22,8 +22,8 @@ const READ_AHEAD: usize = 4 << 20;
 /// A small batch waits this long for more events, because each transaction costs the target a disk sync.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// All waiting volumes are tried once in this many poll intervals.
-const VOLUME_INTERVAL: u32 = 10;
+/// Waiting volumes and surplus keys are checked again once in this many poll intervals.
+const RECHECK_INTERVAL: u32 = 10;
 
 /// Events that have been received but not written.
 #[derive(Default)]
@@ -83,8 +83,9 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
             return Err(failure);
         }
         // A volume may also wait for a namespace or an owner.
-        if now >= retried + replicator.options.poll_interval * VOLUME_INTERVAL {
+        if now >= retried + replicator.options.poll_interval * RECHECK_INTERVAL {
             Volumes(writer).admit(None).await?;
+            replicator.surplus.recheck(link, writer.rules).await?;
             retried = link.clock.monotonic();
         }
         if backlog.revision > 0 || link.source_revision(0).await? == reached {

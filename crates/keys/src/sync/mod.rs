@@ -13,6 +13,7 @@ mod follow;
 mod footing;
 mod gate;
 mod history;
+mod kms_probe;
 mod metrics;
 mod monitor;
 mod namesakes;
@@ -22,6 +23,7 @@ pub mod pair;
 mod plan;
 pub mod procedure;
 mod promotion;
+mod readability;
 mod replicator;
 mod report;
 mod restored;
@@ -29,6 +31,7 @@ mod rule_maps;
 mod rules;
 mod shell;
 mod stall;
+mod surplus;
 mod survey;
 mod volumes;
 mod withheld;
@@ -47,7 +50,7 @@ pub use gate::KeyProof;
 pub use monitor::Monitor;
 pub use plan::{Harm, Plan, PlanId, plan};
 pub use replicator::{Options, Replicator};
-pub use report::check;
+pub use report::{check, check_with_standby};
 pub use rule_maps::load_rules;
 pub use rules::{Decision, LOCAL_NAMESPACES, Preset, Rule, RuleKind, Rules};
 
@@ -96,6 +99,12 @@ pub enum Error {
     /// Another replicator has taken over, or this one could not renew its Lease.
     #[error("another replicator has taken over the target, or this one could not renew its Lease")]
     Displaced,
+    /// The replicator has lost its Lease because the target's etcd has exceeded its quota.
+    #[error(
+        "the target etcd is out of space (NOSPACE) and rejects all writes; compact and defragment it or raise its \
+         --quota-backend-bytes, and then run `etcdctl alarm disarm`"
+    )]
+    TargetFull,
     /// `coffer sync failover` has promoted the target.
     #[error("the target was promoted; to make it a Standby again, run `coffer sync pair`")]
     Promoted,

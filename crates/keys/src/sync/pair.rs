@@ -2,6 +2,8 @@
 //!
 //! Everything here is pure, and contains check values but no key.
 
+use std::collections::BTreeSet;
+
 use coffer_crypto::{ENCRYPTED_PREFIX, describe};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +17,8 @@ pub const REPORT: &str = "etcd-encryption-standby-status";
 pub const DATA_KEY: &str = "status.json";
 /// The Lease of the replicator, in `kube-system`.
 pub const LEASE: &str = "etcd-sync-mirror";
+/// The empty Secret in `kube-system` that the Active writes under a new KMS key, for the Standby to read.
+pub const KMS_PROBE: &str = "coffer-kms-probe";
 
 /// The keys of one site: `status.keyring` of its EtcdEncryptionConfig.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +89,10 @@ pub enum Reason {
     Stalled,
     /// The rule ConfigMaps are rejected, and the previous rules apply.
     RulesInvalid,
+    /// The target has replicated keys that the source lacks.
+    SurplusKeys,
+    /// The Standby's key manager or one of its nodes is down, so it would not load a new key.
+    StandbyNotReady,
 }
 
 /// A reason with its details.
@@ -155,6 +163,34 @@ pub struct StandbyReport {
     /// The reason for which values are, or will be, held back.
     #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
+}
+
+/// What the Standby has found out about the [`KMS_PROBE`]. It is stored next to the fields of the [`StandbyReport`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct KmsReport {
+    /// The KMS key ID of the probe that the Standby stores.
+    pub key_id: String,
+    /// Why the Standby's API server has not returned the probe, and what to do.
+    pub failure: Option<String>,
+    /// The key IDs of all live values of the Standby, from a scan that began after this probe had arrived.
+    pub key_ids_in_use: Option<BTreeSet<String>>,
+}
+
+impl KmsReport {
+    pub(super) const FIELD: &str = "kms";
+
+    /// Reads it from the JSON of a report. `None` if no probe has arrived, or the replicator is of an earlier release.
+    pub fn of(payload: &str) -> Option<Self> {
+        let report: serde_json::Value = serde_json::from_str(payload).ok()?;
+        Self::deserialize(&report[Self::FIELD]).ok()
+    }
+
+    /// Whether the Standby has decrypted a value under this key ID.
+    pub fn has_read(&self, key_id: &str) -> bool {
+        self.failure.is_none() && self.key_id == key_id
+    }
 }
 
 /// Finds a difference that makes the sites derive different keys.

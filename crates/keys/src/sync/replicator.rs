@@ -19,6 +19,7 @@ use super::metrics::Metrics;
 use super::pair::{Problem, Reason};
 use super::report::refusal;
 use super::stall::Stall;
+use super::surplus::Surplus;
 use super::survey::{Approved, Permit, Survey};
 use super::withheld::Withheld;
 use super::writer::Writer;
@@ -111,6 +112,7 @@ pub struct Replicator {
     /// Why the rule ConfigMaps are rejected.
     pub(super) invalid_rules: Mutex<Option<Problem>>,
     pub(super) withheld: Mutex<Withheld>,
+    pub(super) surplus: Surplus,
     pub(super) observed: Mutex<Observation>,
 }
 
@@ -130,6 +132,7 @@ impl Replicator {
             stall: Mutex::default(),
             invalid_rules: Mutex::default(),
             withheld: Mutex::default(),
+            surplus: Surplus::default(),
             observed: Mutex::default(),
         }
     }
@@ -209,7 +212,8 @@ impl Replicator {
             return Err(Error::NewSource(cause));
         }
         let survey = Survey::run(&self.link, footing, &self.options, earlier).await?;
-        let permit = survey.permit(self.options.approve.as_ref())?;
+        let (permit, surplus) = survey.permit(self.options.approve.as_ref())?;
+        self.surplus.replace(surplus);
         *self.permitted.lock() = Some(permit.footing().rules.clone());
         Ok(permit)
     }
@@ -355,7 +359,8 @@ impl Replicator {
         let problem =
             self.refused.lock().clone().or(restored).or(foreseen).or_else(|| self.held.lock().clone());
         let problem = problem.or(stalled).or_else(|| self.withheld.lock().problem());
-        self.set_problem(problem.or_else(|| self.invalid_rules.lock().clone()));
+        let problem = problem.or_else(|| self.invalid_rules.lock().clone());
+        self.set_problem(problem.or_else(|| Some(self.surplus.summary()?.problem())));
         let mut observed = self.observed.lock();
         (observed.gate, observed.reachable) = (Some(Arc::new(gate)), true);
         Ok(())

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use coffer_runtime::api::Api;
+
 use super::check::{self, Differences};
 use super::footing::Footing;
 use super::pair::{Problem, Reason};
 use super::survey::{Approved, Survey};
 use super::withheld::{oversized_problem, volume_problem};
-use super::{Error, Link, Options, Rules, volumes};
+use super::{Error, Link, Options, Rules, readability, volumes};
 
 /// The interval between comparisons while waiting for consistency.
 const RETRY: Duration = Duration::from_millis(500);
@@ -21,6 +23,28 @@ const RETRY: Duration = Duration::from_millis(500);
 /// # Errors
 /// A store cannot be read, or the source is empty or a Standby.
 pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
+    compare(link, rules, None, wait).await
+}
+
+/// Like [`check`], and also proves that the Standby's API server can read the Secrets in the target.
+///
+/// # Errors
+/// As for [`check`], or that server cannot be reached. A role that may not read Secrets is no error.
+pub async fn check_with_standby(
+    link: &Link,
+    rules: &Rules,
+    standby: &Api,
+    wait: Duration,
+) -> Result<Differences, Error> {
+    compare(link, rules, Some(standby), wait).await
+}
+
+async fn compare(
+    link: &Link,
+    rules: &Rules,
+    standby: Option<&Api>,
+    wait: Duration,
+) -> Result<Differences, Error> {
     let deadline = link.clock.monotonic().saturating_add(wait);
     let given = rules.scope().rules().describe_flags();
     loop {
@@ -37,10 +61,14 @@ pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differe
         if let Some(cause) = footing.rejected.clone() {
             (found.consistent, found.problem) = (false, refusal(&Error::NewSource(cause)));
         }
+        let is_last_attempt = deadline <= link.clock.monotonic();
+        if let Some(standby) = standby.filter(|_| found.consistent || is_last_attempt) {
+            found.record_readability(readability::prove(link, &footing.rules, standby).await?);
+        }
         if found.consistent {
             return Ok(found);
         }
-        if deadline <= link.clock.monotonic() {
+        if is_last_attempt {
             // With other flags, a survey says nothing about the replicator.
             if found.problem.is_none() && (flags.is_none() || found.recorded_rules) {
                 found.problem = explain(link, footing, &found).await?;

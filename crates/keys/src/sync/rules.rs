@@ -13,6 +13,7 @@ use coffer_store::stored_resource::stored_resource;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
+use super::pair::KMS_PROBE;
 use inherit::{Heritage, INHERITED};
 use kinds::{KINDS, Kind, Treatment};
 pub use preset::Preset;
@@ -300,6 +301,9 @@ impl Rules {
             self.protected.iter().map(String::as_str).chain([API_SERVICE]).find(|one| one.as_bytes() == path);
         if let Some(pattern) = whole.or(below(PROTECTED)) {
             return built_in(false, "protected", pattern);
+        }
+        if path.strip_prefix(b"secrets/kube-system/") == Some(KMS_PROBE.as_bytes()) {
+            return built_in(true, "KMS probe", KMS_PROBE);
         }
         let matching = self.rules.iter().filter(|rule| rule.matches(key) && !self.overreaches(rule, key));
         let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.literal().len())));

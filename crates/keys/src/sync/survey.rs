@@ -15,6 +15,7 @@ use super::history::{BUMP, History, Witnesses, is_readable};
 use super::owners::Lineage;
 use super::plan::{Harm, Plan, PlanId};
 use super::rules::{BUNDLES, Scope};
+use super::surplus::is_surplus;
 use super::volumes::{is_ephemeral, is_volume};
 use super::{Error, Link, Options, Rules, printable};
 
@@ -46,6 +47,8 @@ pub(super) struct Survey {
     judge: Judge,
     revision: Revision,
     endangered: BTreeMap<Bytes, Harm>,
+    /// The keys that only the target has, and that the copy keeps unless their deletion is approved.
+    surplus: BTreeSet<Bytes>,
     witnesses: Witnesses,
     id: PlanId,
 }
@@ -92,6 +95,7 @@ impl Survey {
         let record = resumed.and_then(|pair| pair.checkpoint.record.as_ref());
         let mut witnesses = record.map(|record| record.witnesses.clone()).unwrap_or_default();
         let (mut endangered, mut suspects, mut intact) = (BTreeMap::new(), Vec::new(), 0);
+        let mut surplus = BTreeSet::new();
         for span in footing.rules.stages().concat() {
             let mut diff = Diff::new(span, revision, footing.target_revision).of_target_keys();
             while let Some(entries) = diff.next(link, &footing.rules).await? {
@@ -102,7 +106,14 @@ impl Survey {
                             intact = target.mod_revision.max(intact);
                         }
                     }
-                    if let Verdict::Unproven(harm) = judge.verdict(link, &entry)
+                    let verdict = judge.verdict(link, &entry);
+                    if is_surplus(link, &footing.rules, &entry)
+                        && !matches!(verdict, Verdict::Harmless)
+                        && !is_ephemeral(link, &judge.gate, &entry).await?
+                    {
+                        surplus.insert(Bytes::copy_from_slice(entry.key()));
+                    }
+                    if let Verdict::Unproven(harm) = verdict
                         && !is_ephemeral(link, &judge.gate, &entry).await?
                     {
                         // A clone would keep the whole page in memory.
@@ -132,7 +143,7 @@ impl Survey {
         listed.extend(endangered.iter().map(|(key, harm)| format!("\n{} {key:?}", harm.action())));
         let digest = content_hash(listed.as_bytes());
         let id = PlanId { revision, digest: digest[digest.len() - PlanId::DIGITS..].to_owned() };
-        Ok(Self { judge, revision, endangered, witnesses, id })
+        Ok(Self { judge, revision, endangered, surplus, witnesses, id })
     }
 
     fn is_swapped(&self) -> bool {
@@ -149,7 +160,8 @@ impl Survey {
         Plan::new(&self.judge.footing, self.id.to_string(), &self.endangered, self.is_swapped(), self.stops())
     }
 
-    pub(super) fn permit(mut self, approval: Option<&PlanId>) -> Result<Permit, Error> {
+    /// Also returns the surplus keys that the copy will leave in the target.
+    pub(super) fn permit(mut self, approval: Option<&PlanId>) -> Result<(Permit, BTreeSet<Bytes>), Error> {
         let needed = self.stops() || !self.endangered.is_empty();
         let approved = needed && approval.is_some_and(|id| id.digest == self.id.digest);
         if self.stops() && !approved {
@@ -184,7 +196,8 @@ impl Survey {
             record: Some(record),
             stored_at: 0,
         };
-        Ok(Permit { judge: self.judge, approved: Arc::new(self.endangered), checkpoint })
+        self.surplus.retain(|key| self.endangered.get(key).is_none_or(|harm| *harm == Harm::Demote));
+        Ok((Permit { judge: self.judge, approved: Arc::new(self.endangered), checkpoint }, self.surplus))
     }
 }
 

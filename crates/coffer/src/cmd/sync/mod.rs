@@ -17,6 +17,7 @@ use coffer_types::time::Clock;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use self::setup::Sites;
 use super::operator::process::bind;
 use crate::cli::sync::{Check, CopyFlags, Explain, Plan, Run, SyncCommand};
 use crate::cli::{Global, Output};
@@ -104,7 +105,7 @@ fn copy_options(identity: String, flags: &CopyFlags) -> Options {
 }
 
 async fn plan(global: &Global, flags: &Plan) -> Result<Exit, Failure> {
-    let (link, rules) = setup::sites(global, &flags.link).await?;
+    let Sites { link, rules, .. } = setup::sites(global, &flags.link).await?;
     let plan = sync::plan(&link, &rules, &copy_options(String::new(), &flags.copy)).await?;
     put(&match global.output {
         Output::Table => format!("{plan}\n"),
@@ -119,8 +120,11 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     let deadline = clock.monotonic().saturating_add(flags.wait);
     let left = || deadline.saturating_sub(clock.monotonic());
     let compare = async || {
-        let (link, rules) = setup::sites(global, &flags.link).await?;
-        Ok::<_, Failure>(sync::check(&link, &rules, left()).await?)
+        let Sites { link, rules, standby } = setup::sites(global, &flags.link).await?;
+        Ok::<_, Failure>(match &standby {
+            Some(standby) => sync::check_with_standby(&link, &rules, standby, left()).await?,
+            None => sync::check(&link, &rules, left()).await?,
+        })
     };
     let mut reported = String::new();
     let found = loop {

@@ -8,7 +8,7 @@ use coffer_keys::sync::{Error, KeyProof, Link, Preset, Rules, load_rules, verify
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
+use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
 use coffer_store::key::clean_prefix;
 use coffer_store::kv::Kv;
 use coffer_types::SecretBytes;
@@ -30,12 +30,21 @@ impl From<Error> for Failure {
 }
 
 /// Both etcds and all rules, for a command that only reads.
-pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
-    let api = api(global, &flags.rules).await?;
-    let (link, rules) = stores(flags).await?;
-    let Some(api) = &api else { return Ok((link, rules)) };
-    verify_target(&link, api).await?;
-    Ok((link, load_rules(api, rules).await?))
+pub(super) struct Sites {
+    pub(super) link: Link,
+    pub(super) rules: Rules,
+    /// `None` with `--no-api-server`.
+    pub(super) standby: Option<Api>,
+}
+
+pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<Sites, Failure> {
+    let standby = api(global, &flags.rules).await?;
+    let (link, mut rules) = stores(flags).await?;
+    if let Some(api) = &standby {
+        verify_target(&link, api).await?;
+        rules = load_rules(api, rules).await?;
+    }
+    Ok(Sites { link, rules, standby })
 }
 
 /// Both etcds, and the rules of the flags under the pair's preset.
@@ -73,23 +82,37 @@ async fn link(flags: &LinkFlags) -> Result<Link, Failure> {
     })
 }
 
+/// Connects to one site. Each later connection reads the files again, because the replicator outlives a certificate.
 async fn etcd(
+    flag: &'static str,
+    servers: &[String],
+    files: [&Option<PathBuf>; 3],
+) -> Result<Arc<dyn Kv>, Failure> {
+    let servers = servers.to_vec();
+    let files = files.map(Clone::clone);
+    let config = etcd_config(flag, &servers, &files)?;
+    let reload = Arc::new(move || etcd_config(flag, &servers, &files).map_err(|failure| failure.message));
+
+    match EtcdKv::connect_with(config, Reconnect { reload: Some(reload), ..Reconnect::default() }).await {
+        Ok(store) => Ok(Arc::new(store)),
+        Err(error @ ConnectError::Unreachable(_)) => Err(Failure::unreachable(error)
+            .next(format!("check {flag}-servers and, for TLS, {flag}-cafile, -certfile and -keyfile"))),
+        Err(error) => Err(Failure::usage(format!("{flag}-servers: {error}"))),
+    }
+}
+
+fn etcd_config(
     flag: &str,
     servers: &[String],
-    [ca, certificate, key]: [&Option<PathBuf>; 3],
-) -> Result<Arc<dyn Kv>, Failure> {
+    [ca, certificate, key]: &[Option<PathBuf>; 3],
+) -> Result<EtcdConfig, Failure> {
     let file = |name: &str, path: &Option<PathBuf>| {
         path.as_deref().map(|path| read_for(&format!("{flag}-{name}"), path)).transpose()
     };
     let mut config = EtcdConfig::new(servers.to_vec(), Arc::new(SystemClock::new()));
     config.ca = file("cafile", ca)?;
     config.identity = file("certfile", certificate)?.zip(file("keyfile", key)?.map(SecretBytes::new));
-    match EtcdKv::connect(config).await {
-        Ok(store) => Ok(Arc::new(store)),
-        Err(error @ ConnectError::Unreachable(_)) => Err(Failure::unreachable(error)
-            .next(format!("check {flag}-servers and, for TLS, {flag}-cafile, -certfile and -keyfile"))),
-        Err(error) => Err(Failure::usage(format!("{flag}-servers: {error}"))),
-    }
+    Ok(config)
 }
 
 fn transformers(file: &Path) -> Result<Transformers, Failure> {

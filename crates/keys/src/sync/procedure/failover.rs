@@ -14,8 +14,9 @@ use super::site::{HANDOVER, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
 use crate::rotation::control;
-use crate::sync::pair::{DATA_KEY, MarkerStatus};
+use crate::sync::pair::{DATA_KEY, MarkerStatus, Reason};
 use crate::sync::promotion::Promotion;
+use crate::sync::readability::{self, Readability};
 use crate::sync::{Link, Rules};
 
 /// The time that a lost Active gets to respond.
@@ -43,13 +44,23 @@ struct Planned {
     confirmed: bool,
     /// Whether the Active may have handed over.
     handed_over: bool,
+    /// The proof from the start of this run. Both comparisons repeat it.
+    readability: Option<Readability>,
 }
 
 impl Failover {
     /// Loses nothing, and makes the Active a Standby. `rules` apply if the replicator has recorded none.
     pub fn planned([active, standby]: [Site; 2], link: Link, rules: Rules) -> Self {
         let clock = link.clock.clone();
-        let planned = Planned { active, link, rules, compared: None, confirmed: false, handed_over: false };
+        let planned = Planned {
+            active,
+            link,
+            rules,
+            compared: None,
+            confirmed: false,
+            handed_over: false,
+            readability: None,
+        };
         Self { standby, clock, mode: Mode::Planned(Box::new(planned)), facts: Facts::default() }
     }
 
@@ -81,6 +92,7 @@ impl Failover {
             vec!["Changes that were not replicated are lost; their number is unknown.".to_owned()];
         match self.standby.marker_status().await? {
             Some(MarkerStatus { problem, local_namespaces, .. }) => {
+                let problem = problem.filter(|problem| problem.reason != Reason::SurplusKeys);
                 notes.extend(problem.map(|problem| format!("The replicator reported {problem}")));
                 notes.push(format!("These namespaces were not replicated: {}", local_namespaces.join(", ")));
             }
@@ -88,6 +100,8 @@ impl Failover {
                 notes.push("No replicator has reported here, so the Standby may have no copy.".to_owned())
             }
         }
+        notes.extend(self.standby.surplus().await?.map(|surplus| surplus.warning()));
+        notes.extend(readability::list_warning(&self.standby.api, &*self.clock).await);
         for (applies, note) in [
             (
                 self.facts.marker.as_ref().is_some_and(|it| it.pairing.is_some()),
@@ -129,7 +143,23 @@ impl Planned {
             lacks_jobs = self.coverage(standby).await?.lacks_jobs(&self.link).await?;
         }
         let (compared, confirmed) = (self.compared, self.confirmed);
-        decide::failover(facts, &Departure::Planned { active, past, compared, confirmed, lacks_jobs })
+        let steps =
+            decide::failover(facts, &Departure::Planned { active, past, compared, confirmed, lacks_jobs })?;
+
+        // This precedes the first step, so that a refusal leaves both sites as they are.
+        if self.readability.is_none() && steps.contains(&Step::Compare) {
+            let readability = self.prove_readability(standby).await?;
+            if let Some(cause) = readability.failure() {
+                return Err(Stopped::refused(cause, readability::ADVICE));
+            }
+            self.readability = Some(readability);
+        }
+        Ok(steps)
+    }
+
+    async fn prove_readability(&self, standby: &Site) -> Result<Readability, Stopped> {
+        let rules = self.coverage(standby).await?.rules;
+        Ok(readability::prove(&self.link, &rules, &standby.api).await?)
     }
 
     async fn coverage(&self, standby: &Site) -> Result<Coverage, Stopped> {
@@ -202,8 +232,10 @@ impl Planned {
         facts: &Facts,
     ) -> Result<Option<String>, Stopped> {
         let Some(key) = self.late_change(standby, revision).await? else {
-            self.confirmed = true;
-            return Ok(None);
+            // The handover may be old, or a value under a new key may have arrived since the first comparison.
+            let failure = self.prove_readability(standby).await?.failure();
+            self.confirmed = failure.is_none();
+            return Ok(failure);
         };
         if facts.replicating {
             return Ok(Some(lacks(&key)));
@@ -242,6 +274,7 @@ impl Procedure for Failover {
             (Step::Announce(_), Mode::Lost { .. }) => entry.notes = self.losses().await?,
             (Step::Compare, Mode::Planned(planned)) => {
                 entry.notes = planned.coverage(&self.standby).await?.omissions(&planned.link).await?;
+                entry.notes.extend(planned.readability.as_ref().and_then(Readability::caveat));
                 let advice = "No replicator is running. Start `coffer sync run` with its usual flags.";
                 entry.notes.extend((!self.facts.replicating).then(|| advice.to_owned()));
             }
@@ -291,9 +324,10 @@ impl Procedure for Failover {
     async fn foresee(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
         let Mode::Planned(planned) = &self.mode else { return Ok(None) };
         Ok(match steps.iter().find(|step| matches!(step, Step::Compare | Step::CompareAgain(_))) {
-            Some(Step::CompareAgain(at)) => {
-                planned.late_change(&self.standby, *at).await?.as_deref().map(lacks)
-            }
+            Some(Step::CompareAgain(at)) => match planned.late_change(&self.standby, *at).await? {
+                Some(key) => Some(lacks(&key)),
+                None => planned.prove_readability(&self.standby).await?.failure(),
+            },
             Some(_) => planned.compare(&self.standby).await?.err(),
             None => None,
         })

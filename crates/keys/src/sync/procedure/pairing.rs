@@ -18,7 +18,7 @@ use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;
 use crate::rotation::{ROOT_SECRET, control, generate};
 use crate::sync::promotion::Promotion;
-use crate::sync::{Link, Options, Plan, Rules, load_rules, plan};
+use crate::sync::{Link, Options, Plan, Rules, load_rules, plan, readability};
 
 /// The checks of the doctor that every working pair passes.
 const REQUIRED: [Subject; 8] = [
@@ -185,14 +185,23 @@ impl<'a> Pairing<'a> {
         if names.is_empty() {
             names.extend(site.nodes.iter().map(String::as_str));
         }
+        // The kubeconfig leads to one server, and each agent must read its own.
+        let (server_flag, server_note) = match names.len() {
+            1 => ("", ""),
+            _ => (" --apiserver-url URL", " URL is the address of its own API server."),
+        };
         if names.is_empty() {
             names.push("NODE");
         }
         for name in names.into_iter().filter(|name| !has_reported(name)) {
             // A server without an agent is listed as `HOST (DETAIL)`.
             let (flags, name) = (&site.flags, quote(name.split_once(" (").map_or(name, |(host, _)| host)));
-            entry.commands.push(format!("coffer keys agent {flags} --node-name {name} --config FILE"));
-            entry.notes = vec!["Run an agent on each node. FILE is its --encryption-provider-config.".into()];
+            entry
+                .commands
+                .push(format!("coffer keys agent {flags} --node-name {name} --config FILE{server_flag}"));
+            entry.notes = vec![format!(
+                "Run an agent on each node. FILE is its --encryption-provider-config.{server_note}"
+            )];
         }
         if report.is_none_or(|report| !report.is_current(self.link.clock.now())) {
             entry.commands.push(site.manager_command());
@@ -238,7 +247,7 @@ impl<'a> Pairing<'a> {
             return Ok(Some(difference));
         }
         if self.is_unmanaged() {
-            return kms::unreadable(&self.link, &self.coverage().await?.rules, &self.standby).await;
+            return Ok(None);
         }
         let clock = &*self.link.clock;
         let (active, standby) = tokio::join!(
@@ -326,7 +335,11 @@ impl Procedure for Pairing<'_> {
             }
             Step::AwaitReplicator => self.describe_replicator(&mut entry).await?,
             Step::Review => {
-                entry.notes = self.coverage().await?.omissions(&self.link).await?;
+                let coverage = self.coverage().await?;
+                entry.notes = coverage.omissions(&self.link).await?;
+                entry.notes.extend(
+                    readability::prove(&self.link, &coverage.rules, &self.standby.api).await?.caveat(),
+                );
                 if self.standby.get(&marker()).await?.is_none() {
                     entry.notes.push("The fence can take effect only once the Standby is marked.".to_owned());
                 }

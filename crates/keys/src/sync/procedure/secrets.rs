@@ -4,7 +4,7 @@ use coffer_runtime::api::{ObjectKey, SECRETS};
 use serde_json::Value as Json;
 
 use super::site::Site;
-use crate::sync::{Differences, Error, Link, Rules};
+use crate::sync::{Differences, Error, Link, Rules, readability};
 
 /// Each Secret costs two requests. Further ones count as different.
 const MAX_COMPARED: usize = 1000;
@@ -36,7 +36,8 @@ impl<'a> Secrets<'a> {
         Ok(self.rules.differ_by_controllers(key.as_bytes(), &source, &target))
     }
 
-    /// Compares the stores once, and leaves the Secrets that agree to the controllers.
+    /// Compares the stores once, and leaves the Secrets that agree to the controllers. Equal stores are consistent
+    /// only if the Standby can read them.
     pub(super) async fn check(mut self) -> Result<Differences, Error> {
         let mut found = crate::sync::check(self.link, self.rules, std::time::Duration::ZERO).await?;
         for key in std::mem::take(&mut found.different.keys) {
@@ -49,6 +50,10 @@ impl<'a> Secrets<'a> {
         }
         found.lacks_keys &= 0 < found.different.count;
         found.conclude();
+        if found.consistent {
+            let [_, standby] = self.sites;
+            found.record_readability(readability::prove(self.link, self.rules, &standby.api).await?);
+        }
         Ok(found)
     }
 }

@@ -6,13 +6,14 @@ use coffer_runtime::api::{
     Api, ApiError, CONFIG_MAPS, LEASES, NAMESPACES, ObjectKey, Preconditions, Resource, SECRETS,
 };
 use coffer_types::time::{Clock, Timestamp};
+use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
 
 use super::decide::{Facts, Marker, Rotation};
 use super::{Stopped, fence};
 use crate::rotation::report::{self, Phase, Report};
 use crate::sync::promotion::Promotion;
-use crate::sync::{Rules, pair};
+use crate::sync::{Rules, pair, surplus};
 
 pub(super) const MANAGER: &str = "coffer-sync";
 /// On the marker while a pairing is unfinished: the Active's UID.
@@ -85,8 +86,18 @@ impl Site {
 
     /// What a replicator has last reported in the marker.
     pub(super) async fn marker_status(&self) -> Result<Option<pair::MarkerStatus>, ApiError> {
+        Ok(pair::MarkerStatus::deserialize(self.marker_json().await?).ok())
+    }
+
+    /// The surplus keys that a replicator has last reported in the marker.
+    pub(super) async fn surplus(&self) -> Result<Option<surplus::Summary>, ApiError> {
+        Ok(surplus::Summary::deserialize(&self.marker_json().await?[surplus::FIELD]).ok())
+    }
+
+    async fn marker_json(&self) -> Result<Json, ApiError> {
         let marker = self.get(&marker()).await?.unwrap_or_default();
-        Ok(marker["data"][pair::DATA_KEY].as_str().and_then(|text| serde_json::from_str(text).ok()))
+        let text = marker["data"][pair::DATA_KEY].as_str().unwrap_or_default();
+        Ok(serde_json::from_str(text).unwrap_or_default())
     }
 
     pub(super) async fn report(&self) -> Result<Option<Report>, Stopped> {

@@ -11,6 +11,7 @@ mod procedure;
 mod replication;
 mod rules;
 mod simulation;
+mod standby;
 mod volumes;
 
 use std::collections::BTreeMap;

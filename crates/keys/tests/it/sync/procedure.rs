@@ -14,22 +14,27 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
+pub(super) const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
 const STORED_MARKER: &str = "configmaps/kube-public/etcd-sync";
-const CONFIG: &str = "/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default";
+pub(super) const CONFIG: &str = "/apis/cluster.alauda.io/v1alpha1/etcdencryptionconfigs/default";
 const RULES: &str = "/api/v1/namespaces/kube-system/configmaps/etcd-sync-ignore-text";
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Objects by their paths, and the number of requests for the token. A patch replaces the top-level fields that it has.
+/// A number is the status of an error.
 #[derive(Clone, Default)]
-struct Objects(Arc<Mutex<BTreeMap<String, Json>>>, Arc<Mutex<usize>>);
+pub(super) struct Objects(Arc<Mutex<BTreeMap<String, Json>>>, Arc<Mutex<usize>>);
 
 impl Objects {
-    fn put(&self, path: &str, object: Json) {
+    pub(super) fn put(&self, path: &str, object: Json) {
         self.0.lock().insert(path.to_owned(), object);
     }
 
-    fn get(&self, path: &str) -> Option<Json> {
+    pub(super) fn remove(&self, path: &str) {
+        self.0.lock().remove(path);
+    }
+
+    pub(super) fn get(&self, path: &str) -> Option<Json> {
         self.0.lock().get(path).cloned()
     }
 
@@ -47,6 +52,10 @@ impl Objects {
                 );
                 Some(sent)
             }
+            "PUT" => {
+                self.put(path, sent.clone());
+                Some(sent)
+            }
             "PATCH" => self.0.lock().get_mut(path).map(|object| {
                 object.as_object_mut().expect("an object").extend(sent.as_object().expect("a patch").clone());
                 object.clone()
@@ -56,31 +65,40 @@ impl Objects {
             _ => self.get(path),
         };
         let missing = json!({"status": "Failure", "code": 404, "reason": "NotFound", "message": "missing"});
-        let (code, body) = found.map_or((404, missing), |object| (200, object));
+        let (code, body) = match found {
+            None => (404, missing),
+            Some(Json::Number(code)) => {
+                let status =
+                    json!({"status": "Failure", "code": code, "reason": "Rejected", "message": "rejected"});
+                (code.as_u64().expect("a status") as u16, status)
+            }
+            Some(object) => (200, object),
+        };
         Ok(http::Response::builder()
             .status(code)
             .body(body.to_string().into_bytes().into())
             .expect("a response"))
     }
 
-    fn api(&self) -> Api {
+    pub(super) fn api(&self) -> Api {
         let objects = self.clone();
         let service = tower::service_fn(move |request| objects.clone().respond(request));
         Api::new(kube::Client::new(service, "default"))
     }
 
-    fn site(&self) -> Site {
+    pub(super) fn site(&self) -> Site {
         Site::new(self.api())
     }
 }
 
 /// An established pair whose replicator has stopped, with the objects of the Active and the Standby.
-async fn established() -> (Pair, [Objects; 2]) {
+pub(super) async fn established() -> (Pair, [Objects; 2]) {
     let (mut pair, apis) = (Pair::new().await, [Objects::default(), Objects::default()]);
     for (api, uid) in apis.iter().zip(["active", "standby"]) {
         api.put("/api/v1/namespaces/kube-system", json!({"metadata": {"uid": uid}}));
     }
     apis[1].put(MARKER, json!({"metadata": {"uid": "m"}}));
+    apis[1].put("/api/v1/namespaces/shop/secrets/token", json!({}));
     pair.target.put("namespaces/kube-system", r#"{"metadata":{"uid":"standby"}}"#).await;
     pair.target.put(STORED_MARKER, "").await;
     (pair.proof, pair.rules) = (KeyProof::Assumed, Rules::new(ROOT, ["site"].into_iter()));
@@ -142,7 +160,7 @@ async fn a_failover_accepts_only_another_ca_in_an_encrypted_token_and_spares_loc
         let failover =
             Failover::planned(apis.each_ref().map(Objects::site), pair.link(), Rules::builtin(ROOT));
         let second_round =
-            until("a second comparison", async || 1 < *apis[1].1.lock() && apis[0].get(MARKER).is_none());
+            until("a second comparison", async || 3 < *apis[1].1.lock() && apis[0].get(MARKER).is_none());
         tokio::select! {
             result = Box::pin(failover.run(Run::new(&clock, TIMEOUT, &mut show))) => result.expect("promoted"),
             () = second_round => {}
@@ -260,7 +278,7 @@ async fn a_failover_its_dry_run_and_the_advised_plan_name_an_edited_object() {
     assert!(error.contains(EDITED) && error.contains("coffer sync plan"), "{error}");
     tokio::select! {
         result = Box::pin(failover().run(Run::new(&clock, TIMEOUT, &mut show))) => panic!("{result:?}"),
-        () = until("a third comparison of this run", async || 3 < *apis[1].1.lock()) => {}
+        () = until("a third comparison of this run", async || 5 < *apis[1].1.lock()) => {}
     }
     assert!(matches!(&named.lock()[..], [once] if once.contains(EDITED)));
     let plan = coffer_keys::sync::plan(&pair.link(), &pair.rules, &pair.options).await.expect("a plan");

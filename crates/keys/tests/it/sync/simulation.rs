@@ -241,7 +241,9 @@ impl World {
             let Some(process) = &mut self.process else { return };
             let logged = self.sites.target.0.lock().data.log.len();
             let result = process.step();
-            let waits = !process.problem().is_empty();
+            // Surplus keys are reported, and hold nothing back.
+            let problem = process.problem();
+            let waits = !problem.is_empty() && !problem.starts_with("SurplusKeys");
             let written = self.sites.target.0.lock().data.log[logged..].to_vec();
             for transaction in written.chunk_by(|one, other| one.kv.mod_revision == other.kv.mod_revision) {
                 self.observe(transaction);

@@ -1,0 +1,120 @@
+//! Finds out for the Active's key manager whether the Standby has a new key of the KMS.
+//!
+//! The manager writes the Secret [`KMS_PROBE`] under the new key. It is replicated like any other, and is the only
+//! Secret that the replicator may read through the Standby's API server.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use coffer_runtime::api::{Api, ObjectKey, SECRETS};
+use coffer_store::kv::{KeyValue, Revision};
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+
+use super::diff::Cursor;
+use super::pair::{KMS_PROBE, KmsReport};
+use super::readability::kms_key_id;
+use super::{Error, Link, Replicator, Side};
+
+/// The pause between reads of the probe, in poll intervals.
+const READ_INTERVAL: u32 = 5;
+/// The first and the longest pause between scans for key IDs, in poll intervals. A scan reads the whole store.
+const FIRST_SCAN_PAUSE: u32 = 10;
+const LONGEST_SCAN_PAUSE: u32 = 600;
+
+/// The scans since one revision of the probe arrived.
+struct Scans {
+    probe_revision: Revision,
+    key_ids: Option<BTreeSet<String>>,
+    /// In monotonic time.
+    next_at: Duration,
+    /// The pause after the next scan, in poll intervals.
+    pause: u32,
+}
+
+impl Scans {
+    fn after(probe_revision: Revision) -> Self {
+        Self { probe_revision, key_ids: None, next_at: Duration::ZERO, pause: FIRST_SCAN_PAUSE }
+    }
+}
+
+/// Keeps `report` current. It is `None` while the Standby has no probe.
+pub(super) async fn run(
+    replicator: &Replicator,
+    standby: &Api,
+    report: &Mutex<Option<KmsReport>>,
+) -> Infallible {
+    let mut scans = Scans::after(0);
+    loop {
+        if let Err(error) = observe(replicator, standby, &mut scans, report).await {
+            // The replicator reports the outage of the store. An earlier result must not outlast it.
+            tracing::debug!("cannot read the KMS probe: {error}");
+            *report.lock() = None;
+        }
+        replicator.link.clock.sleep(replicator.options.poll_interval * READ_INTERVAL).await;
+    }
+}
+
+async fn observe(
+    replicator: &Replicator,
+    standby: &Api,
+    scans: &mut Scans,
+    report: &Mutex<Option<KmsReport>>,
+) -> Result<(), Error> {
+    let link = &replicator.link;
+    let probe = stored_probe(link).await?;
+    let Some((key_id, revision)) = probe.and_then(|it| Some((kms_key_id(&it.value)?, it.mod_revision)))
+    else {
+        *report.lock() = None;
+        return Ok(());
+    };
+    if scans.probe_revision != revision {
+        *scans = Scans::after(revision);
+    }
+
+    let failure = read_failure(standby).await;
+    // If the probe has changed meanwhile, the API server may have read it under another key.
+    if stored_probe(link).await?.is_none_or(|probe| probe.mod_revision != revision) {
+        return Ok(());
+    }
+    let current = KmsReport { key_id, failure, key_ids_in_use: scans.key_ids.clone() };
+    *report.lock() = Some(current.clone());
+
+    if scans.next_at <= link.clock.monotonic() {
+        scans.key_ids = Some(key_ids_in_use(replicator).await?);
+        scans.next_at = link.clock.monotonic() + replicator.options.poll_interval * scans.pause;
+        scans.pause = LONGEST_SCAN_PAUSE.min(scans.pause * 2);
+        *report.lock() = Some(KmsReport { key_ids_in_use: scans.key_ids.clone(), ..current });
+    }
+    Ok(())
+}
+
+async fn stored_probe(link: &Link) -> Result<Option<KeyValue>, Error> {
+    link.get(Side::Target, link.key(&format!("secrets/kube-system/{KMS_PROBE}"))).await
+}
+
+async fn read_failure(standby: &Api) -> Option<String> {
+    let probe = ObjectKey::new("kube-system", KMS_PROBE);
+    match standby.get::<IgnoredAny>(&SECRETS, &probe).await {
+        Ok(Some(_)) => None,
+        Ok(None) => Some(format!("the Standby's API server does not find the Secret {probe}")),
+        Err(error) if error.code == 403 => Some(format!(
+            "the replicator may not read the Secret {probe} on the Standby; apply deploy/sync/rbac.yaml there, or \
+             upgrade the chart"
+        )),
+        Err(error) => Some(format!(
+            "the Standby cannot read the Secret {probe}; check that its KMS has the new key: {error}"
+        )),
+    }
+}
+
+async fn key_ids_in_use(replicator: &Replicator) -> Result<BTreeSet<String>, Error> {
+    let link = &replicator.link;
+    let mut cursor = Cursor::new(Side::Target, replicator.rules().span(""), link.target_revision().await?);
+    let mut key_ids = BTreeSet::new();
+    while let Some(item) = cursor.next(link).await? {
+        key_ids.extend(kms_key_id(&item.value));
+    }
+    Ok(key_ids)
+}

@@ -1,0 +1,168 @@
+//! Proves that the Standby can read what it stores, by reading through its API server.
+//!
+//! Equal bytes in both stores prove nothing about keys that Coffer cannot compare, such as those in a KMS. So the
+//! newest value under each key is read as a client would read it. `pair`, `check` and `failover` all use [`prove`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coffer_crypto::kms::EncryptedObject;
+use coffer_crypto::{ENCRYPTED_PREFIX, Provider, describe};
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
+use coffer_runtime::pages::Pages;
+use coffer_store::kv::{KeyValue, Revision};
+use coffer_types::time::Clock;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+
+use super::diff::Cursor;
+use super::pair::key_label;
+use super::{Error, Link, Rules, Side, printable};
+
+/// How often the store is sampled if a sample changes before the API server has read it.
+const ATTEMPTS: usize = 3;
+/// How long a promotion without the Active waits for the list of Secrets.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether the Standby's API server decrypts what the Standby stores.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "result")]
+pub(super) enum Readability {
+    /// There was no API server to ask, or nothing to read.
+    #[default]
+    NotTested,
+    /// It has returned a value under each key.
+    Proven,
+    /// The caller's role may not read the values.
+    NotChecked { cause: String },
+    /// It has failed to return these.
+    Failed { values: Vec<Unreadable> },
+}
+
+/// The newest value under a key that the Standby lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Unreadable {
+    /// Its key in etcd.
+    pub(super) key: String,
+    /// The object, the encryption key and the API server's error.
+    message: String,
+}
+
+/// What to do about [`Readability::Failed`].
+pub(super) const ADVICE: &str =
+    "give the Standby the Active's provider name and every version of its key, and repeat the command";
+
+impl Readability {
+    /// Why the Standby must not be promoted.
+    pub(super) fn failure(&self) -> Option<String> {
+        let Self::Failed { values } = self else { return None };
+        Some(Vec::from_iter(values.iter().map(|value| value.message.as_str())).join("\n"))
+    }
+
+    /// What the user must know if the proof was not possible.
+    pub(super) fn caveat(&self) -> Option<String> {
+        let Self::NotChecked { cause } = self else { return None };
+        Some(format!("Whether the Standby can read its Secrets was not checked: {cause}"))
+    }
+}
+
+/// One stored object that stands for all others of its resource under the same key.
+struct Sample {
+    resource: &'static Resource,
+    /// As `NAMESPACE/NAME`.
+    name: String,
+    key: Vec<u8>,
+    revision: Revision,
+    encryption_key: String,
+}
+
+/// Reads the newest Secret and the newest encrypted ConfigMap under each key through `standby`.
+pub(super) async fn prove(link: &Link, rules: &Rules, standby: &Api) -> Result<Readability, Error> {
+    for _ in 0..ATTEMPTS {
+        if let Some(readability) = read_samples(link, standby, samples(link, rules).await?).await? {
+            return Ok(readability);
+        }
+    }
+    Err(ApiError::unreachable("the Standby's newest Secrets were deleted before they could be read").into())
+}
+
+/// Returns `None` if a sample is gone, so that its key needs another.
+async fn read_samples(
+    link: &Link,
+    standby: &Api,
+    samples: Vec<Sample>,
+) -> Result<Option<Readability>, Error> {
+    let mut readability = if samples.is_empty() { Readability::NotTested } else { Readability::Proven };
+    let mut values = Vec::new();
+    for Sample { resource, name, key, revision, encryption_key } in samples {
+        let (namespace, object) = name.split_once('/').unwrap_or_default();
+        let cause = match standby.get::<IgnoredAny>(resource, &ObjectKey::new(namespace, object)).await {
+            Ok(Some(_)) => continue,
+            Ok(None) => match link.get(Side::Target, key.clone().into()).await? {
+                Some(stored) if stored.mod_revision == revision => {
+                    "its API server does not find it".to_owned()
+                }
+                _ => return Ok(None),
+            },
+            Err(error) if error.code == 403 => {
+                readability = Readability::NotChecked { cause: error.to_string() };
+                continue;
+            }
+            Err(error) if error.code == 500 => error.to_string(),
+            Err(error) => return Err(error.into()),
+        };
+        let kind = resource.kind;
+        let message =
+            format!("The Standby cannot read the {kind} {name}, which is under {encryption_key}: {cause}");
+        values.push(Unreadable { key: printable(&key), message });
+    }
+    Ok(Some(if values.is_empty() { readability } else { Readability::Failed { values } }))
+}
+
+async fn samples(link: &Link, rules: &Rules) -> Result<Vec<Sample>, Error> {
+    let mut newest = BTreeMap::<_, Sample>::new();
+    for (path, resource) in [("secrets/", &SECRETS), ("configmaps/", &CONFIG_MAPS)] {
+        let mut cursor = Cursor::new(Side::Target, rules.span(path), link.target_revision().await?);
+        while let Some(KeyValue { key, value, mod_revision: revision, .. }) = cursor.next(link).await? {
+            if path != "secrets/" && !value.starts_with(ENCRYPTED_PREFIX) {
+                continue;
+            }
+            let encryption_key = match kms_key_id(&value) {
+                Some(id) => format!("{} with the key ID {id:?}", key_label(&value)),
+                None => key_label(&value),
+            };
+            // The sites can have different keys of one name, so the Standby's own values prove nothing for copies.
+            let group = (path, rules.copies(&key), encryption_key.clone());
+            if newest.get(&group).is_none_or(|sample| sample.revision < revision) {
+                let name = printable(&key[link.root.len() + path.len()..]);
+                newest.insert(group, Sample { resource, name, key: key.to_vec(), revision, encryption_key });
+            }
+        }
+    }
+    Ok(newest.into_values().collect())
+}
+
+/// The key ID of a value that a KMS v2 plugin has encrypted.
+pub(super) fn kms_key_id(value: &[u8]) -> Option<String> {
+    let stored_under = describe(value, &[]).filter(|it| it.provider == Provider::KmsV2)?;
+    let prefix_length = Provider::KmsV2.prefix().len() + stored_under.key_name.len() + 1;
+    Some(EncryptedObject::decode(value.get(prefix_length..)?).ok()?.source.key_id)
+}
+
+/// A warning unless the Standby lists all its Secrets. This is the test for a command that has no access to etcd.
+pub(super) async fn list_warning(standby: &Api, clock: &dyn Clock) -> Option<String> {
+    let list = async {
+        let path = SECRETS.path("", "", "") + "?limit=500";
+        let mut pages = Pages::new(standby.client(), path).metadata_only(true);
+        while pages.next::<IgnoredAny>().await?.is_some() {}
+        Ok::<_, ApiError>(())
+    };
+    let cause = tokio::select! {
+        result = list => match result.err()? {
+            error if error.code == 403 => return Readability::NotChecked { cause: error.to_string() }.caveat(),
+            error => error.to_string(),
+        },
+        () = clock.sleep(LIST_TIMEOUT) => format!("the list took more than {} s", LIST_TIMEOUT.as_secs()),
+    };
+    Some(format!("The Standby does not list its Secrets, so it may lack one of their keys: {cause}"))
+}

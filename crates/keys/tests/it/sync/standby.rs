@@ -1,0 +1,273 @@
+//! What the Standby can read and what it has in excess, as the commands and the Active learn it.
+
+use std::collections::BTreeSet;
+
+use coffer_crypto::kms::wire::EncryptedObject;
+use coffer_keys::sync::pair::{KmsReport, Reason, StandbyReport};
+use coffer_keys::sync::procedure::{Entry, Failover, Run, Stopped};
+use coffer_keys::sync::{Standby, check_with_standby};
+use coffer_types::time::{Clock as _, rfc3339};
+use parking_lot::Mutex;
+use prost::Message as _;
+use serde_json::{Value as Json, json};
+use tokio_util::sync::CancellationToken;
+
+use super::procedure::{CONFIG, MARKER, Objects, TIMEOUT, established};
+use super::*;
+
+const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
+const PROBE: &str = "/api/v1/namespaces/kube-system/secrets/coffer-kms-probe";
+const LATE: &str = "/api/v1/namespaces/shop/secrets/late";
+
+fn under_kms_key(key_id: &str) -> Vec<u8> {
+    let object = EncryptedObject {
+        encrypted_data: vec![1],
+        key_id: key_id.to_owned(),
+        encrypted_dek_source: vec![2],
+        ..EncryptedObject::default()
+    };
+    [&b"k8s:enc:kms:v2:shared:"[..], &object.encode_to_vec()].concat()
+}
+
+/// A pair whose Secret `late` has a key of its own, and is neither the newest Secret nor the first.
+async fn after_a_kms_rotation() -> (Pair, [Objects; 2]) {
+    let (pair, apis) = established().await;
+    for (name, key_id) in [("early", "one"), ("late", "two"), ("newest", "one")] {
+        pair.source.put(&format!("secrets/shop/{name}"), under_kms_key(key_id)).await;
+    }
+    for name in ["early", "newest"] {
+        apis[1].put(&format!("/api/v1/namespaces/shop/secrets/{name}"), json!({}));
+    }
+    let running = pair.synced().await;
+    running.task.abort();
+    running.task.await.expect_err("stopped");
+    (pair, apis)
+}
+
+/// The result of a failover, and all its notes.
+async fn fail_over(failover: Failover) -> (Result<(), Stopped>, String) {
+    let (clock, mut notes) = (SystemClock::new(), String::new());
+    let mut show = |entry: &Entry| notes.extend(entry.notes.iter().map(String::as_str));
+    let result = Box::pin(failover.run(Run::new(&clock, TIMEOUT, &mut show))).await;
+    (result, notes)
+}
+
+fn planned(pair: &Pair, apis: &[Objects; 2]) -> Failover {
+    Failover::planned(apis.each_ref().map(Objects::site), pair.link(), pair.rules.clone())
+}
+
+async fn unplanned(apis: &[Objects; 2]) -> Failover {
+    Failover::unplanned(apis.each_ref().map(Objects::site), Arc::new(SystemClock::new()), true).await
+}
+
+/// Runs `events` beside a replicator that has both API servers.
+async fn beside_replicator(pair: &Pair, apis: &[Objects; 2], events: impl Future<Output = ()>) {
+    let replicator =
+        Replicator::new(pair.link(), pair.rules.clone(), pair.options.clone(), &Registry::default());
+    let standby = Standby { replicator: &replicator, api: apis[1].api(), active: Some(apis[0].api()) };
+    tokio::select! {
+        result = Box::pin(standby.run(CancellationToken::new())) => panic!("{result:?}"),
+        () = events => {}
+    }
+}
+
+fn payload(site: &Objects, path: &str) -> String {
+    site.get(path).unwrap_or_default()["data"]["status.json"].as_str().unwrap_or_default().to_owned()
+}
+
+/// `None` until the Active has a report.
+fn reported_reason(active: &Objects) -> Option<Option<Reason>> {
+    let report: StandbyReport = serde_json::from_str(&payload(active, REPORT)).ok()?;
+    Some(report.problem.map(|problem| problem.reason))
+}
+
+#[tokio::test]
+async fn a_check_and_a_planned_failover_need_the_standby_to_read_a_value_under_each_key() {
+    const UNREADABLE: &str =
+        r#"cannot read the Secret shop/late, which is under kms v2 key "shared" with the key ID "two""#;
+    for (response, passes, shown) in
+        [(json!({}), true, ""), (json!(500), false, UNREADABLE), (json!(403), true, "was not checked")]
+    {
+        let (pair, apis) = after_a_kms_rotation().await;
+        apis[1].put(LATE, response);
+        let found = check_with_standby(&pair.link(), &pair.rules, &apis[1].api(), Duration::ZERO).await;
+        let found = found.expect("compared");
+        assert_eq!((found.consistent, found.undecryptable.count), (passes, usize::from(!passes)), "{found}");
+        assert!(found.to_string().contains(shown), "{found}");
+        assert_eq!(found.to_string().contains("not checked"), shown.contains("not checked"), "{found}");
+
+        let (result, notes) = fail_over(planned(&pair, &apis)).await;
+        assert_eq!([apis[0].get(MARKER).is_some(), apis[1].get(MARKER).is_none()], [passes; 2]);
+        match result {
+            Ok(()) => assert!(passes && notes.contains(shown), "{notes}"),
+            Err(Stopped::Refused { cause, .. }) => assert!(!passes && cause.contains(shown), "{cause}"),
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_is_lost_after_the_handover_stops_the_promotion() {
+    let (pair, apis) = after_a_kms_rotation().await;
+    apis[1].put(LATE, json!({}));
+    let (clock, obstacle) = (SystemClock::new(), Mutex::new(None));
+    let mut show = |entry: &Entry| {
+        if entry.step.starts_with("Mark the Active") {
+            apis[1].put(LATE, json!(500));
+        }
+        obstacle.lock().clone_from(&entry.obstacle);
+    };
+    tokio::select! {
+        result = Box::pin(planned(&pair, &apis).run(Run::new(&clock, TIMEOUT, &mut show))) => panic!("{result:?}"),
+        () = until("the obstacle", async || obstacle.lock().as_ref().is_some_and(|it| it.contains("shop/late"))) => {}
+    }
+    assert!(apis[1].get(MARKER).is_some());
+}
+
+#[tokio::test]
+async fn a_failover_without_the_active_only_warns_of_unreadable_secrets() {
+    for (list, warning) in [
+        (json!({"items": []}), None),
+        (json!(500), Some("does not list its Secrets")),
+        (json!(403), Some("was not checked")),
+    ] {
+        let (_pair, apis) = established().await;
+        apis[1].put("/api/v1/secrets", list);
+        let (result, notes) = fail_over(unplanned(&apis).await).await;
+        result.expect("promoted");
+        assert!(warning.map_or(!notes.contains("its Secrets"), |warning| notes.contains(warning)), "{notes}");
+    }
+}
+
+#[tokio::test]
+async fn deletions_that_were_missed_are_reported_until_each_is_resolved() {
+    let (pair, apis) = established().await;
+    let paths = ["rolebindings/shop/leaver", "roles/shop/back", "roles/shop/gone"];
+    pair.source.write(paths.map(|path| put(path, "1")).to_vec()).await;
+    drop(pair.synced().await);
+    for path in paths {
+        pair.source.delete(path).await;
+    }
+    pair.source.inner.compact(pair.source.put("roles/shop/new", "1").await).await.expect("compacted");
+
+    let names = |path: &str| payload(&apis[1], MARKER).contains(path);
+    beside_replicator(&pair, &apis, async {
+        until("the report", async || reported_reason(&apis[0]) == Some(Some(Reason::SurplusKeys))).await;
+        until("the marker", async || names("SurplusKeys") && paths.into_iter().all(names)).await;
+        pair.source.put(paths[1], "2").await;
+        pair.target.delete(paths[2]).await;
+        until("one key", async || paths.map(names) == [true, false, false]).await;
+    })
+    .await;
+
+    let marker = apis[1].get(MARKER).expect("a marker");
+    let (clock, mut notes) = (SystemClock::new(), Vec::new());
+    let mut show = |entry: &Entry| notes.extend(entry.notes.clone());
+    let mut run = Run::new(&clock, TIMEOUT, &mut show);
+    run.dry_run = true;
+    Box::pin(unplanned(&apis).await.run(run)).await.expect("listed");
+    assert_eq!(notes.iter().filter(|note| note.contains(paths[0])).count(), 1, "{notes:?} {marker}");
+
+    apis[1].remove("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror");
+    beside_replicator(&pair, &apis, async {
+        pair.target.delete(paths[0]).await;
+        until("no problem", async || reported_reason(&apis[0]) == Some(None) && !names("surplus")).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn services_that_share_an_address_or_a_node_port_are_named() {
+    let (pair, _apis) = established().await;
+    let service = |address: &str, port: u16| {
+        let ports = json!([{"nodePort": port, "protocol": "TCP"}, {"nodePort": port, "protocol": "UDP"}]);
+        json!({"metadata": {}, "spec": {"clusterIP": address, "clusterIPs": [address], "ports": ports}})
+            .to_string()
+    };
+    for (name, address, port) in
+        [("web", "10.0.0.5", 30080), ("headless", "None", 0), ("alone", "10.0.0.9", 30099)]
+    {
+        pair.source.put(&format!("services/specs/shop/{name}"), service(address, port)).await;
+    }
+    for (name, address, port) in
+        [("ingress", "10.0.0.6", 30080), ("metrics", "10.0.0.5", 0), ("headless", "None", 0)]
+    {
+        pair.target.put(&format!("services/specs/kube-system/{name}"), service(address, port)).await;
+    }
+
+    let running = pair.synced().await;
+    let found = running.replicator.check().await.expect("compared");
+    let expected = [
+        "The Services kube-system/metrics and shop/web share the address 10.0.0.5.",
+        "The Services kube-system/ingress and shop/web share the node port 30080.",
+    ];
+    assert_eq!(found.conflicts, expected);
+    assert!(
+        !found.consistent && found.conflicting.count == 3 && found.to_string().contains(expected[1]),
+        "{found}"
+    );
+
+    for name in ["ingress", "metrics"] {
+        pair.target.delete(&format!("services/specs/kube-system/{name}")).await;
+    }
+    assert!(running.replicator.check().await.expect("compared").consistent);
+}
+
+#[tokio::test]
+async fn the_active_learns_whether_the_standby_has_read_the_kms_probe() {
+    let (pair, apis) = established().await;
+    pair.target.put("secrets/site/own", under_kms_key("one")).await;
+    let kms = || KmsReport::of(&payload(&apis[0], REPORT));
+    let fails_with = |cause: &str| kms().and_then(|kms| kms.failure).is_some_and(|it| it.contains(cause));
+    apis[1].put(PROBE, json!(403));
+
+    beside_replicator(&pair, &apis, async {
+        until("a report", async || reported_reason(&apis[0]).is_some()).await;
+        assert_eq!(kms(), None);
+        pair.source.put("secrets/kube-system/coffer-kms-probe", under_kms_key("two")).await;
+        until("the denial", async || fails_with("rbac.yaml")).await;
+        apis[1].put(PROBE, json!(500));
+        until("the failure", async || fails_with("cannot read")).await;
+        assert!(!kms().expect("a report").has_read("two"));
+
+        apis[1].put(PROBE, json!({}));
+        until("the proof", async || kms().is_some_and(|kms| kms.has_read("two") && !kms.has_read("one")))
+            .await;
+        let uses = |ids: &[&str]| {
+            kms().and_then(|kms| kms.key_ids_in_use)
+                == Some(BTreeSet::from_iter(ids.iter().map(|id| (*id).to_owned())))
+        };
+        until("both key IDs", async || uses(&["one", "two"])).await;
+        pair.target.put("secrets/site/own", under_kms_key("two")).await;
+        until("one key ID", async || uses(&["two"])).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_active_learns_of_a_silent_manager_or_node_on_the_standby() {
+    const LONG_AGO: &str = "2020-01-01T00:00:00Z";
+    let (pair, apis) = established().await;
+    let now = rfc3339(SystemClock::new().now());
+    let set_status = |observed_at: &str, node_down_since: Option<&str>| {
+        let deployed = |since| json!({"type": "Deployed", "status": "Unknown", "reason": "AgentMissing", "message": "b2", "lastTransitionTime": since});
+        let status =
+            json!({"observedAt": observed_at, "conditions": Json::from_iter(node_down_since.map(deployed))});
+        apis[1].put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {}, "status": status}));
+    };
+    let reports = |cause: &str| {
+        reported_reason(&apis[0]) == Some(Some(Reason::StandbyNotReady))
+            && payload(&apis[0], REPORT).contains(cause)
+    };
+
+    beside_replicator(&pair, &apis, async {
+        until("a report", async || reported_reason(&apis[0]) == Some(None)).await;
+        set_status(LONG_AGO, None);
+        until("the manager", async || reports("key manager has not reported")).await;
+        set_status(&now, Some(&now));
+        until("a restart to be tolerated", async || reported_reason(&apis[0]) == Some(None)).await;
+        set_status(&now, Some(LONG_AGO));
+        until("the node", async || reports("AgentMissing: b2")).await;
+    })
+    .await;
+}

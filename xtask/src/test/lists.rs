@@ -90,6 +90,7 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "dr::the_runbooks_"),
     ("coffer/peers", "dr::a_missing_bundle_"),
     ("coffer/peers", "dr::procedures::"),
+    ("coffer/peers", "dr::replicator::a_replicator_whose_target_is_full_"),
     // CI has the same steps on the embedded store, and store/peers compares that store with etcd.
     ("coffer/peers", "trip::the_whole_trip_on_etcd"),
     // It measures an accuracy. CI finds each kind of reference.

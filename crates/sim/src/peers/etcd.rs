@@ -6,10 +6,13 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
-use super::{Pki, Process, free_port, program, request, run};
+use super::{Pki, Process, free_port, program, request, run, until};
 
 /// A busy machine can exceed the defaults of etcdctl, which are 2 s and 5 s.
 const PATIENCE: [&str; 2] = ["--dial-timeout=5m", "--command-timeout=5m"];
+
+/// The largest size that etcd recommends, so that no test fills it by accident.
+const QUOTA_BYTES: u64 = 8 << 30;
 
 /// A running etcd with a directory of its own.
 pub struct Etcd {
@@ -20,6 +23,7 @@ pub struct Etcd {
     client: String,
     /// The authority, the client's certificate and its key.
     tls: Option<[PathBuf; 3]>,
+    quota_bytes: u64,
 }
 
 struct Member {
@@ -34,7 +38,15 @@ impl Etcd {
     /// # Panics
     /// When it is not installed or does not start.
     pub fn start() -> Self {
-        Self::start_members(&["e"], tempfile::tempdir().expect("a directory"), None)
+        Self::start_with_quota(QUOTA_BYTES)
+    }
+
+    /// Starts one that raises the alarm NOSPACE at this size.
+    ///
+    /// # Panics
+    /// When it is not installed or does not start.
+    pub fn start_with_quota(bytes: u64) -> Self {
+        Self::start_members(&["e"], tempfile::tempdir().expect("a directory"), None, bytes)
     }
 
     /// Starts three members that require TLS and client certificates, and waits until they are healthy.
@@ -46,16 +58,21 @@ impl Etcd {
         let pki = Pki::create(&directory.path().join("tls"));
         pki.certificate("member", "etcd", &[], &["127.0.0.1"]);
         let tls = ["ca.crt", "admin.crt", "admin.key"].map(|name| pki.path(name));
-        Self::start_members(&["e", "f", "g"], directory, Some(tls))
+        Self::start_members(&["e", "f", "g"], directory, Some(tls), QUOTA_BYTES)
     }
 
-    fn start_members(names: &[&str], directory: TempDir, tls: Option<[PathBuf; 3]>) -> Self {
+    fn start_members(
+        names: &[&str],
+        directory: TempDir,
+        tls: Option<[PathBuf; 3]>,
+        quota_bytes: u64,
+    ) -> Self {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = || format!("{scheme}://127.0.0.1:{}", free_port());
         let member = |name: &&str| Member { name: (*name).to_owned(), client: url(), peer: url() };
         let members = Vec::from_iter(names.iter().map(member));
         let client = Vec::from_iter(members.iter().map(|member| member.client.as_str())).join(",");
-        let mut etcd = Self { processes: Vec::new(), directory, members, client, tls };
+        let mut etcd = Self { processes: Vec::new(), directory, members, client, tls, quota_bytes };
         etcd.restart();
         etcd
     }
@@ -107,6 +124,65 @@ impl Etcd {
     pub fn restart_member(&mut self, index: usize) {
         self.processes[index] = self.launch(&self.members[index]);
         self.wait(index);
+    }
+
+    /// Makes a member of a cluster its leader.
+    pub fn move_leader(&self, index: usize) {
+        self.change_membership(&["move-leader", &self.member_id(index)]);
+    }
+
+    /// Removes a member from its cluster, and deletes its data.
+    ///
+    /// # Panics
+    /// When the data cannot be deleted.
+    pub fn remove_member(&mut self, index: usize) {
+        self.change_membership(&["member", "remove", &self.member_id(index)]);
+        self.processes[index].kill();
+        std::fs::remove_dir_all(self.directory().join(format!("data-{}", self.members[index].name)))
+            .expect("deleted");
+    }
+
+    /// Starts a learner at the addresses of a removed member, and waits until it responds.
+    ///
+    /// # Panics
+    /// When etcdctl does not print the new list of members.
+    pub fn add_learner(&mut self, index: usize) {
+        let member = &self.members[index];
+        let added = self.change_membership(&[
+            "member",
+            "add",
+            &member.name,
+            "--learner",
+            "--peer-urls",
+            &member.peer,
+        ]);
+        let peers =
+            added.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER=")).expect("the members");
+        let joining = ["--initial-cluster", peers.trim_matches('"'), "--initial-cluster-state=existing"];
+
+        let flags = self.endpoint_flags(&member.client);
+        self.processes[index] = self.launch_with(member, &joining);
+        self.processes[index].wait_until(|| run(etcdctl(&flags).args(["endpoint", "status"])).code == 0);
+    }
+
+    /// Makes a learner a voter, once it has caught up.
+    pub fn promote(&mut self, index: usize) {
+        self.change_membership(&["member", "promote", &self.member_id(index)]);
+        self.wait(index);
+    }
+
+    fn member_id(&self, index: usize) -> String {
+        let members = self.change_membership(&["member", "list"]);
+        let line = members.lines().find(|line| line.contains(&self.members[index].peer)).expect("a member");
+        line.split(',').next().unwrap_or_default().to_owned()
+    }
+
+    /// Repeats the command until it succeeds, because etcd rejects changes for some seconds after each.
+    fn change_membership(&self, arguments: &[&str]) -> String {
+        until(&arguments.join(" "), || {
+            let output = run(etcdctl(&self.endpoint_flags(&self.client)).args(arguments));
+            (output.code == 0).then_some(output.stdout)
+        })
     }
 
     /// Runs etcdctl against it and gives what it printed.
@@ -174,17 +250,28 @@ impl Etcd {
         });
     }
 
-    fn launch(&self, Member { name, client, peer }: &Member) -> Process {
+    fn launch(&self, member: &Member) -> Process {
         let peers = self.members.iter().map(|member| format!("{}={}", member.name, member.peer));
+        self.launch_with(member, &["--initial-cluster", &Vec::from_iter(peers).join(",")])
+    }
+
+    fn launch_with(&self, Member { name, client, peer }: &Member, cluster_flags: &[&str]) -> Process {
         let suffix = if self.members.len() == 1 { String::new() } else { format!("-{name}") };
         let mut command = Command::new(program("etcd"));
         command
-            .args(["--name", name, "--log-level", "warn", "--quota-backend-bytes", "8589934592"])
+            .args([
+                "--name",
+                name,
+                "--log-level",
+                "warn",
+                "--quota-backend-bytes",
+                &self.quota_bytes.to_string(),
+            ])
             .arg("--data-dir")
             .arg(self.directory().join(format!("data{suffix}")))
             .args(["--listen-client-urls", client, "--advertise-client-urls", client])
             .args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer])
-            .args(["--initial-cluster", &Vec::from_iter(peers).join(",")]);
+            .args(cluster_flags);
         if self.tls.is_some() {
             let flags =
                 ["cert-file=member.crt", "key-file=member.key", "trusted-ca-file=ca.crt", "client-cert-auth"];

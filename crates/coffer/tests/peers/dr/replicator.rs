@@ -78,7 +78,7 @@ fn replicas_take_turns_and_follow_rule_configmaps() {
 }
 
 #[test]
-fn replication_over_tls_survives_a_source_crash_and_compaction() {
+fn replication_over_tls_survives_a_source_crash_new_certificates_and_compaction() {
     let mut source = Etcd::start();
     let directory = tempfile::tempdir().expect("a directory");
     let (home, url) = (directory.path(), source.url().to_owned());
@@ -90,7 +90,7 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     etcd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
     etcd.arg(format!("--initial-cluster=default={peer}"));
     etcd.args(["--cert-file=apiserver.crt", "--key-file=apiserver.key", "--trusted-ca-file=ca.crt"]);
-    let _etcd = Process::start("etcd", etcd.arg("--client-cert-auth"), home);
+    let mut etcd_process = Process::start("etcd", etcd.arg("--client-cert-auth"), home);
     let anonymous = |verb| {
         let mut command = sync(verb, &url, &target);
         command.current_dir(home).args(["--no-api-server", "--target-etcd-cafile=ca.crt"]);
@@ -125,10 +125,17 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     source.put("/registry/roles/shop/b", b"1");
     assert_eq!(check("2m").code, 0, "{}", replicator.log());
 
+    // The target restarts with another CA, and the files of the replicator are renewed.
+    etcd_process.kill();
+    Pki::create(home);
+    let _etcd = Process::start("etcd", &mut etcd, home);
+    source.put("/registry/roles/shop/b", b"2");
+    assert_eq!(check("2m").code, 0, "{}", replicator.log());
+
     replicator.kill();
     source.ctl(&["del", "/registry/roles/shop/a"]);
     source.put("/registry/roles/shop/c", b"1");
-    source.ctl(&["compact", "5"]);
+    source.ctl(&["compact", "6"]);
     let plan = run(anonymous("plan").args(identity).arg("--prune")).stdout;
     assert!(plan.contains("only the target has (1):\n  /registry/roles/shop/a\n"), "{plan}");
     let replicator = start(&["--approve", plan.split_whitespace().last().expect("an ID")]);
@@ -136,4 +143,19 @@ fn replication_over_tls_survives_a_source_crash_and_compaction() {
     until("the deletion", || replicator.log().contains(deleted).then_some(()));
     assert_eq!(check("2m").code, 0, "{}", replicator.log());
     assert!(replicator.log().contains("compacted the checkpoint's revision"), "{}", replicator.log());
+}
+
+#[test]
+fn a_replicator_whose_target_is_full_names_the_alarm() {
+    let (active, standby) = (Site::start(b'a'), Site::on(Etcd::start_with_quota(8 << 20), b'a'));
+    let mut command = sync("run", active.etcd.url(), standby.etcd.url());
+    command.args(["-v", "--assume-same-keys", "--kubeconfig"]).arg(&standby.sync_kubeconfig);
+    let mut replicator = Process::start("sync", &mut command, standby.etcd.directory());
+    until("the watch", || replicator.log().contains("Start Sync update").then_some(()));
+
+    for number in 0..10 {
+        active.etcd.put(&format!("/registry/example.com/large/{number}"), &vec![b'x'; 1 << 20]);
+    }
+    let code = until("the end of the Lease", || replicator.ended());
+    assert!(code == 1 && replicator.log().contains("etcdctl alarm disarm"), "{}", replicator.log());
 }

@@ -103,6 +103,16 @@ impl Runbook {
         }
     }
 
+    /// The process IDs of the replicator, the managers and the agents, which must all be running.
+    pub(super) fn service_ids(&mut self) -> Vec<u32> {
+        let services = self.services.iter_mut().map(|service| &mut service.process);
+        let id = |process: &mut Process| {
+            assert_eq!(process.ended(), None, "{}", process.log());
+            process.id()
+        };
+        services.chain(&mut self.replicator).map(id).collect()
+    }
+
     pub(super) fn swap_roles(&mut self) {
         std::mem::swap(&mut self.active, &mut self.standby);
     }

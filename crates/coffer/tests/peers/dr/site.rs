@@ -108,6 +108,14 @@ impl Site {
     pub(super) fn with_provider(etcd: Etcd, provider: &str) -> Self {
         let file = etcd.directory().join("encryption-provider.conf");
         let roles = Roles::with_audit_rules(AUDIT_RULES);
+        // `sync check` tries to read Secrets, and passes without that proof under the replicator's role.
+        roles.expect_denied(|denial| {
+            let is_sample =
+                ["/secrets/", "/configmaps/"].iter().any(|resource| denial.path.contains(resource));
+            let is_own =
+                ["coffer-kms-probe", "/configmaps/etcd-"].iter().any(|name| denial.path.contains(name));
+            denial.user.ends_with(":coffer-sync") && denial.verb == "get" && is_sample && !is_own
+        });
         let server = Server::with_provider(&etcd, &file, provider, &roles.server_flags());
         let kubeconfig = server.kubeconfig().to_owned();
         let (sync_kubeconfig, kubectl) =

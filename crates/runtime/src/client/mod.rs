@@ -88,6 +88,11 @@ impl Config {
         coffer_http::redact_url(self.server.as_str().trim_end_matches('/'))
     }
 
+    /// The name of the kubeconfig's context. `None` for a pod's service account, and after [`Self::anonymous`].
+    pub fn context(&self) -> Option<&str> {
+        self.origin.as_ref()?.context.as_deref()
+    }
+
     /// Counts every request, including each retry, in `rest_client_requests_total`.
     #[must_use]
     pub fn with_metrics(self, registry: &Registry) -> Self {

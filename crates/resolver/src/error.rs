@@ -4,9 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use coffer_model::eso::{DecodeError, SpecError};
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{ProviderError, RemoteRef};
 use coffer_runtime::api::ApiError;
 use coffer_template::{Limit, Meter};
+
+use crate::fetch::absence::{Absence, Missing};
 
 /// What failed. Callers decide by this, and never by a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +47,13 @@ struct Details {
     kind: ErrorKind,
     message: String,
     source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    absence: Option<Absence>,
 }
 
 impl Error {
     /// An error without a source.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self(Arc::new(Details { kind, message: message.into(), source: None }))
+        Self(Arc::new(Details { kind, message: message.into(), source: None, absence: None }))
     }
 
     /// An error whose message is `prefix` and then that of `source`.
@@ -59,13 +62,32 @@ impl Error {
         prefix: &str,
         source: impl std::error::Error + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(Details { kind, message: format!("{prefix}{source}"), source: Some(Box::new(source)) }))
+        let message = format!("{prefix}{source}");
+        Self(Arc::new(Details { kind, message, source: Some(Box::new(source)), absence: None }))
     }
 
     /// The error of a read. Only there does "not found" mean that the value is absent.
     pub(crate) fn of_read(error: ProviderError) -> Self {
         let kind = if error == ProviderError::NotFound { ErrorKind::Absent } else { ErrorKind::Read };
         Self::caused_by(kind, "", error)
+    }
+
+    /// The error of reading `reference`. If that is "not found", it records which part is `missing`.
+    pub(crate) fn of_reference(error: ProviderError, reference: &RemoteRef, missing: Missing) -> Self {
+        if error != ProviderError::NotFound {
+            return Self::of_read(error);
+        }
+        Self(Arc::new(Details {
+            kind: ErrorKind::Absent,
+            message: error.to_string(),
+            source: Some(Box::new(error)),
+            absence: Some(Absence { reference: reference.clone(), missing }),
+        }))
+    }
+
+    /// What the store does not have, if that is the error.
+    pub(crate) fn absence(&self) -> Option<&Absence> {
+        self.0.absence.as_ref()
     }
 
     /// The error of metered work, which may have failed only because its budget ran out.

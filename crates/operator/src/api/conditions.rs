@@ -10,6 +10,17 @@ pub(crate) const RETAINED: &str = "secret retained due to DeletionPolicy=Retain"
 /// Ends the message of a refresh that succeeded without some entries.
 pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
 
+/// The characters of a cause in a message. A store or a manifest decides how long the whole one is.
+const MAX_CAUSE: usize = 1000;
+
+/// `cause` in the form in which it follows ESO's text in a message.
+pub(crate) fn appended_cause(cause: &str) -> String {
+    match cause.char_indices().nth(MAX_CAUSE) {
+        Some((end, _)) => format!(": {}…", &cause[..end]),
+        None => format!(": {cause}"),
+    }
+}
+
 /// How much of its sources a target got at a successful refresh.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Received {

@@ -1,12 +1,14 @@
 //! The result of one refresh, from which its status and its event follow. Pure.
 
+use coffer_resolver::ErrorKind;
 use coffer_resolver::fetch::FetchError;
 use coffer_resolver::spec::Spec;
 use coffer_runtime::api::ApiError;
 use coffer_types::time::Timestamp;
 
 use super::machine::{self, Ending, Next};
-use super::refusal::Refusal;
+use super::refusal::{Refusal, named};
+use crate::api::conditions::appended_cause;
 use crate::api::denial::without_rendered_text;
 use crate::credential::act::issue::Delivery;
 use crate::internal;
@@ -71,21 +73,29 @@ pub(super) fn failed(ending: Ending, detail: impl Into<String>) -> End {
 }
 
 pub(super) fn fetch_failed(spec: &Spec, error: &FetchError) -> End {
-    let absent: Vec<String> = error.absent.iter().map(|entry| entry.describe(spec)).collect();
-    let message =
-        if 1 < absent.len() { format!(": not found: {}", absent.join(", ")) } else { String::new() };
-    End { detail: error.to_string(), message, ..End::from(Ending::FetchFailed) }
+    let cause = if error.kind() == ErrorKind::Absent && 1 < error.absent.len() {
+        let entries = Vec::from_iter(error.absent.iter().map(|entry| entry.describe_reference(spec)));
+        format!("not found: {}", named(&entries))
+    } else {
+        error.explain(spec)
+    };
+    failed(Ending::FetchFailed, error.to_string()).saying(appended_cause(&cause))
 }
 
 pub(super) fn refused(target: &str, refusal: &Refusal) -> End {
     let ending = refusal.ending();
+    let owned_by = |kind: &str, name: &str| {
+        failed(ending, format!("unable to mutate secret {target}: {refusal}"))
+            .saying(format!(": {kind} {name} owns secret {target}; choose another target.name"))
+    };
     match refusal {
         Refusal::Held(hold) => {
             failed(ending, format!("{target} was left as it is: {hold}")).saying(format!(": {hold}"))
         }
-        Refusal::OwnedByForeigner { .. } | Refusal::OwnedByExternalSecret(_) => {
-            failed(ending, format!("unable to mutate secret {target}: {refusal}"))
-        }
+        Refusal::OwnedByForeigner { kind, name, .. } => owned_by(kind, name),
+        Refusal::OwnedByExternalSecret(name) => owned_by("ExternalSecret", name),
+        Refusal::Immutable(_) => failed(ending, refusal.to_string())
+            .saying(format!(": secret {target} gets the new values only after it is deleted")),
         _ => failed(ending, refusal.to_string()),
     }
 }

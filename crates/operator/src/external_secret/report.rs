@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use coffer_model::annotations::login::WAITING;
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
-use coffer_model::eso::generator::{OWN_GROUP, group_of};
 use coffer_providers::budget::Budget;
-use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::Severity;
 use coffer_runtime::queue::Outcome;
@@ -16,11 +15,10 @@ use super::controller::Controller;
 use super::end::End;
 use super::machine::{self, Conclusion, Ending, Next, Snapshot};
 use super::status;
-use crate::api::conditions::set_condition;
+use crate::api::conditions::{appended_cause, set_condition};
 use crate::api::denial::{is_denial, without_rendered_text};
 use crate::credential::ledger::owner::is_annotated;
 use crate::credential::plan::failing::Failing;
-use crate::credential::plan::findings::shortened;
 
 impl Controller {
     /// An earlier failure may say more, so it stays.
@@ -57,8 +55,12 @@ impl Controller {
         let mut new = object.status.clone();
         if let Some((ready, reason, message)) = conclusion_of(object, end.ending).ready {
             let ready = ready && !end.is_rejected;
-            let limit = Budget::current().exceeded().filter(|_| !ready).map(|limit| format!(": {limit}"));
-            let message = format!("{message}{}{}", explanation(object, end), limit.unwrap_or_default());
+            let mut message = format!("{message}{}", explanation(end));
+            let limit = Budget::current().exceeded().filter(|_| !ready).map(|limit| limit.to_string());
+            // The cause may quote the limit already.
+            if let Some(limit) = limit.filter(|limit| !message.contains(limit)) {
+                message = format!("{message}: {limit}");
+            }
             let (reason, message) = match end.is_rejected {
                 true => {
                     (machine::REJECTED, format!("the server rejects the credential in the secret; {message}"))
@@ -164,12 +166,10 @@ impl Controller {
     }
 }
 
-/// What follows ESO's text in the Ready message. An object that ESO could sync too has the cause only in its event.
-fn explanation(object: &ExternalSecret, end: &End) -> String {
-    let has_own_generator = |spec: &Spec| spec.generators().any(|(_, it)| group_of(&it.kind) == OWN_GROUP);
-    let is_unexplained = end.message.is_empty() && !end.detail.is_empty();
-    if is_unexplained && (is_annotated(object) || object.spec.as_deref().is_ok_and(has_own_generator)) {
-        return format!(": {}", shortened(&end.detail));
+/// What follows ESO's text in the Ready message. ESO has the cause only in an event, which expires.
+fn explanation(end: &End) -> String {
+    if end.message.is_empty() && !end.detail.is_empty() {
+        return appended_cause(&end.detail);
     }
     end.message.clone()
 }

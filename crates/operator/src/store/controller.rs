@@ -19,7 +19,7 @@ use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::api::conditions::set_condition;
+use crate::api::conditions::{appended_cause, set_condition};
 use crate::api::object::{reference, requests_refresh};
 use crate::context::caches::SecretMeta;
 use crate::context::shared::{FIELD_MANAGER, Shared};
@@ -248,6 +248,7 @@ impl Controller {
             Some(feature) => {
                 format!("{message}: this build lacks the Cargo feature coffer-providers/{feature}")
             }
+            None if verdict.failed => format!("{message}{}", appended_cause(&verdict.event.1)),
             None => message.to_owned(),
         };
         let conditions =

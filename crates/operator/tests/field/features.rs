@@ -17,5 +17,6 @@ async fn the_condition_of_a_store_names_the_feature_that_the_build_lacks() {
         message("known"),
         "unable to create client: this build lacks the Cargo feature coffer-providers/vault"
     );
-    assert_eq!(message("unknown"), "unable to create client");
+    let unknown = message("unknown").to_string();
+    assert!(unknown.contains("unable to create client: ") && !unknown.contains("Cargo"), "{unknown}");
 }

@@ -6,6 +6,7 @@ mod access;
 mod api;
 mod bookkeeping;
 mod budget;
+mod causes;
 mod collector;
 mod compare;
 mod conditions;

@@ -32,7 +32,7 @@ async fn deletion_policies() {
     world.bao("DELETE", &format!("secret/metadata/{}", world.remote("goes")), Json::Null).await;
     world.ready("delete", "True SecretDeleted secret deleted due to DeletionPolicy=Delete").await;
     assert_eq!(world.get(&SECRETS, "delete").await, None);
-    world.ready("retain", "False SecretSyncedError could not get secret data from provider").await;
+    world.fails("retain", "False SecretSyncedError could not get secret data from provider").await;
     world.secret("retain", &[("b", "1")]).await;
     world.ready("merge", "True SecretSynced secret synced; 1 entries do not exist at the provider").await;
     world.secret("merge", &[("a", "1")]).await;
@@ -104,7 +104,7 @@ async fn o25_an_owner_that_goes_away_lets_it_heal() {
         .create(&SECRETS, "a", json!({"metadata": {"ownerReferences": owner}, "stringData": {"k": "theirs"}}))
         .await;
     world.create(&EXTERNAL_SECRETS, "a", external_secret("store", "2s", &[("k", "k")])).await;
-    world.ready("a", "False SecretSyncedError failed to take ownership of target secret").await;
+    world.fails("a", "False SecretSyncedError failed to take ownership of target secret").await;
     world.secret("a", &[("k", "theirs")]).await;
     world
         .create(
@@ -115,7 +115,7 @@ async fn o25_an_owner_that_goes_away_lets_it_heal() {
         .await;
     world.ready("b", SYNCED).await;
     world.create(&EXTERNAL_SECRETS, "c", external_secret("store", "2s", &[("k", "k")])).await;
-    world.ready("c", "False SecretSyncedError target is owned by another ExternalSecret").await;
+    world.fails("c", "False SecretSyncedError target is owned by another ExternalSecret").await;
     world.patch(&SECRETS, "a", json!({"metadata": {"ownerReferences": null}, "data": null})).await;
     world.ready("a", SYNCED).await;
     world.secret("a", &[("k", "v")]).await;
@@ -238,7 +238,7 @@ async fn s19_s23_what_is_refused() {
         let object =
             with_target(external_secret("store", "1h", &[("k", "k")]), json!({"template": template}));
         world.create(&EXTERNAL_SECRETS, name, object).await;
-        world.ready(name, "False SecretSyncedError could not update secret").await;
+        world.fails(name, "False SecretSyncedError could not update secret").await;
         world.event(name, &format!("UpdateFailed {text}")).await;
         assert_eq!(world.get(&SECRETS, name).await, None);
     }
@@ -262,7 +262,9 @@ async fn s19_s23_what_is_refused() {
     world
         .until("the refusal", || async {
             let store = world.get(&STORES, "thief").await?;
-            (condition(&store) == "False InvalidProviderConfig unable to validate store").then_some(())
+            condition(&store)
+                .starts_with("False InvalidProviderConfig unable to validate store: ")
+                .then_some(())
         })
         .await;
     // A cluster store chooses who may use it.
@@ -282,7 +284,11 @@ async fn s19_s23_what_is_refused() {
         let mut object = external_secret(&store, "1h", &[("k", "k")]);
         object["spec"]["secretStoreRef"]["kind"] = "ClusterSecretStore".into();
         world.create(&EXTERNAL_SECRETS, name, object).await;
-        world.ready(name, expected).await;
+        if expected == SYNCED {
+            world.ready(name, expected).await;
+        } else {
+            world.fails(name, expected).await;
+        }
     }
     world.stop().await;
 }
@@ -330,7 +336,7 @@ async fn defaults_in_a_generic_target_are_no_drift_and_its_errors_hold_no_value(
             .await;
     }
     world.ready("good", "True ResourceSynced secret synced").await;
-    world.ready("cluster", "False ResourceSyncedError could not get target resource").await;
+    world.fails("cluster", "False ResourceSyncedError could not get target resource").await;
     world
         .event(
             "bad",

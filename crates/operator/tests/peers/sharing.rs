@@ -76,7 +76,7 @@ async fn o11_o13_reads_are_shared() {
     }
     for index in 0..10 {
         world
-            .ready(&format!("no-{index}"), "False SecretSyncedError could not get secret data from provider")
+            .fails(&format!("no-{index}"), "False SecretSyncedError could not get secret data from provider")
             .await;
     }
     world.pass(2).await;

@@ -269,13 +269,13 @@ async fn a_mended_credential_is_noticed_at_once() {
     world.create(&STORES, "bao", json!({"spec": {"provider": {"vault": vault}}})).await;
     let db = format!("{}#password", world.remote("db"));
     world.create(&EXTERNAL_SECRETS, "a", external_secret("bao", "1h", &[("v", &db)])).await;
-    world.ready("a", "False SecretSyncedError could not get secret data from provider").await;
+    world.fails("a", "False SecretSyncedError could not get secret data from provider").await;
     // The store's own status may be written a moment later.
-    let refused = "False InvalidProviderConfig unable to validate store";
+    let refused = "False InvalidProviderConfig unable to validate store: ";
     world
         .until("the store to be refused", async || {
             let store = world.get(&STORES, "bao").await?;
-            (crate::world::condition(&store) == refused).then_some(())
+            crate::world::condition(&store).starts_with(refused).then_some(())
         })
         .await;
     world.frozen = true;

@@ -407,11 +407,20 @@ impl World {
 
     /// Waits until the Ready condition reads `STATUS REASON MESSAGE`.
     pub(crate) async fn ready(&self, name: &str, expected: &str) -> Json {
+        self.condition_where(name, expected, |text| text == expected).await
+    }
+
+    /// Like [`Self::ready`], for a failure whose message has a cause after `expected`.
+    pub(crate) async fn fails(&self, name: &str, expected: &str) -> Json {
+        self.condition_where(name, expected, |text| text.starts_with(&format!("{expected}: "))).await
+    }
+
+    async fn condition_where(&self, name: &str, expected: &str, holds: impl Fn(&str) -> bool) -> Json {
         let last = Mutex::new(String::new());
         let wait = self.until("", || async {
             let object = self.get(&EXTERNAL_SECRETS, name).await?;
             let text = condition(&object);
-            let found = text == expected;
+            let found = holds(&text);
             *last.lock().unwrap() = text;
             found.then_some(object)
         });

@@ -1,6 +1,8 @@
-//! The position of an entry in a spec, and the error of an entry. The messages are ESO's.
+//! The position of an entry in a spec, and the error of an entry. The messages begin with ESO's.
 
 use std::fmt;
+
+use coffer_providers::contract::RemoteRef;
 
 use crate::spec::{Source, Spec};
 use crate::{Error, ErrorKind};
@@ -21,6 +23,19 @@ impl EntryPath {
         self.remote_key(spec).map_or_else(|| self.to_string(), |key| format!("{self} (key: {key})"))
     }
 
+    /// The path, with the remote key and the property that the entry reads.
+    pub fn describe_reference(self, spec: &Spec) -> String {
+        match self.reference(spec) {
+            None => format!("{self}{}", self.field(spec)),
+            Some(RemoteRef { remote, property }) if property.is_empty() => {
+                format!("{self} (key: {})", remote.key)
+            }
+            Some(RemoteRef { remote, property }) => {
+                format!("{self} (key: {}, property: {property})", remote.key)
+            }
+        }
+    }
+
     /// The event for an entry that was left out.
     pub fn describe_absence(self, spec: &Spec) -> String {
         let (Self::Data(index) | Self::DataFrom(index)) = self;
@@ -33,6 +48,16 @@ impl EntryPath {
     pub fn may_fill(self, spec: &Spec, key: &str) -> bool {
         let Self::Data(index) = self else { return true };
         spec.target.template.is_some() || spec.data.get(index).is_some_and(|it| *it.secret_key == *key)
+    }
+
+    fn reference(self, spec: &Spec) -> Option<&RemoteRef> {
+        match self {
+            Self::Data(index) => Some(&spec.data.get(index)?.remote),
+            Self::DataFrom(index) => match &spec.data_from.get(index)?.source {
+                Source::Extract(reference) => Some(reference),
+                _ => None,
+            },
+        }
     }
 
     fn remote_key(self, spec: &Spec) -> Option<&str> {
@@ -79,11 +104,23 @@ impl FetchError {
     pub fn kind(&self) -> ErrorKind {
         self.cause.kind()
     }
+
+    /// The entry and the cause, without ESO's wording around them.
+    pub fn explain(&self, spec: &Spec) -> String {
+        match self.cause.absence() {
+            Some(absence) => format!("{}: {absence}", self.entry),
+            None => format!("{}: {}", self.entry.describe_reference(spec), self.cause),
+        }
+    }
 }
 
 impl fmt::Display for FetchError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "error processing {}, err: {}", self.subject, self.cause)
+        write!(formatter, "error processing {}, err: {}", self.subject, self.cause)?;
+        match self.cause.absence() {
+            Some(absence) => write!(formatter, ": {absence}"),
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The data of a Secret, from the entries of `data` and `dataFrom`.
 
+pub(crate) mod absence;
 mod dates;
 mod entry;
 mod read_stores;
@@ -11,7 +12,6 @@ mod versions;
 
 use async_trait::async_trait;
 use coffer_model::secret::SecretMap;
-use coffer_providers::contract::ProviderError;
 use coffer_types::time::Timestamp;
 
 pub use self::dates::VersionDates;
@@ -62,7 +62,7 @@ impl Resolver {
         generators: Option<&mut dyn Generate>,
     ) -> Result<Fetched, FetchError> {
         let reader = Reader::new(self, owner, spec, freshness);
-        let mut absent = Absent { spec, entries: Vec::new() };
+        let mut absent = Absent { spec, entries: Vec::new(), first: None };
         let mut maps = Vec::with_capacity(spec.data_from.len());
         for (index, entry) in spec.data_from.iter().enumerate() {
             maps.push(
@@ -74,9 +74,10 @@ impl Resolver {
             let value = absent.sort(EntryPath::Data(index), reader.value(entry).await)?;
             values.extend(value.map(|value| (entry.secret_key.to_string(), value)));
         }
-        if let Some(first) = absent.entries.first().filter(|_| spec.target.deletion == DeletionPolicy::Retain)
+        if spec.target.deletion == DeletionPolicy::Retain
+            && let Some((entry, cause)) = absent.first.take()
         {
-            return Err(absent.error(*first, Error::of_read(ProviderError::NotFound)));
+            return Err(absent.error(entry, cause));
         }
         let has_generators = generators.is_some() && spec.has_generators();
         // Generators run last, so that retries against a failing store issue no credentials.
@@ -105,6 +106,8 @@ impl Resolver {
 struct Absent<'a> {
     spec: &'a Spec,
     entries: Vec<EntryPath>,
+    /// The first of them, with its error.
+    first: Option<(EntryPath, Error)>,
 }
 
 impl Absent<'_> {
@@ -114,6 +117,7 @@ impl Absent<'_> {
             Ok(value) => Ok(Some(value)),
             Err(error) if error.kind() == ErrorKind::Absent => {
                 self.entries.push(entry);
+                self.first.get_or_insert((entry, error));
                 Ok(None)
             }
             Err(error) => Err(self.error(entry, error)),

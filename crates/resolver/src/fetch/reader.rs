@@ -12,6 +12,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 
+use super::absence::Missing;
 use super::entry::EntryPath;
 use super::read_stores::ReadStores;
 use super::repeated::Repeated;
@@ -72,17 +73,20 @@ impl<'a> Reader<'a> {
         let store = self.store(entry.store.as_deref());
         let connection = self.connection(&store).await?;
         let value = if connection.client.shares_reads() {
-            let document =
-                self.document(store, &connection, &entry.remote).await.map_err(|error| match error {
-                    ProviderError::NotFound => Error::of_read(connection.client.missing_value(&entry.remote)),
-                    other => Error::of_read(other),
-                })?;
+            let document = self.document(store, &connection, &entry.remote).await.map_err(|error| {
+                let error = match error {
+                    ProviderError::NotFound => connection.client.missing_value(&entry.remote),
+                    other => other,
+                };
+                Error::of_reference(error, &entry.remote, Missing::Key)
+            })?;
             self.select(&connection, document, &entry.remote, |client, document, remote| {
                 client.value(document, remote)
             })
             .await?
         } else {
-            connection.client.get_secret(&entry.remote).await.map_err(Error::of_read)?
+            let value = connection.client.get_secret(&entry.remote).await;
+            value.map_err(|error| Error::of_reference(error, &entry.remote, Missing::KeyOrProperty))?
         };
         self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
         let value = strategies::decode(&entry.decoding, value).map_err(|why| {
@@ -101,13 +105,16 @@ impl<'a> Reader<'a> {
                 let store = self.store(entry.store.as_ref());
                 let connection = self.connection(&store).await?;
                 Arc::new(if connection.client.shares_reads() {
-                    let document = self.document(store, &connection, remote).await.map_err(Error::of_read)?;
+                    let document = self.document(store, &connection, remote).await;
+                    let document =
+                        document.map_err(|error| Error::of_reference(error, remote, Missing::Key))?;
                     self.select(&connection, document, remote, |client, document, remote| {
                         client.map(document, remote)
                     })
                     .await?
                 } else {
-                    connection.client.get_secret_map(remote).await.map_err(Error::of_read)?
+                    let map = connection.client.get_secret_map(remote).await;
+                    map.map_err(|error| Error::of_reference(error, remote, Missing::KeyOrProperty))?
                 })
             }
             Source::Find(find) => {
@@ -179,7 +186,7 @@ impl<'a> Reader<'a> {
             meter.copy(document.content.len())?;
             select(client.as_ref(), &document, &remote).map_err(|error| match meter.exceeded() {
                 Some(_) => Error::caused_by(ErrorKind::Limit, "", error),
-                None => Error::of_read(error),
+                None => Error::of_reference(error, &remote, Missing::Property),
             })
         };
         self.budget.run(work).await?

@@ -124,12 +124,12 @@ impl Store {
     }
 
     /// Whether only some namespaces may use it.
-    pub(crate) fn restricts_namespaces(&self) -> bool {
+    pub fn restricts_namespaces(&self) -> bool {
         self.key.cluster && !self.admits.is_empty()
     }
 
     /// Whether an ExternalSecret of a namespace with these labels may use it.
-    pub(crate) fn admits(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, Error> {
+    pub fn admits(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, Error> {
         if !self.restricts_namespaces() {
             return Ok(true);
         }

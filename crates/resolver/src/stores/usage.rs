@@ -40,7 +40,7 @@ impl Resolver {
 
     /// The store, if it has this resolver's class and its conditions admit `namespace`.
     pub fn usable_store(&self, key: &StoreKey, namespace: &str) -> Result<Arc<Store>, Error> {
-        let store = self.existing_store(key)?;
+        let store = self.existing_store(key).map_err(|error| self.with_other_kind(error, key, namespace))?;
         if !self.accepts_class(&store.class) {
             return Err(unusable("can not reference unmanaged store".to_owned()));
         }
@@ -56,6 +56,16 @@ impl Resolver {
             }
         }
         Ok(store)
+    }
+
+    /// Adds a remedy to the `error` about a missing store, if a store of the other kind has its name.
+    fn with_other_kind(&self, error: Error, key: &StoreKey, namespace: &str) -> Error {
+        let other = StoreKey::new(!key.cluster, namespace, &key.name);
+        if self.lookup.store(&other).is_none() {
+            return error;
+        }
+        let kind = other.kind();
+        unusable(format!("{error}; a {kind} has that name, so set kind: {kind} in the reference"))
     }
 
     /// Like [`Self::usable_store`], for a read, which may also require the store to be ready.

@@ -78,8 +78,8 @@ impl Snapshot {
         }
         self.record(&id, &metadata, &["uid", "generation", "labels", "annotations"]);
         self.record(&id, ready, &["status", "reason"]);
-        // Coffer appends the number of absent entries to ESO's message.
-        self.facts.insert(format!("{id} message"), text(&ready["message"]).split("; ").next().into());
+        // Coffer appends the cause of a failure, or the number of absent entries, to ESO's message.
+        self.facts.insert(format!("{id} message"), text(&ready["message"]).split([';', ':']).next().into());
         // Before the first sync, ESO writes an empty name and Coffer writes none.
         self.facts.insert(format!("{id} binding"), text(&status["binding"]["name"]).into());
         self.record(&id, status, &["syncedResourceVersion", "capabilities", "provisionedNamespaces"]);

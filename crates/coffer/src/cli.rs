@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 pub(crate) mod backup;
+pub(crate) mod check;
 pub(crate) mod config;
 pub(crate) mod demo;
 pub(crate) mod go_flags;
@@ -26,6 +27,7 @@ pub(crate) mod storage;
 pub(crate) mod store;
 pub(crate) mod sync;
 pub(crate) mod template;
+mod tips;
 pub(crate) mod trace;
 pub(crate) mod ui;
 pub(crate) mod up;
@@ -163,6 +165,8 @@ pub(crate) enum Command {
     Node(Node),
     /// Run a command with Secrets as environment variables or files
     Run(run::Run),
+    /// Test an installation, and say why Secrets do not arrive
+    Check(check::Check),
     /// Trace a Secret from its source to its consumers and report problems
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value, one at a time

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::client::{Config, ConfigError, SERVICE_ACCOUNT_DIR, Sources};
 use coffer_runtime::clock::SystemClock;
+use coffer_trace::text::printable;
 use kube::Client;
 
 use crate::cli::Global;
@@ -108,6 +109,16 @@ pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
             Failure::unreachable(format!("cannot reach {url}: {}", root_cause(other))).next(CHECK_SERVER)
         }
     }
+}
+
+/// Like [`unreachable`], for an error of [`coffer_runtime::api::Api`].
+pub(crate) fn failed(url: &str, error: &ApiError) -> Failure {
+    let (problem, next) = match error.code {
+        0 => (format!("cannot reach {url}"), CHECK_SERVER),
+        401 => (format!("{url} rejected the request"), CHECK_CREDENTIALS),
+        _ => (format!("{url} rejected the request"), CHECK_SERVER),
+    };
+    Failure::unreachable(printable(&format!("{problem}: {error}"))).status(error.code).next(next)
 }
 
 /// What began it; what stands around it is only which layers of the client it went through.

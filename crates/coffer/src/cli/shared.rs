@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::{Cli, help};
+use super::{Cli, help, tips};
 
 /// Commands and the flags of [`super::Global`] that act on them. A command without a row has none.
 const ACTING: &[(&[&str], &[&str])] = &[
@@ -29,6 +29,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["providers"], &["output"]),
     (&["version"], &["output"]),
     (&["store", "check"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
+    (&["check"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
     (&["run"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["template"], &["output"]),
@@ -67,10 +68,12 @@ const ACTING: &[(&[&str], &[&str])] = &[
 const OF_THE_CONNECTION: [&str; 3] = ["as_user", "as_group", "request_timeout"];
 
 /// Commands that look at all namespaces by default, and accept `-A` as kubectl would need it.
-const EVERYWHERE: &[&[&str]] = &[&["operator", "plan"], &["operator", "hand-back"], &["monitor"], &["ui"]];
+const EVERYWHERE: &[&[&str]] =
+    &[&["check"], &["operator", "plan"], &["operator", "hand-back"], &["monitor"], &["ui"]];
 
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
+    (&["check"], "namespace", "Check only this namespace's objects; defaults to all namespaces"),
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
     (&["operator", "hand-back"], "namespace", "Prepare only this namespace; defaults to all namespaces"),
@@ -84,7 +87,8 @@ pub(crate) fn parse() -> Cli {
     let mut command = parser();
     let arguments = super::go_flags::translate(std::env::args_os().collect());
     let arguments = without_strategy(super::kube_flags::translate(arguments));
-    let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
+    let matches = command.try_get_matches_from_mut(&arguments);
+    let matches = matches.unwrap_or_else(|error| tips::add(error, &command, &arguments).exit());
     refuse_idle(&command, &matches)
         .and_then(|()| Cli::from_arg_matches(&matches))
         .unwrap_or_else(|error| error.exit())

@@ -5,6 +5,7 @@ mod apiserver;
 mod audit;
 #[cfg(target_os = "linux")]
 mod backup;
+mod check;
 mod config;
 #[cfg(target_os = "linux")]
 mod demo;
@@ -56,6 +57,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Node(flags) => node::run(&cli.global, &flags).await,
         #[cfg(target_os = "linux")]
         Command::Run(flags) => run::run(&cli.global, &flags).await,
+        Command::Check(flags) => check::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
         Command::Rotate(flags) => rotate::run(&cli.global, &flags).await,

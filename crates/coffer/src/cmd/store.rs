@@ -15,6 +15,7 @@ use coffer_types::time::Clock;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value as Json, json};
 
+use super::check::notices;
 use crate::cli::store::StoreCommand;
 use crate::cli::{Global, Output};
 use crate::client::{self, CHECK_CREDENTIALS, CHECK_SERVER, Server};
@@ -68,6 +69,7 @@ async fn run_all(global: &Global) -> Result<Exit, Failure> {
         Output::Name => reports.iter().map(|it| reference(it) + "\n").collect(),
         format => document(&json!({"items": reports}), format)?,
     })?;
+    notices::warn_about_installation(global, &server).await;
     Ok(exit(&reports))
 }
 
@@ -136,8 +138,9 @@ async fn find(server: &Server, kinds: &[Resource], name: &str) -> Result<Json, F
             }
         }
     }
-    Err(Failure::unreachable(escaped(&format!("there is {}", absent.join(" and "))))
-        .next("list the stores with: kubectl get secretstores,clustersecretstores --all-namespaces"))
+    let failure = Failure::unreachable(escaped(&format!("there is {}", absent.join(" and "))))
+        .next("list the stores with: kubectl get secretstores,clustersecretstores --all-namespaces");
+    Err(notices::blame_missing_crds(server, failure).await)
 }
 
 async fn list(server: &Server, kind: &Resource) -> Result<Vec<Json>, Failure> {

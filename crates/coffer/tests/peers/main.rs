@@ -11,6 +11,7 @@ mod audit_log;
 mod bootstrap;
 mod canary;
 mod chart;
+mod check;
 mod client_certificates;
 mod clients;
 mod config_errors;

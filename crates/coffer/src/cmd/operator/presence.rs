@@ -1,14 +1,15 @@
-//! The Lease by which an operator shows that it is running, and in which namespaces it carries out rotations.
+//! The Lease by which an operator shows that it is running, its version, and the namespaces that rotate.
 //!
-//! It only informs `coffer rotate`. No request and no step of a rotation depends on it.
+//! It only informs commands such as `coffer check`. No request and no step of a rotation depends on it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::hash::text_hash;
+use coffer_model::{Labels, Object};
 use coffer_operator::{LeaderTask, OperatorConfig, Options};
-use coffer_runtime::api::{Api, ApiError, LEASES, NAMESPACES, ObjectKey, Preconditions};
+use coffer_runtime::api::{Api, ApiError, LEASES, NAMESPACES, ObjectKey, Preconditions, Resource};
 use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
 use futures::FutureExt as _;
 use futures::future::{OptionFuture, join};
@@ -20,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 
 /// On a Lease: a label to find it by, and an annotation with its [`Scope`].
 const ROTATES: &str = "coffer.dev/rotates";
+const REVIEWS: Resource =
+    Resource::cluster("authorization.k8s.io", "v1", "selfsubjectaccessreviews", "SelfSubjectAccessReview");
 const MANAGER: &str = "coffer";
 const RENEWAL: Duration = Duration::from_secs(10);
 const DURATION_SECONDS: i64 = 15;
@@ -28,27 +31,88 @@ const SKEW_SECONDS: i64 = 30;
 /// How long a shutdown waits for the deletion of the Lease.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What an operator announces about itself.
 #[derive(Serialize, Deserialize)]
-struct Scope {
+pub(crate) struct Scope {
     /// A later leader, which may have other flags, inherits the annotation but not this identity.
     holder: String,
-    /// `*` stands for all.
-    namespaces: Vec<String>,
+    /// The namespaces that rotate. `*` stands for all.
+    pub(crate) namespaces: Vec<String>,
     /// A label selector for more namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    selector: Option<String>,
+    pub(crate) selector: Option<String>,
     /// `--trusted-namespaces`. An operator without that flag trusts all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     trusted: Option<Vec<String>>,
+    /// The version of the operator. An older one does not announce it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<String>,
+    /// `--namespace`, if the operator serves only that one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) only_namespace: Option<String>,
 }
 
-async fn live_scopes(api: &Api, clock: &dyn Clock) -> Result<Vec<Scope>, ApiError> {
+impl Scope {
+    /// Whether the operator rotates in any namespace.
+    pub(crate) fn rotates(&self) -> bool {
+        !self.namespaces.is_empty() || self.selector.is_some()
+    }
+
+    /// Whether `namespace` rotates, whatever its labels.
+    pub(crate) fn names(&self, namespace: &str) -> bool {
+        self.namespaces.iter().any(|it| it == "*" || it == namespace)
+    }
+
+    /// Whether a namespace rotates because it has these labels.
+    pub(crate) fn selects(&self, labels: &Labels) -> bool {
+        let selector = self.selector.as_deref().and_then(|it| LabelSelector::parse(it).ok());
+        selector.is_some_and(|it| it.matches_with(|key| labels.get(key).map(String::as_str)))
+    }
+}
+
+/// A Lease on which an operator has announced itself, now or earlier.
+pub(crate) struct OperatorLease {
+    pub(crate) key: ObjectKey,
+    /// Whether a process renews it.
+    pub(crate) is_held: bool,
+    /// `None` unless that process has written the announcement itself.
+    pub(crate) scope: Option<Scope>,
+}
+
+impl OperatorLease {
+    pub(crate) fn of(lease: &Json, now: Timestamp) -> Self {
+        let metadata = &lease["metadata"];
+        let text = |field: &str| metadata[field].as_str().unwrap_or_default();
+        let holder = holder(&lease["spec"], now);
+        let scope = metadata["annotations"][ROTATES].as_str().and_then(|it| serde_json::from_str(it).ok());
+
+        Self {
+            key: ObjectKey::new(text("namespace"), text("name")),
+            is_held: holder.is_some(),
+            scope: scope.filter(|scope: &Scope| holder == Some(scope.holder.as_str())),
+        }
+    }
+}
+
+/// The identity that holds a Lease, unless it was released or has expired.
+fn holder(spec: &Json, now: Timestamp) -> Option<&str> {
+    let age = now.as_second() - spec["renewTime"].as_str()?.parse::<Timestamp>().ok()?.as_second();
+    let is_live = age - SKEW_SECONDS <= spec["leaseDurationSeconds"].as_i64()?;
+    spec["holderIdentity"].as_str().filter(|identity| is_live && !identity.is_empty())
+}
+
+/// The Leases of operators in all namespaces.
+pub(crate) async fn leases(api: &Api, clock: &dyn Clock) -> Result<Vec<OperatorLease>, ApiError> {
     let request = http::Request::get(format!("{}?labelSelector={ROTATES}", LEASES.path("", "", "")));
     let request = request.body(Vec::new()).map_err(|error| ApiError::unreachable(error.to_string()))?;
     let now = clock.now();
     let list: Json = api.request(request).await?;
     let leases = list["items"].as_array().into_iter().flatten();
-    Ok(leases.filter_map(|it| live_scope(it, now)).collect())
+    Ok(leases.map(|lease| OperatorLease::of(lease, now)).collect())
+}
+
+async fn live_scopes(api: &Api, clock: &dyn Clock) -> Result<Vec<Scope>, ApiError> {
+    Ok(leases(api, clock).await?.into_iter().filter_map(|lease| lease.scope).collect())
 }
 
 /// Whether a running operator that may rotate in `namespace` isolates it.
@@ -62,31 +126,22 @@ pub(crate) async fn is_isolated(api: &Api, namespace: &str, clock: &dyn Clock) -
 /// Whether a running operator carries out the rotations of `namespace`.
 pub(crate) async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> Result<bool, ApiError> {
     let scopes = live_scopes(api, clock).await?;
-    if scopes.iter().flat_map(|it| &it.namespaces).any(|it| it == "*" || it == namespace) {
+    if scopes.iter().any(|scope| scope.names(namespace)) {
         return Ok(true);
     }
-
-    let selectors = scopes.iter().filter_map(|it| LabelSelector::parse(it.selector.as_deref()?).ok());
-    let selectors = Vec::from_iter(selectors);
-    if selectors.is_empty() {
+    if scopes.iter().all(|scope| scope.selector.is_none()) {
         return Ok(false);
     }
-    let Some(found) = api.get::<Json>(&NAMESPACES, &ObjectKey::new("", namespace)).await? else {
+
+    let Some(found) = api.get::<Object>(&NAMESPACES, &ObjectKey::new("", namespace)).await? else {
         return Ok(false);
     };
-    Ok(selectors.iter().any(|it| it.matches_with(|key| found["metadata"]["labels"][key].as_str())))
+    let labels = found.metadata.labels.unwrap_or_default();
+    Ok(scopes.iter().any(|scope| scope.selects(&labels)))
 }
 
-fn live_scope(lease: &Json, now: Timestamp) -> Option<Scope> {
-    let scope: Scope = serde_json::from_str(lease["metadata"]["annotations"][ROTATES].as_str()?).ok()?;
-    let spec = &lease["spec"];
-    let age = now.as_second() - spec["renewTime"].as_str()?.parse::<Timestamp>().ok()?.as_second();
-    let is_live = age - SKEW_SECONDS <= spec["leaseDurationSeconds"].as_i64()?;
-    (is_live && spec["holderIdentity"] == scope.holder).then_some(scope)
-}
-
-/// Has an operator with rotations announce them while it leads. It uses the Lease of its election, which it may
-/// write already, or else one of its own in the namespace `home`.
+/// Has an operator announce itself while it leads. It uses the Lease of its election, which it may write already,
+/// or else one of its own in the namespace `home`.
 pub(super) fn announce(
     config: &OperatorConfig,
     options: &mut Options,
@@ -94,27 +149,36 @@ pub(super) fn announce(
     home: &str,
     trusted: Option<Vec<String>>,
 ) {
-    let Some(rotations) = &options.rotations else { return };
-    let mut namespaces = rotations.namespaces.clone();
-    if !config.namespace.is_empty() {
-        let is_listed = namespaces.iter().any(|it| it == "*" || *it == config.namespace);
-        namespaces = Vec::from_iter(is_listed.then(|| config.namespace.clone()));
+    let rotations = options.rotations.as_ref();
+    let only_namespace = Some(config.namespace.clone()).filter(|it| !it.is_empty());
+    let mut namespaces = rotations.map(|it| it.namespaces.clone()).unwrap_or_default();
+    if let Some(only) = &only_namespace {
+        let is_listed = namespaces.iter().any(|it| it == "*" || it == only);
+        namespaces = Vec::from_iter(is_listed.then(|| only.clone()));
     }
-    let selector = rotations.namespace_selector.as_ref().map(ToString::to_string);
+    let selector = rotations.and_then(|it| it.namespace_selector.as_ref()).map(ToString::to_string);
+
     let (lease, holder) = match &config.leader_election {
         Some(election) => (election.lease.clone(), election.identity.clone()),
-        None => {
+        None if rotations.is_some() => {
             let scope = Vec::from_iter(namespaces.iter().chain(&selector).map(String::as_str)).join(",");
             let name = format!("coffer-rotations-{:.10}", text_hash(&scope));
             (ObjectKey::new(home, name), crate::environment::host_name())
         }
+        None => {
+            let scope = format!("{},{}", config.namespace, config.controller_class);
+            let name = format!("coffer-operator-{:.10}", text_hash(&scope));
+            (ObjectKey::new(home, name), crate::environment::host_name())
+        }
     };
+    let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     let announcer = Arc::new(Announcer {
         api: Api::new(client),
         clock: config.clock.clone(),
         lease,
         owns_lease: config.leader_election.is_none(),
-        scope: Scope { holder, namespaces, selector, trusted },
+        is_optional: rotations.is_none(),
+        scope: Scope { holder, namespaces, selector, trusted, version, only_namespace },
     });
     let other = options.leader_task.take();
     let task: LeaderTask = Arc::new(move |stop: CancellationToken| {
@@ -135,11 +199,17 @@ struct Announcer {
     lease: ObjectKey,
     /// Otherwise the election creates, renews and releases it.
     owns_lease: bool,
+    /// An operator without rotations may have a role without Leases, and then announces nothing.
+    is_optional: bool,
     scope: Scope,
 }
 
 impl Announcer {
     async fn run(self: Arc<Self>, stop: CancellationToken) {
+        if self.is_optional && stop.run_until_cancelled(self.may_write()).await != Some(true) {
+            return stop.cancelled().await;
+        }
+
         stop.run_until_cancelled(self.renew()).await;
         if self.owns_lease {
             // After a failure, the Lease expires instead.
@@ -150,12 +220,37 @@ impl Announcer {
         }
     }
 
+    /// Queries the authorizer, because a denied write would look like an attack in the cluster's audit log.
+    async fn may_write(&self) -> bool {
+        let verbs: &[&str] = if self.owns_lease { &["create", "patch", "delete"] } else { &["patch"] };
+        for verb in verbs {
+            // A role cannot limit `create` to a name.
+            let name = if *verb == "create" { "" } else { &self.lease.name };
+            let review = json!({"apiVersion": REVIEWS.api_version(), "kind": REVIEWS.kind, "spec": {
+                "resourceAttributes": {
+                    "verb": verb, "group": LEASES.group, "resource": LEASES.plural,
+                    "namespace": self.lease.namespace, "name": name,
+                },
+            }});
+            let result = loop {
+                match self.api.create::<Json>(&REVIEWS, &ObjectKey::new("", ""), "", &review, MANAGER).await {
+                    Err(error) if matches!(error.code, 0 | 429 | 500..) => self.clock.sleep(RENEWAL).await,
+                    result => break result,
+                }
+            };
+            if !result.is_ok_and(|review| review["status"]["allowed"] == true) {
+                return false;
+            }
+        }
+        true
+    }
+
     async fn renew(&self) {
         let mut has_failed = false;
         loop {
             let result = self.write().await;
             if let (Err(error), false) = (&result, has_failed) {
-                tracing::warn!(lease = %self.lease, %error, "cannot write the Lease, so coffer rotate will not see this operator");
+                tracing::warn!(lease = %self.lease, %error, "cannot write the Lease, so coffer check and coffer rotate will not see this operator");
             }
             has_failed = result.is_err();
             self.clock.sleep(RENEWAL).await;
@@ -165,7 +260,7 @@ impl Announcer {
     async fn write(&self) -> Result<IgnoredAny, ApiError> {
         let mut lease = json!({"apiVersion": LEASES.api_version(), "kind": LEASES.kind, "metadata": {
             "name": self.lease.name,
-            "labels": {ROTATES: "true"},
+            "labels": {ROTATES: self.scope.rotates().to_string()},
             "annotations": {ROTATES: json!(self.scope).to_string()},
         }});
         if self.owns_lease {

@@ -1,0 +1,205 @@
+//! The findings of a check, and their forms for people and for programs.
+
+use coffer_runtime::api::ApiError;
+use coffer_trace::text::{count, printable, quote};
+use serde::Serialize;
+
+use super::stores::StoreRow;
+use crate::client::{CHECK_PERMISSIONS, CHECK_SERVER};
+use crate::exit::Exit;
+use crate::print::Paint;
+
+/// The objects of one finding that the table lists. JSON has all of them.
+const MAX_LISTED: usize = 5;
+
+/// The result of `coffer check`.
+#[derive(Serialize)]
+pub(super) struct Report {
+    result: Outcome,
+    pub(super) findings: Vec<Finding>,
+    stores: Vec<StoreRow>,
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Outcome {
+    Passed,
+    Failed,
+    Unknown,
+}
+
+/// One statement about a part of the installation.
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    pub(super) check: Part,
+    pub(super) severity: Severity,
+    pub(super) message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) remedy: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) objects: Vec<Affected>,
+}
+
+/// The parts of an installation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Part {
+    Crds,
+    Operator,
+    Webhook,
+    Rotations,
+    Stores,
+    ExternalSecrets,
+}
+
+/// From the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Severity {
+    Ok,
+    /// Secrets arrive, or will without a person's help.
+    Warning,
+    /// The evidence could not be read, or does not exist yet.
+    Unknown,
+    Error,
+}
+
+/// An ExternalSecret that a finding is about.
+#[derive(Debug, Serialize)]
+pub(super) struct Affected {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    /// What sets it apart from the others of the finding, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) message: String,
+}
+
+/// Builds the commands that remedies suggest, so that they reach the same cluster.
+pub(super) struct Commands {
+    /// Quoted for a shell, each after a space.
+    pub(super) connection_flags: String,
+}
+
+impl Commands {
+    /// `namespace` is empty for an object of the cluster.
+    pub(super) fn line(&self, program: &str, namespace: &str, object: &str) -> String {
+        let scope = if namespace.is_empty() { String::new() } else { format!(" -n {}", quote(namespace)) };
+        format!("{program}{}{scope} {}", self.connection_flags, quote(object))
+    }
+}
+
+impl Finding {
+    pub(super) fn new(check: Part, severity: Severity, message: impl Into<String>) -> Self {
+        Self { check, severity, message: message.into(), remedy: None, objects: Vec::new() }
+    }
+
+    /// The finding for evidence that could not be read.
+    pub(super) fn unreadable(check: Part, what: &str, error: &ApiError) -> Self {
+        let remedy = if error.code == 403 { CHECK_PERMISSIONS } else { CHECK_SERVER };
+        Self::new(check, Severity::Unknown, format!("{what} cannot be read: {error}")).remedy(remedy)
+    }
+
+    pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: Some(remedy.into()), ..self }
+    }
+
+    pub(super) fn about(self, objects: Vec<Affected>) -> Self {
+        Self { objects, ..self }
+    }
+
+    fn lines(&self, paint: Paint) -> String {
+        let label = format!("{:7}", self.severity.label());
+        let label = match self.severity {
+            Severity::Ok => paint.green(&label),
+            Severity::Error => paint.red(&label),
+            Severity::Warning | Severity::Unknown => paint.bold(&label),
+        };
+        let mut text = format!("{label}  {:15}  {}\n", self.check.label(), printable(&self.message));
+
+        let mut details = Vec::from_iter(self.objects.iter().take(MAX_LISTED).map(Affected::line));
+        if MAX_LISTED < self.objects.len() {
+            details.push(format!("and {} more, which -o json lists", self.objects.len() - MAX_LISTED));
+        }
+        details.extend(self.remedy.iter().map(|remedy| format!("fix: {remedy}")));
+        for detail in details {
+            text += &format!("{:11}{}\n", "", printable(&detail));
+        }
+        text
+    }
+}
+
+impl Affected {
+    fn line(&self) -> String {
+        let Self { namespace, name, message } = self;
+        if message.is_empty() {
+            format!("{namespace}/{name}")
+        } else {
+            format!("{namespace}/{name}: {message}")
+        }
+    }
+}
+
+impl Report {
+    pub(super) fn new(findings: Vec<Finding>, stores: Vec<StoreRow>) -> Self {
+        let result = match findings.iter().map(|finding| finding.severity).max() {
+            Some(Severity::Error) => Outcome::Failed,
+            Some(Severity::Unknown) | None => Outcome::Unknown,
+            Some(Severity::Ok | Severity::Warning) => Outcome::Passed,
+        };
+        Self { result, findings, stores }
+    }
+
+    pub(super) fn exit(&self) -> Exit {
+        match self.result {
+            Outcome::Passed => Exit::Done,
+            Outcome::Failed => Exit::Problem,
+            Outcome::Unknown => Exit::Undetermined,
+        }
+    }
+
+    pub(super) fn table(&self, paint: Paint) -> String {
+        let lines = String::from_iter(self.findings.iter().map(|finding| finding.lines(paint)));
+        let number = |severity| self.findings.iter().filter(|it| it.severity == severity).count();
+        let summary = match self.result {
+            Outcome::Passed if number(Severity::Warning) == 0 => paint.green("All checks passed."),
+            Outcome::Passed => {
+                paint.green(&format!("Passed with {}.", count(number(Severity::Warning), "warning")))
+            }
+            Outcome::Failed => paint.red(&format!("Found {}.", count(number(Severity::Error), "error"))),
+            Outcome::Unknown => paint.bold("Found no error, but not everything could be checked."),
+        };
+        format!("{lines}\n{summary}\n")
+    }
+
+    /// `NAMESPACE/NAME` of each ExternalSecret that has an error.
+    pub(super) fn names(&self) -> String {
+        let errors = self.findings.iter().filter(|finding| finding.severity == Severity::Error);
+        let objects = errors.flat_map(|finding| &finding.objects);
+        let lines = objects.map(|it| printable(&format!("{}/{}", it.namespace, it.name)) + "\n");
+        std::collections::BTreeSet::from_iter(lines).into_iter().collect()
+    }
+}
+
+impl Severity {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Unknown => "unknown",
+            Self::Error => "error",
+        }
+    }
+}
+
+impl Part {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Crds => "CRDs",
+            Self::Operator => "operator",
+            Self::Webhook => "webhook",
+            Self::Rotations => "rotations",
+            Self::Stores => "stores",
+            Self::ExternalSecrets => "ExternalSecrets",
+        }
+    }
+}

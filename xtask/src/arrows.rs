@@ -33,7 +33,12 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("control-plane", &["types", "crypto", "config", "store", "runtime", "server", "keys"]),
     ("resolver", &["types", "lang", "template", "http", "runtime", "model", "providers"]),
     ("operator", &["types", "lang", "template", "http", "runtime", "model", "providers", "resolver"]),
-    ("trace", &["types", "lang", "http", "runtime", "model", "providers", "resolver"]),
+    ("inventory", &["types", "lang", "http", "runtime", "model", "providers", "resolver"]),
+    ("restart", &["types", "lang", "runtime", "model", "resolver", "inventory"]),
+    (
+        "trace",
+        &["types", "lang", "http", "runtime", "model", "providers", "resolver", "inventory", "restart"],
+    ),
     ("holders", &["types", "runtime", "model", "operator", "trace"]),
     ("ui", &["types", "runtime", "keys", "trace"]),
     ("coffer", LIBRARIES),
@@ -61,6 +66,8 @@ const LIBRARIES: &[&str] = &[
     "model",
     "resolver",
     "operator",
+    "inventory",
+    "restart",
     "trace",
     "holders",
     "ui",
@@ -122,6 +129,9 @@ pub(crate) fn check() -> anyhow::Result<()> {
     wrong.extend(crate::layers::check(&root().join("crates/operator/src"))?);
     for folder in ["credential", "external_secret", "generated", "push_record", "push_secret"] {
         wrong.extend(cycles::within(&root().join("crates/operator/src"), folder)?);
+    }
+    for name in ["inventory", "restart", "trace"] {
+        wrong.extend(cycles::anywhere(&root().join("crates").join(name).join("src"))?);
     }
     // Rotation imports both modules, so an import in the other direction would close a cycle.
     for module in ["escrow", "key_file"] {

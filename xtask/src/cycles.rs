@@ -9,19 +9,29 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// Describes the shortest cycle through `module` in the crate whose sources are in `source`, if there is one.
 pub(crate) fn around(source: &Path, module: &str) -> anyhow::Result<Option<String>> {
+    let imports = top_level_imports(source)?;
+    anyhow::ensure!(imports.contains_key(module), "{} has no module {module}", source.display());
+
+    let cycle = shortest_cycle(&imports, module);
+    Ok(cycle.map(|cycle| format!("{} has the import cycle {}", source.display(), cycle.join(" -> "))))
+}
+
+/// Describes the shortest cycle among all top-level modules of the crate in `source`, if there is one.
+pub(crate) fn anywhere(source: &Path) -> anyhow::Result<Option<String>> {
+    let imports = top_level_imports(source)?;
+    let cycle = imports.keys().filter_map(|module| shortest_cycle(&imports, module)).min_by_key(Vec::len);
+    Ok(cycle.map(|cycle| format!("{} has the import cycle {}", source.display(), cycle.join(" -> "))))
+}
+
+fn top_level_imports(source: &Path) -> anyhow::Result<Imports> {
     let mut imports = Imports::new();
     for file in rust_files(source)? {
         let top = file.strip_prefix(source)?.iter().next().unwrap_or_default().to_string_lossy();
         let text = std::fs::read_to_string(&file)?;
-        imports.entry(top.trim_end_matches(".rs").to_owned()).or_default().extend(named_modules(
-            code(&text),
-            "crate::",
-            "lib",
-        ));
+        let used = imports.entry(top.trim_end_matches(".rs").to_owned()).or_default();
+        used.extend(named_modules(code(&text), "crate::", "lib"));
     }
-    anyhow::ensure!(imports.contains_key(module), "{} has no module {module}", source.display());
-    let cycle = shortest_cycle(&imports, module);
-    Ok(cycle.map(|cycle| format!("{} has the import cycle {}", source.display(), cycle.join(" -> "))))
+    Ok(imports)
 }
 
 /// Describes the shortest cycle among the children of the top-level module `folder`, if there is one.
@@ -124,6 +134,7 @@ mod tests {
             }
             let found = around(source.path(), "shared").unwrap();
             assert_eq!(found.as_deref().and_then(|text| text.split("cycle ").nth(1)), expected, "{view}");
+            assert_eq!(anywhere(source.path()).unwrap().is_some(), expected.is_some(), "{view}");
         }
     }
 }

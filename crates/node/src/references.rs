@@ -1,6 +1,6 @@
 //! The Secrets and ConfigMaps that the node reads for a pod.
 //!
-//! `coffer-auth` and `coffer-trace` have their own visitors, for other representations of a pod.
+//! `coffer-auth` and `coffer-inventory` have their own visitors, for other representations of a pod.
 
 use std::collections::BTreeSet;
 

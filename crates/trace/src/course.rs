@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::target::Target;
 use coffer_runtime::api::ObjectKey;
 use kube::{Client, Error};
 use parking_lot::Mutex;
 
-use crate::target::Target;
-use crate::{Input, InputKind, Options};
-
-/// The Secrets that no target uses any more, each with the names of those that may have replaced it.
-pub(crate) type Departed = BTreeMap<ObjectKey, BTreeSet<String>>;
+use crate::search::options::Options;
 
 /// Every Secret and ConfigMap that some targets have stood for.
 pub struct Course {

@@ -5,26 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use coffer_runtime::api::{ApiError, Resource};
+use coffer_inventory::object::{Object, filled, items, string};
+use coffer_inventory::pod::uses;
+use coffer_inventory::target::Target;
+use coffer_inventory::text::count;
+use coffer_inventory::verdict::Verdict;
+use coffer_inventory::{kinds, list};
+use coffer_runtime::api::ApiError;
 use kube::{Client, Error};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use crate::cluster::object::{Object, filled, items, string};
-use crate::cluster::{kinds, list};
-use crate::target::Target;
-use crate::text::count;
-use crate::{Options, Verdict};
-
-const DRIVER: &str = "secrets-store.csi.k8s.io";
-pub(crate) const CLASSES: Resource =
-    Resource::namespaced("secrets-store.csi.x-k8s.io", "v1", "secretproviderclasses", "SecretProviderClass");
-pub(crate) const POD_STATUSES: Resource = Resource::namespaced(
-    "secrets-store.csi.x-k8s.io",
-    "v1",
-    "secretproviderclasspodstatuses",
-    "SecretProviderClassPodStatus",
-);
+use crate::search::options::Options;
 
 /// The mounts of one SecretProviderClass in all pods of its namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -58,16 +50,14 @@ pub async fn classes(
     for target in targets.iter().filter(|target| !target.is_one_secret() && target.input().is_none()) {
         let specs = target.pod_specs(client, namespace).await?;
         classes.extend(
-            specs.iter().flat_map(|spec| items(&spec["volumes"])).filter_map(class).map(str::to_owned),
+            specs
+                .iter()
+                .flat_map(|spec| items(&spec["volumes"]))
+                .filter_map(uses::csi_class)
+                .map(str::to_owned),
         );
     }
     Ok(classes)
-}
-
-/// The SecretProviderClass that a pod's volume mounts.
-pub(crate) fn class(volume: &Json) -> Option<&str> {
-    filled(&volume["csi"]["volumeAttributes"]["secretProviderClass"])
-        .filter(|_| volume["csi"]["driver"] == DRIVER)
 }
 
 /// One result for each of `classes`. Failures are part of the result.
@@ -98,7 +88,7 @@ pub async fn mounts(
             statuses.push(status);
         }
     };
-    let path = format!("{}?{}", POD_STATUSES.path(namespace, "", ""), list::PAGED);
+    let path = format!("{}?{}", kinds::CSI_POD_STATUSES.path(namespace, "", ""), list::PAGED);
     let listed = list::each(client, &path, &mut add).await.map_err(ApiError::from);
     let failure = listed.err().filter(|error| !error.is_not_found());
     let mounts = classes.into_iter().map(|(name, statuses)| {

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+pub use coffer_inventory::pod::health::PROBATION;
+use coffer_inventory::verdict::Verdict;
 use coffer_types::time::Clock;
 
-use crate::{Listing, Overview, Traces, Verdict};
+use crate::evaluate::facts::Traces;
+use crate::output::Overview;
+use crate::report::row::Listing;
 
 /// The pause grows by a second after each attempt, up to this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// The longest pause after a slow attempt.
 const LONGEST_REST: Duration = Duration::from_secs(60);
-
-/// The [`crate::Options::probation`] of a wait: time for a program to crash on a value that it cannot use.
-pub const PROBATION: Duration = Duration::from_secs(10);
 
 /// The result of one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -65,7 +65,7 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "memory::"),
     // operator/field checks each limit, cancellation and undecodable objects.
     ("coffer/peers", "isolation::"),
-    // CI has a few scenarios of each kind, and trace's simulation checks the rules.
+    // CI has a few scenarios of each kind, and the simulation of restarts checks the rules.
     ("coffer/peers", "restart::the_remaining_scenarios_"),
     // CI reads the data of every release, and compares flags and JSON with the latest.
     ("coffer/peers", "release::earlier_releases_"),

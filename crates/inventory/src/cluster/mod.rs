@@ -1,0 +1,355 @@
+//! An index of the objects that use, name or write Secrets, from one paged list per kind.
+
+pub mod reduced;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, percent_encode};
+use coffer_types::time::{Clock, Timestamp};
+use futures::StreamExt as _;
+use kube::Client;
+use parking_lot::Mutex;
+
+use self::reduced::{Reduced, Role};
+use crate::external::{self, External, Store};
+use crate::input::{Input, InputKind};
+use crate::kinds;
+use crate::list::{self, Discovery, Scope, Search, SearchResult};
+use crate::object::Object;
+use crate::pod::Pod;
+use crate::references::{Mention, Push, Reference, Referrer, Usage};
+use crate::secret::Timeline;
+use crate::workload::Controller;
+
+/// Lists that run at once.
+const CONCURRENT: usize = 6;
+
+/// Objects are reduced as they arrive.
+#[derive(Default)]
+pub struct Inventory {
+    /// The API server's time before the lists.
+    pub now: Timestamp,
+    pub pods: Vec<Pod>,
+    /// The kinds whose uses pods and the templates of controllers have. Without any, pods have those of Secrets.
+    inputs: &'static [InputKind],
+    /// The only namespaces that are listed, or none for all.
+    limit: Vec<String>,
+    /// Indexes into `pods`.
+    users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
+    /// The same by workload. The pods of a Job are also under its CronJob.
+    members: HashMap<ObjectRef, Vec<usize>>,
+    /// The Argo Rollouts that use the template of each workload.
+    borrowers: HashMap<ObjectRef, Vec<ObjectRef>>,
+    mentions: HashMap<ObjectKey, Vec<Mention>>,
+    /// By target Secret.
+    pub externals: BTreeMap<ObjectKey, Vec<External>>,
+    /// The ExternalSecret that writes each ConfigMap.
+    pub config_map_writers: HashMap<ObjectKey, ObjectRef>,
+    pub stores: HashMap<ObjectRef, Store>,
+    pub controllers: HashMap<ObjectRef, Controller>,
+    /// The inputs that a restart has marked on each workload.
+    pub unverified: HashMap<ObjectRef, BTreeSet<Input>>,
+    replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
+    /// Each node, with the reason if it is not ready.
+    nodes: HashMap<String, Option<String>>,
+    /// The time of the last FailedMount event, by pod UID and volume.
+    pub(crate) failed_mounts: HashMap<(String, String), i64>,
+    /// The time by which a Secret was deleted. Only a watch can know it.
+    pub deletions: HashMap<ObjectKey, i64>,
+    /// The nodes on which pods have used a Secret ever since its immutable predecessor. Only a watch can know them.
+    pub frozen_nodes: HashMap<ObjectKey, BTreeSet<String>>,
+    /// Whether a changed key is taken to reach a container although a later object in `envFrom` could have its name.
+    /// That is rare, and the monitor would otherwise never alert for a container that imports several objects.
+    pub presumes_no_overrides: bool,
+    pub searched: Vec<Search>,
+}
+
+impl Inventory {
+    /// Lists `resources` for the Secrets of `namespace`, or of all if it is empty. Failures are in `searched`.
+    pub async fn read(client: &Client, clock: &dyn Clock, namespace: &str, resources: &[Resource]) -> Self {
+        Self::default().fill(client, clock, namespace, resources).await
+    }
+
+    /// An empty inventory that will list only `namespaces`, or all if there are none.
+    pub fn within(namespaces: &[String]) -> Self {
+        Self { limit: namespaces.to_vec(), ..Self::default() }
+    }
+
+    /// An empty inventory that will keep the uses of ConfigMaps and of templates too.
+    pub fn with_all_uses() -> Self {
+        Self { inputs: &InputKind::ALL, ..Self::default() }
+    }
+
+    /// The same, with those of SecretProviderClasses.
+    pub fn with_classes() -> Self {
+        Self { inputs: &InputKind::WITH_CLASSES, ..Self::default() }
+    }
+
+    /// Reads each list with its query parameter, if it has one, and keeps the uses of `inputs`.
+    pub async fn read_lists(
+        client: &Client,
+        clock: &dyn Clock,
+        namespace: &str,
+        lists: &[(Resource, Option<(&str, String)>)],
+        inputs: &'static [InputKind],
+    ) -> Result<Self, ApiError> {
+        let (mut inventory, mut seen) = (Self { inputs, ..Self::default() }, HashSet::new());
+        inventory.now = Discovery::read(client).await.and_then(|it| it.now).unwrap_or_else(|| clock.now());
+        for (resource, parameter) in lists {
+            let mut path = format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
+            if let Some((name, value)) = parameter {
+                path += &format!("&{name}=");
+                percent_encode(value, &mut path);
+            }
+            // Selectors can overlap.
+            let mut add = |object: Object| {
+                if seen.insert(object.metadata.uid.clone()) {
+                    inventory.add(resource, &object);
+                }
+            };
+            list::each(client, &path, &mut add).await?;
+        }
+        inventory.link_pods(false);
+        Ok(inventory)
+    }
+
+    /// Does the work of [`Self::read`] for an empty inventory.
+    pub async fn fill(
+        self,
+        client: &Client,
+        clock: &dyn Clock,
+        namespace: &str,
+        resources: &[Resource],
+    ) -> Self {
+        let discovery = Discovery::read(client).await.unwrap_or_default();
+        let limit = self.limit.clone();
+        let inventory = Mutex::new(Self { now: discovery.now.unwrap_or_else(|| clock.now()), ..self });
+        let lister = Lister { client, scope: Scope::new([namespace], &limit), discovery, inventory };
+        let searches =
+            futures::stream::iter(0..resources.len()).map(|at| lister.search(resources[at], namespace));
+        let searched: Vec<Search> = searches.buffered(CONCURRENT).concat().await;
+        let has_nodes = searched
+            .iter()
+            .any(|it| it.resource == kinds::NODES.plural && it.result == SearchResult::Searched);
+        let mut inventory = Self { searched, ..lister.inventory.into_inner() };
+        inventory.link_pods(has_nodes);
+        inventory
+    }
+
+    /// The inventory of one Secret, from the objects that concern it. Without `has_nodes`, a node that is not
+    /// among them may still exist.
+    pub fn of<'a>(secret: &ObjectKey, objects: impl Iterator<Item = &'a Reduced>, has_nodes: bool) -> Self {
+        let mut inventory = Self::default();
+        objects.for_each(|object| inventory.insert(object.about(secret)));
+        // The order of a list.
+        inventory
+            .externals
+            .values_mut()
+            .for_each(|all| all.sort_by(|one, other| one.object.cmp(&other.object)));
+        inventory.link_pods(has_nodes);
+        inventory
+    }
+
+    pub fn add(&mut self, resource: &Resource, object: &Object) {
+        let key = || object.reference(resource.kind);
+        match resource.kind {
+            _ if kinds::CONTROLLERS.contains(resource) => {
+                let controller = Controller::new(*resource, object, self.inputs);
+                self.controllers.insert(controller.object.clone(), controller);
+            }
+            "ExternalSecret" => {
+                self.config_map_writers.extend(external::config_map_target(object).map(|it| (it, key())));
+            }
+            "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
+            _ => {}
+        }
+        let inputs = if self.inputs.is_empty() { &[InputKind::Secret] } else { self.inputs };
+        self.insert(Reduced::with_uses(inputs, resource, object, self.now));
+    }
+
+    fn insert(&mut self, Reduced { role, mentions, loan }: Reduced) {
+        if let Some(loan) = loan {
+            self.borrowers.entry(loan.lender).or_default().push(loan.borrower);
+        }
+        match role {
+            Role::Pod(pod) => self.add_pod(*pod),
+            Role::Node { name, silence } => self.nodes.extend([(name, silence)]),
+            Role::FailedMount { pod_uid, volume, time } => {
+                let last = self.failed_mounts.entry((pod_uid, volume)).or_default();
+                *last = time.max(*last);
+            }
+            Role::ReplicaSet(set) => self.replica_set_owners.extend([*set]),
+            Role::External(target, external) => self.externals.entry(target).or_default().push(*external),
+            Role::Unverified(marked) => self.unverified.extend([*marked]),
+            Role::None => {}
+        }
+        for mention in mentions {
+            self.mentions.entry(mention.secret.clone()).or_default().push(mention);
+        }
+    }
+
+    fn add_pod(&mut self, pod: Pod) {
+        for usage in &pod.uses {
+            self.users
+                .entry((usage.from, ObjectKey::new(&pod.namespace, &usage.secret)))
+                .or_default()
+                .insert(self.pods.len());
+        }
+        self.pods.push(pod);
+    }
+
+    /// Completes each pod with its ReplicaSet's owner and its node's state.
+    fn link_pods(&mut self, has_nodes: bool) {
+        for (index, pod) in self.pods.iter_mut().enumerate() {
+            let listed = self.replica_set_owners.get(&pod.workload);
+            if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
+                pod.workload = owner;
+            }
+            let controller = (pod.workload.kind != kinds::PODS.kind).then(|| pod.workload.clone());
+            for workload in controller.into_iter().chain(pod.cron_job()) {
+                self.members.entry(workload).or_default().push(index);
+            }
+            if has_nodes && !pod.node.is_empty() {
+                let absent = || Some(format!("node {} does not exist", pod.node));
+                pod.silence = self.nodes.get(&pod.node).cloned().unwrap_or_else(absent);
+            }
+        }
+    }
+
+    /// The workload under which the pods of `controller` are listed.
+    pub fn workload<'a>(&'a self, controller: &'a ObjectRef) -> &'a ObjectRef {
+        self.replica_set_owners.get(controller).and_then(Option::as_ref).unwrap_or(controller)
+    }
+
+    /// The pods of a workload.
+    pub fn members(&self, workload: &ObjectRef) -> impl Iterator<Item = &Pod> {
+        self.members.get(workload).into_iter().flatten().map(|index| &self.pods[*index])
+    }
+
+    /// The pods that are meant to have the template of a workload.
+    pub fn instances(&self, workload: &ObjectRef) -> impl Iterator<Item = &Pod> {
+        let borrowers = self.borrowers.get(workload).into_iter().flatten();
+        self.members(workload).chain(borrowers.flat_map(|it| self.members(it)))
+    }
+
+    /// The pods that use a Secret.
+    pub fn users(&self, secret: &ObjectKey) -> Vec<&Pod> {
+        self.users_of(InputKind::Secret, secret)
+    }
+
+    /// Whether a pod, a pod template or a controller uses a Secret. An object that only copies it does not.
+    pub fn has_consumer(&self, secret: &ObjectKey) -> bool {
+        let referrers = self.references(secret, None);
+        !self.users(secret).is_empty()
+            || referrers.iter().any(|it| {
+                matches!(
+                    it.usage,
+                    Usage::PodTemplate(_) | Usage::Certificate | Usage::Credential(_) | Usage::Field(_)
+                )
+            })
+    }
+
+    pub fn users_of(&self, kind: InputKind, key: &ObjectKey) -> Vec<&Pod> {
+        self.users.get(&(kind, key.clone())).into_iter().flatten().map(|index| &self.pods[*index]).collect()
+    }
+
+    /// The ExternalSecrets that write a Secret.
+    pub fn writers(&self, secret: &ObjectKey) -> &[External] {
+        self.externals.get(secret).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The sorted references to a Secret.
+    pub fn references(&self, key: &ObjectKey, secret: Option<&Timeline>) -> Vec<Referrer<'_>> {
+        self.references_to(InputKind::Secret, key, secret)
+    }
+
+    pub fn references_to(
+        &self,
+        kind: InputKind,
+        key: &ObjectKey,
+        secret: Option<&Timeline>,
+    ) -> Vec<Referrer<'_>> {
+        let at = |namespace: &str, name: &str| {
+            self.mentions.get(&ObjectKey::new(namespace, name)).into_iter().flatten()
+        };
+        let selected = at(&key.namespace, "")
+            .filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels) || it.has_pushed(&key.name)));
+        let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
+        let referrers = all.filter(|mention| mention.kind == kind).map(|mention| mention.referrer(secret));
+        referrers.map(|it| (Reference::from(&it), it)).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// What the PushSecrets write, with repetitions.
+    pub fn pushes(&self) -> impl Iterator<Item = &Push> {
+        self.mentions.values().flatten().filter_map(|it| match it.referrer(None).usage {
+            Usage::Pushed(push) => Some::<&Push>(push),
+            _ => None,
+        })
+    }
+
+    /// The Secrets that something requires or should write.
+    pub fn expected(&self) -> BTreeSet<ObjectKey> {
+        let mentioned = self
+            .mentions
+            .values()
+            .flatten()
+            .filter(|it| it.kind == InputKind::Secret && it.required.is_some());
+        let mut keys: BTreeSet<_> =
+            mentioned.map(|it| &it.secret).chain(self.externals.keys()).cloned().collect();
+        for pod in self.pods.iter().filter(|pod| !pod.finished) {
+            keys.extend(pod.uses.iter().map(|usage| ObjectKey::new(&pod.namespace, &usage.secret)));
+        }
+        keys
+    }
+
+    /// The error, if the last list of `resource` is incomplete.
+    pub fn failure(&self, resource: &Resource) -> Option<&str> {
+        let search = self.searched.iter().rfind(|search| search.resource == resource.plural)?;
+        search.is_incomplete().then_some(search.message.as_str())
+    }
+}
+
+struct Lister<'a> {
+    client: &'a Client,
+    scope: Scope<'a>,
+    discovery: Discovery,
+    inventory: Mutex<Inventory>,
+}
+
+impl Lister<'_> {
+    /// Lists the whole scope where other namespaces matter.
+    async fn search(&self, resource: Resource, namespace: &str) -> Vec<Search> {
+        let scope = if kinds::crosses_namespaces(&resource) { "" } else { namespace };
+        if self.discovery.lacks(resource.group) {
+            return vec![Search {
+                result: SearchResult::NotInstalled,
+                ..Search::new(resource.plural, scope, Ok(()))
+            }];
+        }
+        if !scope.is_empty() {
+            return vec![self.list(resource, scope).await];
+        }
+        let mut searches = Vec::new();
+        while let Some(namespace) = self.scope.next(&resource, &searches) {
+            searches.push(self.list(resource, namespace).await);
+        }
+        searches.retain(|it| self.scope.covers(it));
+        searches
+    }
+
+    async fn list(&self, mut resource: Resource, namespace: &str) -> Search {
+        let filter = if resource == EVENTS { "&fieldSelector=reason%3DFailedMount" } else { "" };
+        let mut older = kinds::older(&resource);
+        loop {
+            let path = format!("{}?{}{filter}", resource.path(namespace, "", ""), list::PAGED);
+            let mut add = move |object: Object| self.inventory.lock().add(&resource, &object);
+            let search =
+                Search::new(resource.plural, namespace, list::each(self.client, &path, &mut add).await);
+            match older.take() {
+                Some(older) if search.result == SearchResult::NotInstalled => resource = older,
+                _ => return search,
+            }
+        }
+    }
+}

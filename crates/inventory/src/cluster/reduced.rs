@@ -1,0 +1,227 @@
+//! An object reduced to what verdicts depend on, and its links to other objects. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_types::time::Timestamp;
+
+use crate::external::External;
+use crate::input::{Input, InputKind};
+use crate::kinds;
+use crate::object::{Object, filled, second, string};
+use crate::pod::Pod;
+use crate::references::{self, Mention};
+use crate::workload::unverified;
+
+/// Any object but a Secret.
+pub struct Reduced {
+    pub role: Role,
+    pub(super) mentions: Vec<Mention>,
+    pub(crate) loan: Option<Box<Loan>>,
+}
+
+/// An Argo Rollout that takes its template from the workload in its `workloadRef`.
+#[derive(Clone)]
+pub(crate) struct Loan {
+    pub(crate) lender: ObjectRef,
+    pub(crate) borrower: ObjectRef,
+}
+
+impl Loan {
+    fn of(resource: &Resource, object: &Object) -> Option<Self> {
+        let reference = &object.spec["workloadRef"];
+        let name = filled(&reference["name"]).filter(|_| *resource == kinds::ROLLOUTS)?;
+        let lender = ObjectRef::new(string(&reference["kind"]), &object.metadata.namespace, name);
+        Some(Self { lender, borrower: object.reference(kinds::owner_kind(resource)) })
+    }
+}
+
+/// What an object contributes besides its mentions.
+#[derive(Clone)]
+pub enum Role {
+    Pod(Box<Pod>),
+    /// With the reason if it is not ready.
+    Node {
+        name: String,
+        silence: Option<String>,
+    },
+    FailedMount {
+        pod_uid: String,
+        volume: String,
+        time: i64,
+    },
+    /// With its owner.
+    ReplicaSet(Box<(ObjectRef, Option<ObjectRef>)>),
+    /// With its target.
+    External(ObjectKey, Box<External>),
+    /// A workload with the inputs that are [`unverified`].
+    Unverified(Box<(ObjectRef, BTreeSet<Input>)>),
+    None,
+}
+
+/// Something that affects the verdicts on a pod or a workload, and that other objects describe.
+#[derive(Hash)]
+pub enum Context<'a> {
+    Node(&'a str),
+    /// By the pod's UID.
+    Mounts(&'a str),
+    Controller(&'a ObjectRef),
+    /// The pods of a workload, by its namespace and name.
+    Family(Option<&'a str>, &'a str),
+    /// The Rollouts that use the template of a workload.
+    Borrowers(&'a ObjectRef),
+}
+
+impl<'a> Context<'a> {
+    /// A ReplicaSet or a Job has the name of its owner and a suffix.
+    fn family(ObjectRef { kind, namespace, name, .. }: &'a ObjectRef) -> Self {
+        let is_derived = [kinds::REPLICA_SETS.kind, kinds::JOBS.kind].contains(&kind.as_str());
+        let owner = name.rsplit_once('-').filter(|_| is_derived);
+        Self::Family(namespace.as_deref(), owner.map_or(name, |(owner, _)| owner))
+    }
+}
+
+impl Reduced {
+    /// For a watch, which keeps it. A guess requires nothing, so it changes no verdict.
+    pub fn new(resource: &Resource, object: &Object, now: Timestamp) -> Self {
+        let mut reduced = Self::with_uses(&[InputKind::Secret], resource, object, now);
+        reduced.mentions.retain(|it| !it.is_guess());
+        reduced
+    }
+
+    /// Keeps what a pod or a pod template takes from `inputs`.
+    pub(crate) fn with_uses(
+        inputs: &[InputKind],
+        resource: &Resource,
+        object: &Object,
+        now: Timestamp,
+    ) -> Self {
+        let role = match resource.kind {
+            "Pod" => Role::Pod(Box::new(Pod::new(object, inputs))),
+            "Node" => Role::Node { name: object.metadata.name.clone(), silence: silence(object) },
+            "Event" => failed_mount(object).unwrap_or(Role::None),
+            "ReplicaSet" => {
+                Role::ReplicaSet(Box::new((object.reference(resource.kind), object.controller())))
+            }
+            "ExternalSecret" => External::new(object, now)
+                .map_or(Role::None, |(target, external)| Role::External(target, Box::new(external))),
+            _ if kinds::CONTROLLERS.contains(resource) => match unverified::inputs(object) {
+                marked if marked.is_empty() => Role::None,
+                marked => Role::Unverified(Box::new((object.reference(resource.kind), marked))),
+            },
+            _ => Role::None,
+        };
+        let mut mentions = references::of(resource, object, inputs);
+        mentions.shrink_to_fit();
+        Self { role, mentions, loan: Loan::of(resource, object).map(Box::new) }
+    }
+
+    pub fn pod(&self) -> Option<&Pod> {
+        if let Role::Pod(pod) = &self.role { Some(pod) } else { None }
+    }
+
+    /// A copy without the mentions of other Secrets.
+    pub(crate) fn about(&self, secret: &ObjectKey) -> Self {
+        let may_select = |it: &Mention| it.secret.name.is_empty() && it.secret.namespace == secret.namespace;
+        let mentions = self.mentions.iter().filter(|it| it.secret == *secret || may_select(it));
+        Self { role: self.role.clone(), mentions: mentions.cloned().collect(), loan: self.loan.clone() }
+    }
+
+    /// The Secrets that it uses, writes or names, with repetitions. Mentions that match in every namespace are left
+    /// out: they require nothing, so they change no verdict. A key without a name stands for those that it [`Self::selects`].
+    pub fn secrets(&self) -> Vec<ObjectKey> {
+        let mut keys = match &self.role {
+            Role::Pod(pod) => pod.uses.iter().map(|it| ObjectKey::new(&pod.namespace, &it.secret)).collect(),
+            Role::External(target, _) => vec![target.clone()],
+            _ => Vec::new(),
+        };
+        let mentioned = self.mentions.iter().map(|mention| &mention.secret);
+        keys.extend(mentioned.filter(|key| !key.namespace.is_empty()).cloned());
+        keys
+    }
+
+    /// Whether one of its label selectors matches.
+    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.mentions.iter().any(|it| it.secret.name.is_empty() && it.selects(labels))
+    }
+
+    pub fn depends_on(&self) -> Vec<Context<'_>> {
+        match &self.role {
+            Role::Pod(pod) if !pod.uses.is_empty() => {
+                vec![Context::Node(&pod.node), Context::Mounts(&pod.uid), Context::Controller(&pod.workload)]
+            }
+            // It can still be behind its workload's template.
+            Role::Pod(pod) => vec![Context::Controller(&pod.workload)],
+            _ if let Some(loan) = &self.loan => vec![Context::family(&loan.borrower)],
+            // The template of a Job cannot change.
+            _ => {
+                let workload = self.mentions.iter().find_map(Mention::workload);
+                let workload = workload.filter(|it| it.kind != kinds::JOBS.kind);
+                workload.into_iter().flat_map(|it| [Context::family(it), Context::Borrowers(it)]).collect()
+            }
+        }
+    }
+
+    /// What it describes, if it is a Rollout without a template. Its pods then affect the verdicts on its lender.
+    pub fn relays(&self) -> Option<Context<'_>> {
+        Some(Context::Borrowers(&self.loan.as_ref()?.lender))
+    }
+
+    pub fn describes(&self) -> Option<Context<'_>> {
+        match &self.role {
+            Role::Node { name, .. } => Some(Context::Node(name)),
+            Role::FailedMount { pod_uid, .. } => Some(Context::Mounts(pod_uid)),
+            Role::ReplicaSet(set) => Some(Context::Controller(&set.0)),
+            Role::Pod(pod) if pod.workload.kind != kinds::PODS.kind => Some(Context::family(&pod.workload)),
+            Role::Pod(_) | Role::External(..) | Role::Unverified(_) | Role::None => self.relays(),
+        }
+    }
+
+    /// Whether a later version of a node or a ReplicaSet says the same about its pods, as it mostly does.
+    pub fn describes_as(&self, later: &Self) -> bool {
+        match (&self.role, &later.role) {
+            (Role::Node { silence: one, .. }, Role::Node { silence: other, .. }) => one == other,
+            (Role::ReplicaSet(one), Role::ReplicaSet(other)) => one == other,
+            _ => false,
+        }
+    }
+}
+
+fn silence(node: &Object) -> Option<String> {
+    let ready = node.condition("Ready");
+    let status = filled(&ready["status"]).filter(|status| *status != "True")?;
+    let why: Vec<&str> = [&ready["reason"], &ready["message"]].into_iter().filter_map(filled).collect();
+    Some(format!("node {} no longer reports, its Ready is {status} ({})", node.metadata.name, why.join(": ")))
+}
+
+/// The kubelet's message starts with `MountVolume.SetUp failed for volume "NAME"`.
+fn failed_mount(event: &Object) -> Option<Role> {
+    Some(Role::FailedMount {
+        pod_uid: string(&event.involved_object["uid"]).to_owned(),
+        volume: string(&event.message).split('"').nth(1)?.to_owned(),
+        time: second(&event.last_timestamp)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cluster::Inventory;
+
+    #[test]
+    fn a_guessed_annotation_is_neither_kept_nor_expected() {
+        let resource = Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
+        let annotations = json!({"example.com/client-secret": "0a1b", "checksum/auth-secret": "2c3d",
+            "nginx.org/client-secret": "4e5f", "haproxy.org/auth-secret": "users"});
+        let ingress = json!({"metadata": {"name": "web", "namespace": "ns", "annotations": annotations}});
+        let (ingress, known) = (serde_json::from_value(ingress).unwrap(), [ObjectKey::new("ns", "users")]);
+        assert_eq!(Reduced::new(&resource, &ingress, Timestamp::default()).secrets(), known);
+        let mut inventory = Inventory::default();
+        inventory.add(&resource, &ingress);
+        assert_eq!(Vec::from_iter(inventory.expected()), known);
+        assert_eq!(inventory.references(&ObjectKey::new("ns", "2c3d"), None)[0].missing, None);
+    }
+}

@@ -1,0 +1,58 @@
+//! The nodes that a wait has seen with an immutable predecessor of an object. Pure.
+//!
+//! A kubelet stops watching an immutable object, and gives its copy to new pods until none of its pods uses that name.
+
+use std::collections::{BTreeSet, HashMap};
+
+use coffer_runtime::api::ObjectKey;
+use parking_lot::Mutex;
+
+use crate::cluster::Inventory;
+use crate::input::InputKind;
+use crate::kinds;
+use crate::pod::{Pod, Run};
+use crate::secret::Subject;
+
+/// The caches of all objects that a wait has seen.
+#[derive(Default)]
+pub struct NodeCaches(Mutex<HashMap<(InputKind, ObjectKey), Caches>>);
+
+impl NodeCaches {
+    /// Does nothing unless `inventory` has all pods, because a node would seem to have none.
+    pub fn note(&self, subject: &Subject, inventory: &Inventory) {
+        if !inventory.searched.is_empty() && inventory.failure(&kinds::PODS).is_none() {
+            let users = inventory.users_of(subject.kind, &subject.key);
+            self.0.lock().entry((subject.kind, subject.key.clone())).or_default().update(subject, &users);
+        }
+    }
+
+    /// The nodes that may still serve an immutable predecessor.
+    pub fn frozen_nodes(&self, kind: InputKind, key: &ObjectKey) -> BTreeSet<String> {
+        self.0.lock().get(&(kind, key.clone())).map(|it| it.nodes.clone()).unwrap_or_default()
+    }
+}
+
+/// The caches of one Secret or ConfigMap.
+#[derive(Default)]
+struct Caches {
+    /// The creation of the object at the last attempt, if it was immutable.
+    immutable: Option<i64>,
+    nodes: BTreeSet<String>,
+}
+
+impl Caches {
+    /// `users` are all the pods that use it.
+    fn update(&mut self, Subject { kind, key, timeline, .. }: &Subject, users: &[&Pod]) {
+        let immutable = timeline.as_ref().filter(|it| it.immutable).map(|it| it.created);
+        let was_replaced = self.immutable.is_some() && self.immutable != immutable;
+        let ran_earlier = |pod: &Pod| {
+            pod.first_started.max(Some(pod.created)) < immutable
+                && pod.containers.iter().any(|it| it.1 != Run::Stopped)
+                && pod.uses_of(*kind, &key.name).iter().any(|it| it.required().is_some())
+        };
+        let cached = users.iter().filter(|pod| {
+            !pod.finished && (was_replaced || self.nodes.contains(&pod.node) || ran_earlier(pod))
+        });
+        *self = Self { immutable, nodes: cached.map(|pod| pod.node.clone()).collect() };
+    }
+}

@@ -1,0 +1,60 @@
+//! The result for one use of a Secret or ConfigMap by a pod, as reports show it.
+
+use serde::Serialize;
+
+use crate::verdict::{Evidence, State, Verdict};
+
+/// One use by a pod.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Consumer {
+    /// The pod's name.
+    pub pod: String,
+    /// The pod's node.
+    pub node: String,
+    /// `file`, `subPath`, `environment`, `pull credential` or `volume credential`.
+    pub kind: String,
+    /// The volume, the container, or both for a subPath.
+    pub place: String,
+    /// Where the files are.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// The resource version that it holds.
+    pub resource_version: String,
+    /// Whether that version is current.
+    pub state: State,
+    /// `KIND/NAME` of the pod's controller, or of the pod.
+    pub workload: String,
+    /// The container, or "".
+    pub container: String,
+    /// The keys that it uses.
+    pub keys: Vec<String>,
+    /// The state, reduced to three values, or the pod's health if that is worse.
+    pub verdict: Verdict,
+    /// False for "possibly stale", "presumed current" and unknown.
+    pub certain: bool,
+    /// The basis of the verdict.
+    pub evidence: Evidence,
+    /// Whether it is stale and only a restart gives it the current value.
+    pub needs_restart: bool,
+    /// The evidence in words.
+    pub message: String,
+}
+
+impl Consumer {
+    /// Whether the verdict is that of the pod's health, which is worse than the state of its value.
+    #[doc(hidden)]
+    pub fn is_unhealthy(&self) -> bool {
+        self.state.verdict() < self.verdict && self.evidence == Evidence::Pod
+    }
+
+    /// The verdict for people.
+    pub fn label(&self) -> &'static str {
+        match self.verdict {
+            _ if self.state == State::Missing => "missing",
+            Verdict::Stale if self.is_unhealthy() => "failing",
+            Verdict::Unknown if self.is_unhealthy() => "not ready",
+            verdict => verdict.label(self.certain),
+        }
+    }
+}

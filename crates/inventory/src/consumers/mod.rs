@@ -1,0 +1,449 @@
+//! Decides which value each use by a pod holds. Pure, except for `verify`.
+
+pub mod caches;
+mod consumer;
+mod health;
+pub mod settings;
+pub mod starts;
+#[cfg(test)]
+mod tests;
+pub mod timing;
+pub mod verify;
+
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::report::{self, ConsumerState};
+use coffer_runtime::api::ObjectKey;
+use futures::StreamExt as _;
+use kube::Client;
+
+pub use self::consumer::Consumer;
+use self::settings::Settings;
+use self::timing::Read;
+use crate::cluster::Inventory;
+use crate::input::{Input, InputKind};
+use crate::pod::uses::{OtherKeys, Use, UseKind};
+use crate::pod::{Pod, Run};
+use crate::references::{Referrer, Usage};
+use crate::secret::{self, Secret, Timeline};
+use crate::verdict::{Evidence, State, Verdict};
+
+/// Uses that are verified at once.
+const CONCURRENT: usize = 8;
+/// Seconds for which a FailedMount event counts. The kubelet repeats it at least every five minutes.
+const MOUNT_FAILURE_AGE: i64 = 600;
+
+/// One use by a pod: its entry in the report, and the typed values that the entry's strings come from.
+pub struct Holder<'a> {
+    pub pod: &'a Pod,
+    pub kind: UseKind,
+    pub input: Input,
+    pub consumer: Consumer,
+    /// Whether a cached immutable predecessor may be the cause, if the use is stale.
+    pub may_be_cached: bool,
+}
+
+/// A state with its evidence.
+struct Finding {
+    state: State,
+    certain: bool,
+    evidence: Evidence,
+    message: String,
+}
+
+impl Finding {
+    fn certain(state: State, evidence: Evidence, message: impl Into<String>) -> Self {
+        Self { state, certain: true, evidence, message: message.into() }
+    }
+
+    fn likely(state: State, evidence: Evidence, message: impl Into<String>) -> Self {
+        Self { certain: false, ..Self::certain(state, evidence, message) }
+    }
+
+    fn unknown(message: impl Into<String>) -> Self {
+        Self::likely(State::Unknown, Evidence::None, message)
+    }
+
+    fn holds_nothing(why: &str) -> Self {
+        Self::certain(State::Current, Evidence::Pod, why)
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.state.verdict()
+    }
+
+    /// Orders current, presumed current, unknown, possibly stale, stale.
+    fn severity(&self) -> (Verdict, bool) {
+        (self.verdict(), self.certain != (self.state == State::Current))
+    }
+}
+
+/// Evaluates the consumers of one Secret or ConfigMap. Its results borrow only from the inventory.
+pub struct Evaluator<'a, 's> {
+    inventory: &'a Inventory,
+    settings: Settings<'s>,
+    kind: InputKind,
+    key: ObjectKey,
+    secret: Option<&'s Timeline>,
+    /// Whether `secret` is `None` although the Secret exists.
+    pub unreadable: bool,
+    /// Whether `secret` is `None` and the history shows that it existed alongside one of the pods.
+    deleted: bool,
+    /// The keys that the Secret has or had.
+    keys: Vec<&'s str>,
+    pub uses: Vec<(&'a Pod, &'a Use)>,
+    /// The nodes that may cache a predecessor of an immutable Secret: a kubelet stops watching those.
+    frozen: BTreeSet<&'a str>,
+}
+
+impl<'a, 's> Evaluator<'a, 's> {
+    pub fn new(
+        inventory: &'a Inventory,
+        settings: Settings<'s>,
+        key: &ObjectKey,
+        secret: Option<&'s Timeline>,
+    ) -> Self {
+        Self::of(InputKind::Secret, inventory, settings, key, secret)
+    }
+
+    pub fn of(
+        kind: InputKind,
+        inventory: &'a Inventory,
+        settings: Settings<'s>,
+        key: &ObjectKey,
+        secret: Option<&'s Timeline>,
+    ) -> Self {
+        let pods = inventory.users_of(kind, key);
+        let predates =
+            |pod: &Pod| secret.is_some_and(|secret| secret.immutable && pod.created < secret.created);
+        let remembered = settings.node_caches.frozen_nodes(kind, key);
+        Self {
+            inventory,
+            settings,
+            kind,
+            key: key.clone(),
+            secret,
+            unreadable: false,
+            deleted: false,
+            keys: secret.into_iter().flat_map(|secret| secret.periods.keys()).map(String::as_str).collect(),
+            frozen: pods
+                .iter()
+                .copied()
+                .filter(|pod| !pod.finished && (predates(pod) || remembered.contains(&pod.node)))
+                .map(|pod| pod.node.as_str())
+                .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
+                .collect(),
+            uses: pods
+                .into_iter()
+                .flat_map(|pod| pod.uses_of(kind, &key.name).into_iter().map(move |it| (pod, it)))
+                .collect(),
+        }
+    }
+
+    /// One holder for each of `self.uses`, verified through exec if the settings say so.
+    pub async fn all(&mut self, client: &Client, secret: Option<&Secret>) -> Vec<Holder<'a>> {
+        if self.secret.is_none() && !self.unreadable {
+            let optional =
+                self.uses.iter().filter(|(pod, usage)| !pod.finished && usage.required().is_none());
+            let revisions = optional.filter_map(|(pod, _)| pod.revision).collect();
+            // A compaction during a wait would otherwise end it.
+            self.deleted = self.settings.awaited.contains(&self.key.name)
+                || Secret::existed(client, self.kind, &self.key, &revisions).await.unwrap_or(true);
+        }
+        let holders =
+            futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
+        holders.buffered(CONCURRENT).collect().await
+    }
+
+    /// Whether the Secret does not exist, and is named only by pods and pod templates that do not need it.
+    pub fn is_dispensable(&self, referrers: &[Referrer<'_>]) -> bool {
+        self.secret.is_none()
+            && !self.unreadable
+            && !(self.uses.is_empty() && referrers.is_empty())
+            && self.uses.iter().all(|(_, usage)| usage.required().is_none())
+            && referrers.iter().all(|it| matches!(it.usage, Usage::PodTemplate(..)) && it.missing.is_none())
+    }
+
+    /// The latest time at which one of `keys` can have changed.
+    pub fn last_change(&self, keys: &[String]) -> Option<i64> {
+        self.secret?.changes().filter(|(key, _)| keys.contains(key)).map(|(_, time)| time).max()
+    }
+
+    /// One holder, from the API's evidence alone.
+    pub fn infer(&self, pod: &'a Pod, usage: &Use) -> Holder<'a> {
+        self.holder(pod, usage, self.find(pod, usage))
+    }
+
+    /// The holder of the use with this `index`, verified through exec if the settings say so.
+    pub async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Holder<'a> {
+        let (pod, usage) = self.uses[index];
+        let inferred = self.find(pod, usage);
+        let applies = self.settings.verify && !pod.finished && inferred.state != State::Missing;
+        // The variables and files that the spec names can be left over from a Secret that no longer exists.
+        let empty = Secret::default();
+        let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
+        let read = match (secret.filter(|_| applies), pod.run(&usage.container)) {
+            // A file does not show what a process read from it earlier.
+            _ if usage.kind == UseKind::File
+                && self.settings.files_read_once
+                && inferred.verdict() != Verdict::Current =>
+            {
+                None
+            }
+            (Some(secret), Some(Run::Running(_))) => {
+                let container =
+                    verify::Container { client, settings: self.settings, pod, name: &usage.container };
+                Some(container.compare(usage, secret, &self.keys).await)
+            }
+            (Some(_), Some(Run::Initialized(_))) if inferred.state != State::Current => {
+                Some(Err("the container has ended".to_owned()))
+            }
+            _ => None,
+        };
+        let is_overdue = inferred.state == State::Current
+            && self.secret.is_some_and(|it| it.last_change() == Some(it.created));
+        let differs = matches!(&read, Some(Ok(it)) if it.state == State::Stale);
+        let may_be_cached = pod.reported(usage).is_none()
+            && (differs && is_overdue || self.secret.is_some() && self.frozen.contains(pod.node.as_str()));
+        let finding = match read {
+            // It may as well be a default from the image or a ConfigMap, which no restart removes.
+            Some(Ok(finding)) if self.secret.is_none() && finding.verdict() == Verdict::Stale => {
+                let kind = self.kind;
+                Finding::unknown(format!(
+                    "the container has a value where the absent optional {kind} would provide one"
+                ))
+            }
+            Some(Ok(finding)) => finding,
+            Some(Err(why)) => {
+                let message = format!("not verified ({why}); {}", inferred.message);
+                let proven = inferred.certain
+                    && (inferred.state == State::Stale
+                        || inferred.evidence == Evidence::NodeReport
+                        || self.postdates_changes(pod, usage));
+                if proven { Finding { message, ..inferred } } else { Finding::unknown(message) }
+            }
+            None => inferred,
+        };
+        Holder { may_be_cached, ..self.holder(pod, usage, finding) }
+    }
+
+    /// Whether the pod was created after the last change of every key that it uses, which depends on no node's
+    /// clock. That proves nothing for an immutable Secret, whose predecessor a kubelet may have cached.
+    fn postdates_changes(&self, pod: &Pod, usage: &Use) -> bool {
+        let present = self.present(pod, usage);
+        self.secret.is_some_and(|secret| {
+            !secret.immutable
+                && self.used_keys(usage).iter().all(|key| present.following(key, secret).certain)
+        })
+    }
+
+    fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {
+        let reported = pod.reported(usage);
+        let fixed = self.is_fixed(pod, usage)
+            || (usage.kind == UseKind::File && self.frozen.contains(pod.node.as_str()));
+        let consumer = Consumer {
+            pod: pod.name.clone(),
+            node: pod.node.clone(),
+            kind: usage.kind.name().to_owned(),
+            place: usage.place(),
+            path: reported.map(|it| it.path.clone()).unwrap_or_default(),
+            resource_version: reported.map(|it| it.resource_version.clone()).unwrap_or_default(),
+            workload: pod.workload.to_string(),
+            container: usage.container.clone(),
+            keys: self.used_keys(usage).into_iter().collect(),
+            needs_restart: finding.state == State::Stale && fixed,
+            verdict: finding.verdict(),
+            state: finding.state,
+            certain: finding.certain,
+            evidence: finding.evidence,
+            message: finding.message,
+        };
+        Holder { pod, kind: usage.kind, input: usage.input(), consumer, may_be_cached: false }
+    }
+
+    fn used_keys(&self, usage: &Use) -> BTreeSet<String> {
+        usage.bindings(&self.keys, &OtherKeys::new()).into_values().collect()
+    }
+
+    /// Whether the use keeps the value that it had when it started.
+    fn is_fixed(&self, pod: &Pod, usage: &Use) -> bool {
+        match (usage.kind, pod.run(&usage.container)) {
+            (UseKind::Environment | UseKind::SubPath, _) | (UseKind::File, Some(Run::Initialized(_))) => true,
+            (UseKind::File, Some(Run::Running(_))) => self.settings.files_read_once,
+            _ => false,
+        }
+    }
+
+    fn find(&self, pod: &Pod, usage: &Use) -> Finding {
+        if pod.finished {
+            return Finding::holds_nothing("the pod has finished");
+        }
+        let kind = self.kind;
+        let fault = match self.unreadable {
+            // `optional` covers only a Secret that does not exist.
+            true => Some(format!("the {kind} is unreadable")),
+            false => usage
+                .required()
+                .and_then(|keys| secret::missing(kind, self.secret, &keys))
+                .map(|missing| format!("missing {missing}")),
+        };
+        if let Some(fault) = fault {
+            let effect = match usage.kind {
+                UseKind::PullCredential => "pulling a private image would fail",
+                UseKind::SubPath => "a restart would fail or lose the file",
+                _ => "a start or restart would fail",
+            };
+            return Finding::certain(State::Missing, Evidence::Pod, format!("{fault}: {effect}"));
+        }
+        if pod.node.is_empty() && pod.containers.is_empty() {
+            return Finding::holds_nothing("the pod is not scheduled yet");
+        }
+        let Some(secret) = self.secret else {
+            let absent = format!("the optional {kind} does not exist");
+            let by_node = |state| Finding::certain(state, Evidence::NodeReport, &absent);
+            return match pod.reported(usage) {
+                Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
+                Some(_) => by_node(State::Stale),
+                None if self.deleted || self.predates_deletion(pod) => Finding::unknown(format!(
+                    "the optional {kind} may have been deleted, and the pod may still have its values"
+                )),
+                None => Finding::likely(State::Current, Evidence::Pod, &absent),
+            };
+        };
+        let reported =
+            pod.reported(usage).filter(|_| usage.kind != UseKind::File || !self.is_fixed(pod, usage));
+        let finding = match reported {
+            Some(reported) => self.by_report(reported, usage, secret),
+            None => self.by_time(pod, usage, secret),
+        };
+        if finding.verdict() == Verdict::Stale {
+            return finding;
+        }
+        match &pod.silence {
+            Some(why) if reported.is_some() || !finding.certain => {
+                Finding::likely(State::Silent, Evidence::None, why)
+            }
+            _ if reported.is_none() && self.frozen.contains(pod.node.as_str()) => Finding::unknown(format!(
+                "its node may cache an immutable predecessor of the {kind}, until no pod there uses it"
+            )),
+            _ => finding,
+        }
+    }
+
+    fn predates_deletion(&self, pod: &Pod) -> bool {
+        self.inventory.deletions.get(&self.key).is_some_and(|deleted| pod.created <= *deleted)
+    }
+
+    fn by_report(&self, reported: &report::Consumer, usage: &Use, secret: &Timeline) -> Finding {
+        let version = &reported.resource_version;
+        let changed = secret.changed_since.get(version).map(|keys| !keys.is_disjoint(&self.used_keys(usage)));
+        let message = match reported.message.as_str() {
+            "" => format!("the node delivered resourceVersion {version}"),
+            message => message.to_owned(),
+        };
+        let state = match (reported.state, changed) {
+            (ConsumerState::Missing, _) if reported.message.is_empty() => {
+                return Finding::likely(
+                    State::Unknown,
+                    Evidence::NodeReport,
+                    "the node has not delivered it yet",
+                );
+            }
+            (ConsumerState::Missing, _) => State::Missing,
+            (_, Some(false)) => State::Current,
+            (ConsumerState::Current, _) if *version == secret.version => State::Current,
+            (ConsumerState::Current, None) => {
+                return Finding::likely(
+                    State::Stale,
+                    Evidence::NodeReport,
+                    format!("{message}, and is behind"),
+                );
+            }
+            _ => State::Stale,
+        };
+        Finding::certain(state, Evidence::NodeReport, message)
+    }
+
+    /// A read from a volume at this moment.
+    fn present(&self, pod: &Pod, usage: &Use) -> Read {
+        // The kubelet adds up to half a period of jitter, and then has to do the work.
+        let lag = self.settings.kubelet_sync_period.as_secs().saturating_mul(2);
+        Read {
+            pod_created: pod.created,
+            pod_birth: pod.birth,
+            pod_started: pod.first_started,
+            at: self.inventory.now.as_second(),
+            volume_lag: Some(i64::try_from(lag).unwrap_or(i64::MAX)),
+            required: usage.required().is_some(),
+        }
+    }
+
+    fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
+        let present = self.present(pod, usage);
+        let volume_lag = present.volume_lag.filter(|_| usage.kind != UseKind::Environment);
+        let start = |at| Read { at, volume_lag, ..present };
+        let worst = |verdict: &dyn Fn(&str) -> Finding| {
+            let worst = self.used_keys(usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
+            worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))
+        };
+        match (usage.kind, pod.run(&usage.container)) {
+            (UseKind::PullCredential, _) => Finding::holds_nothing("the kubelet reads it for each pull"),
+            (UseKind::VolumeCredential, _) => match worst(&|key| present.following(key, secret)) {
+                finding if finding.certain => finding,
+                _ => Finding::unknown(
+                    "the storage driver may keep the credential that it mounted the volume with",
+                ),
+            },
+            _ if usage.container.is_empty() => Finding::holds_nothing("no container mounts the volume"),
+            (_, None) => Finding::unknown("the node has not reported the container's state"),
+            (_, Some(Run::Initialized(at))) => match worst(&|key| start(at).fixed(key, secret)) {
+                Finding { state: State::Stale, evidence, message, .. } => Finding::likely(
+                    State::Stale,
+                    evidence,
+                    format!("this init container {message}, and may have passed it on"),
+                ),
+                finding => finding,
+            },
+            (_, Some(Run::Running(at))) if self.is_fixed(pod, usage) => {
+                let finding = worst(&|key| start(at).fixed(key, secret));
+                let certain = match finding.state {
+                    // The changed key may not be among those that reach the container.
+                    State::Stale => {
+                        !usage.is_expression
+                            && (self.inventory.presumes_no_overrides || usage.overriders().is_empty())
+                    }
+                    _ => true,
+                };
+                Finding { certain: finding.certain && certain, ..finding }
+            }
+            // A container that is reported as waiting may have started a moment ago.
+            (kind, Some(_)) => match worst(&|key| present.following(key, secret)) {
+                finding
+                    if kind == UseKind::Environment
+                        && finding.state == State::Current
+                        && pod.silence.is_none() =>
+                {
+                    Finding::holds_nothing(&format!(
+                        "the container is not running, and reads the {} when it starts",
+                        self.kind
+                    ))
+                }
+                finding if finding.certain => finding,
+                finding => self.obstacle(pod, usage).map_or(finding, Finding::unknown),
+            },
+        }
+    }
+
+    /// A reason why the kubelet does not update a volume.
+    fn obstacle(&self, pod: &Pod, usage: &Use) -> Option<&'static str> {
+        let failed = self.inventory.failed_mounts.get(&(pod.uid.clone(), usage.volume.clone()));
+        let mut since = self.inventory.now.as_second() - MOUNT_FAILURE_AGE;
+        if let Some(Run::Running(started)) = pod.run(&usage.container) {
+            since = since.max(started);
+        }
+        if failed.is_some_and(|time| since < *time) {
+            return Some("the kubelet recently failed to update the volume; see the pod's events");
+        }
+        pod.terminating.then_some("the pod is terminating, so the kubelet no longer updates it")
+    }
+}

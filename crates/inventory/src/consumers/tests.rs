@@ -1,0 +1,266 @@
+//! Verdicts from times and pod specs. Times are seconds after the Secret's creation.
+
+use coffer_runtime::clock::SystemClock;
+use coffer_types::time::Timestamp;
+use serde_json::{Value as Json, json};
+
+use super::caches::NodeCaches;
+use super::settings::KUBELET_SYNC_PERIOD;
+use super::*;
+use crate::kinds::PODS;
+use crate::pod::uses;
+use crate::text::time;
+
+const NOW: i64 = 1000;
+const OLD: &str = "b2xk";
+const NEW: &str = "bmV3";
+
+/// A version that one manager wrote.
+fn version(at: i64, data: Json) -> Json {
+    let fields: Json = data.as_object().unwrap().keys().map(|key| (format!("f:{key}"), json!({}))).collect();
+    json!({"data": data, "metadata": {"creationTimestamp": time(0), "resourceVersion": at.to_string(),
+        "managedFields": [{"manager": "m", "time": time(at), "fieldsV1": {"f:data": fields}}]}})
+}
+
+fn pod(kind: &str, created: i64, started: i64) -> Json {
+    let reference = json!({"name": "s", "key": "a", "optional": kind == "optional"});
+    let mut container = match kind {
+        "env" | "optional" => json!({"env": [{"name": "A", "valueFrom": {"secretKeyRef": reference}}]}),
+        "envFrom" => json!({"envFrom": [{"secretRef": {"name": "s"}}]}),
+        "file" => json!({"volumeMounts": [{"name": "v", "mountPath": "/v"}]}),
+        _ => json!({"volumeMounts": [{"name": "v", "mountPath": "/a", "subPath": "a"}]}),
+    };
+    container["name"] = "c".into();
+    json!({"metadata": {"name": "p", "uid": "u", "creationTimestamp": time(created)},
+        "spec": {"nodeName": "n", "containers": [container], "volumes": [{"name": "v", "secret": {"secretName": "s"}}]},
+        "status": {"containerStatuses": [{"name": "c", "state": {"running": {"startedAt": time(started)}}}]}})
+}
+
+/// The verdict on the pod's first use. `versions` starts with the newest.
+fn verdict_in(inventory: Inventory, pod: Json, versions: &[Json]) -> &'static str {
+    verdict_with(false, inventory, pod, versions)
+}
+
+fn settings<'a>(clock: &'a SystemClock, node_caches: &'a NodeCaches) -> Settings<'a> {
+    Settings {
+        clock,
+        verify: false,
+        files_read_once: false,
+        kubelet_sync_period: KUBELET_SYNC_PERIOD,
+        awaited: &[],
+        node_caches,
+        observer: None,
+    }
+}
+
+fn verdict_with(
+    files_read_once: bool,
+    mut inventory: Inventory,
+    pod: Json,
+    versions: &[Json],
+) -> &'static str {
+    let versions: Vec<Secret> = serde_json::from_value(json!(versions)).unwrap();
+    let timeline = versions.split_first().map(|(secret, earlier)| Timeline::new(secret, earlier));
+    inventory.now = Timestamp::from_second(NOW).unwrap();
+    inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
+    let clock = SystemClock::new();
+    let caches = NodeCaches::default();
+    let settings = Settings { files_read_once, ..settings(&clock, &caches) };
+    let evaluator = Evaluator::new(&inventory, settings, &ObjectKey::new("", "s"), timeline.as_ref());
+    let consumer = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1).consumer;
+    if consumer.state == State::Missing { "missing" } else { consumer.verdict.label(consumer.certain) }
+}
+
+fn verdict(pod: Json, versions: &[Json]) -> &'static str {
+    verdict_in(Inventory::default(), pod, versions)
+}
+
+#[test]
+fn the_start_is_compared_with_the_last_write() {
+    // The use, the last write, the pod's creation, the container's start.
+    let cases = [
+        ("env", 500, 100, 101, "possibly stale"),
+        ("env", 500, 100, 504, "possibly stale"),
+        ("env", 500, 100, 505, "current"),
+        ("env", 500, 500, 501, "possibly stale"),
+        ("env", 500, 501, 501, "current"),
+        ("env", 0, 0, 0, "current"),
+        ("env", 0, -9, 1, "unknown"),
+        ("env", 0, -9, 2, "current"),
+        ("env", 0, -9, -8, "possibly stale"),
+        ("optional", 0, 0, 0, "unknown"),
+        ("subPath", 500, 100, 619, "possibly stale"),
+        ("subPath", 500, 100, 620, "current"),
+        ("subPath", 500, 501, 502, "current"),
+        ("subPath", 0, -60, 3, "presumed current"),
+        ("subPath", 0, -60, 0, "unknown"),
+        ("subPath", 0, -60, -1, "possibly stale"),
+        ("file", 880, 100, 101, "presumed current"),
+        ("file", 881, 100, 990, "unknown"),
+        ("file", 990, 991, 992, "current"),
+    ];
+    let found = cases.map(|(kind, written, created, started, _)| {
+        (
+            kind,
+            written,
+            created,
+            started,
+            verdict(pod(kind, created, started), &[version(written, json!({"a": NEW}))]),
+        )
+    });
+    assert_eq!(found, cases);
+}
+
+#[test]
+fn earlier_versions_decide_what_times_cannot() {
+    let both = |at, a, b| version(at, json!({"a": a, "b": b}));
+    let back = [both(500, OLD, OLD), both(300, NEW, OLD), both(0, OLD, OLD)];
+    let unrelated = [both(500, OLD, NEW), both(0, OLD, OLD)];
+    let removed = |at| [version(at, json!({"a": OLD})), both(0, OLD, OLD)];
+    let found = [
+        verdict(pod("env", 100, 101), &back),
+        verdict(pod("env", 100, 400), &back),
+        verdict(pod("env", 100, 299), &back),
+        verdict(pod("env", 100, 101), &unrelated),
+        verdict(pod("envFrom", 100, 101), &unrelated),
+        verdict(pod("envFrom", 100, 101), &removed(500)),
+        verdict(pod("envFrom", 100, 101), &removed(0)),
+    ];
+    assert_eq!(found, ["current", "stale", "possibly stale", "current", "stale", "stale", "unknown"]);
+}
+
+#[test]
+fn gaps_in_the_evidence_are_never_current() {
+    let secret = || version(0, json!({"a": NEW}));
+    let (mut untracked, mut applied, mut immutable) = (secret(), secret(), secret());
+    untracked["metadata"]["managedFields"].take();
+    let entry = json!({"time": time(500), "fieldsV1": {"f:stringData": {"f:a": {}}}});
+    applied["metadata"]["managedFields"].as_array_mut().unwrap().push(entry);
+    immutable["immutable"] = true.into();
+    let other = [version(0, json!({"b": NEW}))];
+    let found = [
+        verdict(pod("env", 100, 101), &[untracked]),
+        verdict(pod("env", 100, 101), &[applied]),
+        verdict(pod("env", -50, 101), &[immutable]),
+        verdict(pod("optional", 100, 101), &other),
+        verdict(pod("subPath", 100, 101), &other),
+    ];
+    assert_eq!(found, ["unknown", "possibly stale", "unknown", "unknown", "missing"]);
+}
+
+#[test]
+fn a_sandbox_that_is_older_than_the_secret_may_have_mounted_a_predecessor() {
+    let found = [-50, 2].map(|ready| {
+        let mut pod = pod("subPath", -60, 20);
+        pod["status"]["containerStatuses"][0]["restartCount"] = 1.into();
+        pod["status"]["conditions"] =
+            json!([{"type": "PodReadyToStartContainers", "status": "True", "lastTransitionTime": time(ready)}]);
+        verdict(pod, &[version(0, json!({"a": NEW}))])
+    });
+    assert_eq!(found, ["unknown", "presumed current"]);
+}
+
+#[test]
+fn only_an_optional_secret_may_be_absent() {
+    let found = ["optional", "env"].map(|kind| verdict(pod(kind, 100, 101), &[]));
+    assert_eq!(found, ["presumed current", "missing"]);
+}
+
+#[test]
+fn files_are_not_presumed_current_when_the_kubelet_does_not_update_them() {
+    let secret = [version(500, json!({"a": NEW}))];
+    let [mut lost, mut terminating, mut unreported, healthy] = [(); 4].map(|()| pod("file", 100, 101));
+    lost["status"]["conditions"] =
+        json!([{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "True"}]);
+    terminating["metadata"]["deletionTimestamp"] = time(400).into();
+    unreported["status"].take();
+    assert_eq!([lost, terminating, unreported].map(|pod| verdict(pod, &secret)), ["unknown"; 3]);
+    let mut inventory = Inventory::default();
+    let event = json!({"involvedObject": {"uid": "u"}, "lastTimestamp": time(900),
+        "message": "MountVolume.SetUp failed for volume \"v\" : configmap \"c\" not found"});
+    inventory.add(&coffer_runtime::api::EVENTS, &serde_json::from_value(event).unwrap());
+    assert_eq!(verdict_in(inventory, healthy, &secret), "unknown");
+}
+
+#[test]
+fn a_restarted_container_does_not_hide_an_older_reader_of_the_same_file() {
+    let secret = [version(500, json!({"a": NEW}))];
+    let mut pod = pod("file", 100, 900);
+    assert_eq!(verdict_with(true, Inventory::default(), pod.clone(), &secret), "current");
+    pod["spec"]["initContainers"] =
+        json!([{"name": "older", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
+    pod["status"]["initContainerStatuses"] =
+        json!([{"name": "older", "state": {"running": {"startedAt": time(101)}}}]);
+    assert_eq!(verdict_with(true, Inventory::default(), pod, &secret), "possibly stale");
+}
+
+#[test]
+fn an_init_container_counts_beside_a_container_that_mounts_the_same_volume() {
+    let mut pod = pod("file", 100, 101);
+    pod["spec"]["initContainers"] =
+        json!([{"name": "copy", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
+    let ended = json!({"terminated": {"exitCode": 0, "startedAt": time(100)}});
+    pod["status"]["initContainerStatuses"] = json!([{"name": "copy", "state": ended}]);
+    let pod = Pod::new(&serde_json::from_value(pod).unwrap(), &[InputKind::Secret]);
+    assert_eq!(Vec::from_iter(pod.uses.iter().map(|it| it.container.as_str())), ["c", "copy"]);
+}
+
+#[test]
+fn automatic_restarts_ignore_old_writes_that_may_have_changed_only_a_label() {
+    let change = |versions: &[(i64, &str)]| {
+        let versions = Vec::from_iter(versions.iter().map(|(at, a)| version(*at, json!({"a": a}))));
+        let versions: Vec<Secret> = serde_json::from_value(json!(versions)).unwrap();
+        Timeline::new(&versions[0], &versions[1..]).proven_changes().map(|(_, time)| time).max()
+    };
+    assert_eq!(change(&[(500, NEW)]), None);
+    assert_eq!(change(&[(500, OLD), (450, OLD)]), None);
+    assert_eq!(change(&[(500, NEW), (450, OLD)]), Some(500));
+}
+
+#[test]
+fn keys_are_bound_to_the_variables_and_paths_that_receive_them() {
+    let spec = json!({
+        "containers": [{"name": "c",
+            "envFrom": [{"prefix": "P_", "secretRef": {"name": "s"}}, {"configMapRef": {"name": "m"}}],
+            "env": [{"name": "P_a", "value": "literal"}, {"name": "P_c", "value": "$(P_c)!"}],
+            "volumeMounts": [{"name": "v", "mountPath": "/v/"}, {"name": "v", "mountPath": "/d", "subPath": "./dir/"}]}],
+        "volumes": [{"name": "v", "projected": {"sources": [
+            {"secret": {"name": "s", "items": [{"key": "a", "path": "dir/x"}, {"key": "b", "path": "dirty"}]}}]}}]});
+    let others = OtherKeys::from([(("configmaps", "m".to_owned()), vec!["P_b".to_owned()])]);
+    let bound: Vec<_> =
+        uses::of(&spec).iter().map(|usage| usage.bindings(&["a", "b", "c"], &others)).collect();
+    assert_eq!(json!(bound), json!([{"P_c": "c"}, {"/d/x": "a"}, {"/v/dir/x": "a", "/v/dirty": "b"}]));
+}
+
+#[test]
+fn a_pod_is_steady_only_since_it_became_ready() {
+    let mut pod = pod("file", 100, 101);
+    pod["status"]["conditions"] =
+        json!([{"type": "Ready", "status": "True", "lastTransitionTime": time(140)}]);
+    let pod = Pod::new(&serde_json::from_value(pod).unwrap(), &[InputKind::Secret]);
+    assert_eq!(pod.steady_since(), pod.created.checked_add(40));
+}
+
+#[test]
+fn only_a_stale_variable_dates_what_its_pod_has_read() {
+    let versions = json!([version(900, json!({"a": NEW})), version(0, json!({"a": OLD}))]);
+    let versions: Vec<Secret> = serde_json::from_value(versions).unwrap();
+    let timeline = Timeline::new(&versions[0], &versions[1..]);
+    let clock = SystemClock::new();
+    let caches = NodeCaches::default();
+    for (kind, created, started, expected) in [
+        ("env", 100, 400, Some(vec![100..=400])),
+        ("envFrom", 100, 101, Some(vec![100..=101])),
+        ("env", 950, 951, Some(Vec::new())),
+        ("subPath", 100, 101, None),
+        ("file", 100, 101, None),
+    ] {
+        let mut inventory = Inventory::default();
+        inventory.add(&PODS, &serde_json::from_value(pod(kind, created, started)).unwrap());
+        inventory.now = Timestamp::from_second(NOW).unwrap();
+        let evaluator =
+            Evaluator::new(&inventory, settings(&clock, &caches), &ObjectKey::new("", "s"), Some(&timeline));
+        let holder = evaluator.infer(evaluator.uses[0].0, evaluator.uses[0].1);
+        assert_eq!(starts::stale_reads(&[holder]), expected, "{kind} from {created}");
+    }
+}

@@ -1,0 +1,129 @@
+//! Compares the time at which a value was read with the times at which its key changed. Pure.
+//!
+//! | The read was | Verdict |
+//! |---|---|
+//! | clearly after the last change | current |
+//! | clearly within an earlier period whose value is known | current or stale, by that value |
+//! | from a volume that was first mounted after the required Secret was created | presumed current |
+//! | just after the Secret was created, so that it may have hit a predecessor | unknown |
+//! | before or just after the last change | possibly stale |
+//! | of a key without a time | unknown |
+
+use super::Finding;
+use crate::input::InputKind;
+use crate::secret::{Period, Timeline};
+use crate::text::span;
+use crate::verdict::{Evidence, State};
+
+/// Seconds by which the kubelet's read of a variable may precede the container's start, including clock skew.
+pub const START_MARGIN: i64 = 5;
+/// The smallest difference of two whole-second times that proves a second between them.
+const ROUNDING: i64 = 2;
+
+/// When a container received its values, in Unix seconds.
+#[derive(Clone, Copy)]
+pub struct Read {
+    /// Nothing is read for a pod before it exists.
+    pub(crate) pod_created: i64,
+    /// See [`Pod::birth`](crate::pod::Pod::birth).
+    pub(crate) pod_birth: Option<u64>,
+    /// When the pod first ran, if that is known.
+    pub(crate) pod_started: Option<i64>,
+    pub at: i64,
+    /// How far the values may lag behind the Secret if they come from a volume.
+    pub(crate) volume_lag: Option<i64>,
+    /// Whether the kubelet waits for the Secret to exist.
+    pub required: bool,
+}
+
+impl Read {
+    /// Whether it saw a write at `time`.
+    fn follows(&self, time: i64, secret: &Timeline) -> bool {
+        if self.pod_birth.is_some_and(|birth| secret.version.parse().is_ok_and(|last: u64| last < birth)) {
+            return true;
+        }
+        let (awaited, together) = (self.required && time == secret.created, time == self.pod_created);
+        let margin = match self.volume_lag {
+            _ if time < self.pod_created || (awaited && together) => 0,
+            Some(lag) => lag,
+            None if awaited || together => ROUNDING,
+            None => START_MARGIN,
+        };
+        time.saturating_add(margin) <= self.at
+    }
+
+    /// Whether the pod seems to have waited for the Secret in order to mount it.
+    fn waited_for(&self, secret: &Timeline) -> bool {
+        self.required && self.volume_lag.is_some() && Some(secret.created) < self.pod_started
+    }
+
+    /// The verdict on a key that was read once, when the container started.
+    pub(super) fn fixed(&self, key: &str, secret: &Timeline) -> Finding {
+        let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
+        let evidence = periods[0].evidence;
+        if self.follows(changed, secret) {
+            return Finding::certain(State::Current, evidence, "its keys have not changed since it started");
+        }
+        let held = periods.windows(2).find(|pair| {
+            let margin = if pair[1].current { ROUNDING } else { 1 };
+            pair[0].since.is_some_and(|end| self.at + margin <= end)
+                && pair[1].since.is_some_and(|start| self.follows(start, secret))
+        });
+        let event = match evidence {
+            _ if secret.kind == InputKind::ProviderClass => format!("{key} got a new version"),
+            _ if !secret.keys.contains(key) => format!("key {key} was removed"),
+            _ if changed == secret.created => format!("the {} was created", secret.kind),
+            Evidence::ManagedFields | Evidence::History if periods.len() == 1 => {
+                format!("the manager of key {key} last wrote")
+            }
+            _ => format!("key {key} changed"),
+        };
+        let before = format!("started {} before {event}", span(changed - self.at));
+        let close = format!("started only {} after {event}", span(self.at - changed));
+        match held.map(|pair| pair[1].current) {
+            Some(true) => {
+                Finding::certain(State::Current, Evidence::History, format!("key {key} was changed back"))
+            }
+            Some(false) => Finding::certain(State::Stale, Evidence::History, before),
+            None if self.at < changed => Finding::likely(State::Stale, evidence, before),
+            // Not certain: the Secret may have been replaced between the mount and the start.
+            None if changed == secret.created && self.waited_for(secret) => Finding::likely(
+                State::Current,
+                evidence,
+                format!("the pod first started after the {} was created", secret.kind),
+            ),
+            None if changed == secret.created => Finding::likely(State::Unknown, evidence, close),
+            None => Finding::likely(State::Stale, evidence, close),
+        }
+    }
+
+    /// The verdict on a key that the kubelet keeps up to date. `self.at` is the present.
+    pub(super) fn following(&self, key: &str, secret: &Timeline) -> Finding {
+        let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
+        if (Self { volume_lag: Some(i64::MAX), ..*self }).follows(changed, secret) {
+            Finding::certain(State::Current, periods[0].evidence, "the pod was created after the last change")
+        } else if self.follows(changed, secret) {
+            Finding::likely(
+                State::Current,
+                Evidence::SyncPeriod,
+                "the kubelet has had time to apply the last change",
+            )
+        } else {
+            let (age, lag) = (span(self.at - changed), span(self.volume_lag.unwrap_or_default()));
+            let message = format!("key {key} was written {age} ago, and the kubelet can take {lag}");
+            Finding::likely(State::Unknown, Evidence::SyncPeriod, message)
+        }
+    }
+}
+
+fn dated<'a>(key: &str, secret: &'a Timeline) -> Option<(i64, &'a [Period])> {
+    let periods = secret.periods.get(key)?;
+    Some((periods.first()?.since?, periods))
+}
+
+fn undated(key: &str, secret: &Timeline) -> Finding {
+    Finding::unknown(match secret.keys.contains(key) {
+        true => format!("the {} has no managedFields for key {key}", secret.kind),
+        false => format!("key {key} does not exist, and may have been removed after the container started"),
+    })
+}

@@ -1,0 +1,377 @@
+//! The ExternalSecrets that write a Secret, and their stores.
+
+mod source;
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use coffer_model::annotations::SOURCE_VERSIONS;
+use coffer_model::eso::external_secret::{Find, IMMUTABLE_KEPT, RemoteRef, SourceRef, Spec};
+use coffer_model::eso::{self, Condition, DecodeError, store};
+use coffer_model::{ObjectRef, tree};
+use coffer_providers::registry;
+use coffer_resolver::fetch::EntryPath;
+use coffer_resolver::spec::{self, CreationPolicy, ExternalSecret, RefreshPolicy};
+use coffer_resolver::{CLUSTER_SECRET_STORES, SECRET_STORES, compare};
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+use serde_json::Value as Json;
+
+pub use self::source::{Entry, Source};
+use crate::kinds;
+use crate::object::{Object, filled, members, string};
+use crate::secret::Outline;
+
+/// An ExternalSecret.
+#[derive(Clone)]
+pub struct External {
+    pub object: ObjectRef,
+    /// Its `secretStoreRef`.
+    pub store: Option<ObjectRef>,
+    /// The report before any comparison.
+    pub source: Source,
+    /// Whether others may write keys of the same Secret.
+    merges: bool,
+    /// Without its labels and annotations, which no comparison needs.
+    pub checked: ExternalSecret,
+    /// The same with the newest versions, if it pins one.
+    pub unpinned: Option<Box<ExternalSecret>>,
+}
+
+/// A SecretStore or ClusterSecretStore.
+pub struct Store {
+    /// The provider and its address.
+    pub description: String,
+    /// Equal for stores that differ only in their credentials. It never leaves the process.
+    pub backend: u64,
+    /// The namespace whose Secrets it reads and writes, if it has the `kubernetes` provider.
+    pub secrets_of: Option<String>,
+    /// The provider's name and settings.
+    provider: (String, Json),
+}
+
+impl Store {
+    pub fn new(object: &Object) -> Self {
+        let spec: store::Spec = eso::decode_partly(&object.spec);
+        let first = spec.provider.iter().next();
+        let (provider, settings) =
+            first.map_or(("no provider", &Json::Null), |(name, it)| (name.as_str(), it));
+        let address = registry::address(provider, settings).unwrap_or_default();
+        let is_access = |name: &str| {
+            name.starts_with("auth") || matches!(name, "caBundle" | "caProvider" | "serviceAccountRef")
+        };
+        let location: Vec<_> = members(settings).filter(|(name, _)| !is_access(name)).collect();
+        // Without any address, the credential selects the backend.
+        let own = location.is_empty().then_some(&object.metadata.uid);
+        Self {
+            description: format!("{provider} {address}").trim_end().to_owned(),
+            backend: BuildHasherDefault::<DefaultHasher>::default().hash_one((provider, location, own)),
+            secrets_of: (provider == "kubernetes")
+                .then(|| filled(&settings["remoteNamespace"]).unwrap_or("default").to_owned()),
+            provider: (provider.to_owned(), settings.clone()),
+        }
+    }
+
+    /// See [`registry::locate`].
+    pub fn locate(&self, key: &str) -> Option<String> {
+        registry::locate(&self.provider.0, &self.provider.1, key)
+    }
+
+    /// The ways in which another client of the store names `key`. For Vault, they start at the mount or the namespace.
+    pub fn paths(&self, key: &str) -> Vec<String> {
+        let Some(location) = self.locate(key) else { return vec![key.to_owned()] };
+        let setting = |name: &str| filled(&self.provider.1[name]).unwrap_or_default().trim_matches('/');
+        let server = coffer_http::redact_url(setting("server"));
+        let full = location.strip_prefix(server.trim_end_matches('/')).unwrap_or(key).trim_start_matches('/');
+        let local = full.strip_prefix(&format!("{}/", setting("namespace"))).unwrap_or(full);
+        [full, local].into_iter().flat_map(|it| [it.to_owned(), it.replacen("/data/", "/", 1)]).collect()
+    }
+}
+
+/// The name of the target of an ExternalSecret.
+pub(crate) fn target_name(external: &Object) -> String {
+    let spec = eso::decode(&external.spec).unwrap_or_else(|_| salvaged(external));
+    target_of(external, &spec).to_owned()
+}
+
+/// The ConfigMap that an ExternalSecret writes through `target.manifest`.
+pub(crate) fn config_map_target(external: &Object) -> Option<ObjectKey> {
+    let target = &external.spec["target"];
+    let writes = target["manifest"]["kind"] == "ConfigMap" && target["creationPolicy"] != "None";
+    writes.then(|| ObjectKey::new(&external.metadata.namespace, target_name(external)))
+}
+
+/// An invalid spec is still reported, without the fields that cannot be decoded. The report shows no rewrite,
+/// so one that another release accepts must not hide its entry.
+fn salvaged(external: &Object) -> Spec {
+    let mut spec = external.spec.clone();
+    let entries = spec.get_mut("dataFrom").and_then(Json::as_array_mut).into_iter().flatten();
+    entries.filter_map(Json::as_object_mut).for_each(|entry| drop(entry.remove("rewrite")));
+    eso::decode_partly(&spec)
+}
+
+fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
+    if spec.target.name.is_empty() { &external.metadata.name } else { &spec.target.name }
+}
+
+impl External {
+    /// The ExternalSecret and its target. `None` if it writes no Secret.
+    pub fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
+        let (metadata, decoded) = (&object.metadata, eso::decode::<Spec>(&object.spec));
+        let spec = match &decoded {
+            Ok(spec) => spec,
+            Err(_) => &salvaged(object),
+        };
+        let policy = CreationPolicy::parse(&spec.target.creation_policy);
+        let is_generic = spec.target.manifest.as_ref().is_some_and(|it| !matches!(&*it.kind, "" | "Secret"));
+        if policy == Some(CreationPolicy::None) || is_generic {
+            return None;
+        }
+        let versions =
+            serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
+        let store =
+            spec.secret_store_ref.as_ref().and_then(|it| origin(&metadata.namespace, &it.kind, &it.name));
+        let entries = entries(&metadata.namespace, spec, &versions, store.as_ref());
+        let refresh_interval = spec.refresh_interval.clone().unwrap_or_default();
+        let target = ObjectKey::new(&metadata.namespace, target_of(object, spec));
+        let unpinned = entries.iter().any(|it| it.pinned).then(|| checked(object, Ok(without_pins(spec))));
+        let unpinned = unpinned.flatten().map(Box::new);
+        let checked = checked(object, decoded)?;
+        let status = &checked.status;
+        let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
+        let reference = object.reference(kinds::EXTERNAL_SECRETS.kind);
+        let source = Source {
+            external_secret: reference.to_string(),
+            entries,
+            store: store.as_ref().map(ToString::to_string).unwrap_or_default(),
+            ready: ready.holds(),
+            reason: if ready.reason.is_empty() { "never synced".to_owned() } else { ready.reason },
+            message: ready.message,
+            last_sync: status.refresh_time.map(|time| time.to_string()).unwrap_or_default(),
+            outdated: !status.synced.is_empty() && status.synced_generation() != Some(metadata.generation),
+            refresh_interval,
+            overdue: compare::is_overdue(&checked, now),
+            ..Source::default()
+        };
+        let merges = policy.is_some_and(CreationPolicy::keeps_foreign_keys);
+        Some((target, Self { object: reference, store, source, merges, checked, unpinned }))
+    }
+
+    pub fn is_overdue(&self, now: Timestamp) -> bool {
+        compare::is_overdue(&self.checked, now)
+    }
+
+    /// The time of its last sync, in Unix seconds.
+    pub fn refreshed(&self) -> Option<i64> {
+        self.checked.status.refresh_time.map(Timestamp::as_second)
+    }
+
+    /// Since when it has not been ready.
+    pub fn failing_since(&self) -> Option<i64> {
+        let ready = Condition::ready(&self.checked.status.conditions)?;
+        ready.last_transition_time.parse().ok().map(Timestamp::as_second)
+    }
+
+    /// Whether the operator reports that the immutable target lacks a store's values. Generated ones are meant to stay.
+    pub fn is_frozen(&self) -> bool {
+        let is_random = |spec: &spec::Spec| {
+            spec.target.template.as_deref().is_some_and(|it| spec::calls_random_function(it, None))
+        };
+        self.source.message.starts_with(IMMUTABLE_KEPT)
+            && self.checked.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !is_random(spec))
+    }
+
+    pub fn was_edited(&self, secret: Option<&Outline>) -> bool {
+        let Some(secret) = secret else { return false };
+        match self.merges {
+            true => self.source.ready && self.misses_key(secret),
+            false => secret.edited == Some(true),
+        }
+    }
+
+    /// A target that appeared after the sync has no hash, and none of the keys.
+    fn misses_key(&self, secret: &Outline) -> bool {
+        let keys = secret.timeline.keys.iter().map(|key| (key.clone(), Vec::new().into()));
+        secret.edited != Some(false)
+            && !secret.timeline.metadata_only
+            && compare::lacks_named_key(&self.checked, &keys.collect())
+    }
+
+    /// Whether an edit of its values would look like one of the keys that others write.
+    pub fn may_hide_edit(&self, secret: Option<&Outline>) -> bool {
+        self.merges && secret.is_some_and(|secret| secret.edited != Some(false))
+    }
+
+    /// Introduces the command that forces a refresh, with what else that would change.
+    pub fn refresh_action(&self) -> &'static str {
+        match self.checked.spec.as_deref() {
+            Ok(spec) if spec.has_generators() => "to refresh now, which also replaces its generated values",
+            Ok(spec) if spec.target.template.is_some() => {
+                "to refresh now, which also replaces any random value of its template"
+            }
+            _ => "to refresh now",
+        }
+    }
+
+    /// Whether an edit of an annotation writes the store's values to the Secret.
+    pub fn can_be_forced(&self) -> bool {
+        self.checked.spec.as_deref().is_ok_and(|spec| !spec.target.immutable && refreshes(spec))
+    }
+}
+
+fn refreshes(spec: &spec::Spec) -> bool {
+    spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
+}
+
+fn without_pins(spec: &Spec) -> Spec {
+    let mut spec = spec.clone();
+    let extracted = spec.data_from.iter_mut().filter_map(|it| it.extract.as_mut());
+    spec.data.iter_mut().map(|it| &mut it.remote_ref).chain(extracted).for_each(|it| it.version.clear());
+    spec
+}
+
+fn checked(object: &Object, decoded: Result<Spec, DecodeError>) -> Option<ExternalSecret> {
+    let mut reduced = coffer_model::Object::default();
+    reduced.metadata.name = Some(object.metadata.name.clone());
+    reduced.metadata.namespace = Some(object.metadata.namespace.clone());
+    reduced.metadata.uid = Some(object.metadata.uid.clone());
+    reduced.metadata.generation = Some(object.metadata.generation);
+    reduced.status = object.status.clone();
+    reduced.problem = tree::measure(&object.spec).err();
+    let mut checked = ExternalSecret::new(reduced, None, None)?;
+    // `reduced` has no spec, so only its `problem` can be an error so far.
+    checked.spec = checked.spec.and_then(|_| spec::Spec::from_decoded(decoded?, &object.spec).map(Arc::new));
+    Some(checked)
+}
+
+fn entries(
+    namespace: &str,
+    spec: &Spec,
+    versions: &BTreeMap<String, String>,
+    default_store: Option<&ObjectRef>,
+) -> Vec<Entry> {
+    let entry = |position, key: &str, remote: &RemoteRef, find: Option<&Find>, source: Option<&SourceRef>| {
+        let generator = source.and_then(|source| source.generator_ref.as_ref());
+        let generator = generator.and_then(|it| origin(namespace, &it.kind, &it.name));
+        let store = source.and_then(|source| source.store_ref.as_ref());
+        let store = store.and_then(|it| origin(namespace, &it.kind, &it.name));
+        let origin = generator.clone().or(store).or_else(|| default_store.cloned());
+        let search = find.map(|find| {
+            let pattern = find.name.as_ref().map(|name| name.regexp.clone());
+            (find.path.clone().unwrap_or_default(), pattern.unwrap_or_default())
+        });
+        let (path, pinned) = (&remote.key, !remote.version.is_empty());
+        Entry {
+            find: search.filter(|(path, pattern)| !path.is_empty() || !pattern.is_empty()),
+            key: if key.is_empty() { "*" } else { key }.to_owned(),
+            remote: match &generator {
+                Some(generator) => format!("generated by {generator}"),
+                None if find.is_some() => "found by name or tags".to_owned(),
+                None if remote.property.is_empty() => path.clone(),
+                None => format!("{path}#{}", remote.property),
+            },
+            version: if pinned {
+                remote.version.clone()
+            } else {
+                versions.get(path).cloned().unwrap_or_default()
+            },
+            generated: generator.is_some(),
+            store: origin.as_ref().map(ToString::to_string).unwrap_or_default(),
+            origin,
+            path: path.clone(),
+            pinned,
+            position: Some(position),
+            ..Entry::default()
+        }
+    };
+    let data = spec.data.iter().enumerate().map(|(index, item)| {
+        entry(EntryPath::Data(index), &item.secret_key, &item.remote_ref, None, item.source_ref.as_ref())
+    });
+    let nothing = RemoteRef::default();
+    let data_from = spec.data_from.iter().enumerate().map(|(index, item)| {
+        let remote = item.extract.as_ref().unwrap_or(&nothing);
+        entry(EntryPath::DataFrom(index), "", remote, item.find.as_ref(), item.source_ref.as_ref())
+    });
+    data.chain(data_from).collect()
+}
+
+/// The store or generator that a reference in `namespace` names.
+pub fn origin(namespace: &str, kind: &str, name: &str) -> Option<ObjectRef> {
+    let kind = if kind.is_empty() { SECRET_STORES.kind } else { kind };
+    let namespace = if kind == CLUSTER_SECRET_STORES.kind { "" } else { namespace };
+    (!name.is_empty()).then(|| ObjectRef::new(kind, namespace, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn entries_have_their_store_and_the_version_of_the_last_sync() {
+        let spec = json!({
+            "data": [
+                {"secretKey": "a", "remoteRef": {"key": "db", "property": "p"}},
+                {"secretKey": "b", "remoteRef": {"key": "db", "version": "2"}},
+                {"secretKey": "c", "remoteRef": {"key": "other"},
+                    "sourceRef": {"storeRef": {"name": "c", "kind": "ClusterSecretStore"}}}],
+            "dataFrom": [
+                {"extract": {"key": "db"}},
+                {"find": {"name": {"regexp": "^app"}}},
+                {"sourceRef": {"generatorRef": {"kind": "Password", "name": "g"}}}]});
+        let (spec, versions) = (eso::decode(&spec).unwrap(), [("db".to_owned(), "7".to_owned())].into());
+        let found = entries("ns", &spec, &versions, Some(&ObjectRef::new("SecretStore", "ns", "s")));
+        let found: Vec<_> =
+            found.iter().map(|it| format!("{}={}@{} {}", it.key, it.remote, it.version, it.store)).collect();
+        let expected = [
+            "a=db#p@7 SecretStore/s",
+            "b=db@2 SecretStore/s",
+            "c=other@ ClusterSecretStore/c",
+            "*=db@7 SecretStore/s",
+            "*=found by name or tags@ SecretStore/s",
+            "*=generated by Password/g@ Password/g",
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn an_invalid_spec_is_still_reported_for_its_target() {
+        let target = json!({"name": "db", "creationPolicy": "Merge"});
+        let rewritten = json!([{"extract": {"key": "k"}, "rewrite": [{"newer": {}}]}]);
+        let deep = (0..101).fold(json!(1), |inner, _| json!([inner]));
+        for (field, value, entries) in [
+            ("data", json!("no list"), 0),
+            ("refreshInterval", json!("soon"), 0),
+            ("dataFrom", rewritten, 1),
+            ("other", deep, 0),
+        ] {
+            let object = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": {"target": target, field: value}});
+            let (key, external) =
+                External::new(&serde_json::from_value(object).unwrap(), Timestamp::UNIX_EPOCH).unwrap();
+            assert_eq!(
+                (key, external.merges, external.source.entries.len()),
+                (ObjectKey::new("ns", "db"), true, entries)
+            );
+            assert_eq!(
+                external.checked.spec.unwrap_err().kind(),
+                coffer_resolver::ErrorKind::InvalidSpec,
+                "{field}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_store_is_described_by_the_address_that_its_provider_uses() {
+        for (provider, expected) in [
+            (json!({"vault": {"server": "https://ann:hunter2@vault.test"}}), "vault https://vault.test"),
+            (json!({"azurekv": {"vaultUrl": "https://keys.test"}}), "azurekv https://keys.test"),
+            (json!({"fake": {"data": []}}), "fake"),
+            (json!({}), "no provider"),
+        ] {
+            let object = serde_json::from_value(json!({"spec": {"provider": provider}})).unwrap();
+            assert_eq!(Store::new(&object).description, expected);
+        }
+    }
+}

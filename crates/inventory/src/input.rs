@@ -1,0 +1,105 @@
+//! The kinds of object whose keys a pod can hold.
+
+use std::fmt;
+
+use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use serde::{Deserialize, Serialize};
+
+use crate::kinds;
+
+/// The kind of an [`Input`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[non_exhaustive]
+pub enum InputKind {
+    /// A Secret.
+    #[default]
+    Secret,
+    /// A ConfigMap.
+    ConfigMap,
+    /// A SecretProviderClass, whose keys are the objects that it mounts. Only automatic restarts follow it.
+    ProviderClass,
+}
+
+impl InputKind {
+    /// Those whose values the API server has.
+    #[doc(hidden)]
+    pub const ALL: [Self; 2] = [Self::Secret, Self::ConfigMap];
+    /// Those, and the kind that only automatic restarts follow.
+    #[doc(hidden)]
+    pub const WITH_CLASSES: [Self; 3] = [Self::Secret, Self::ConfigMap, Self::ProviderClass];
+
+    /// Its resource in the API.
+    #[doc(hidden)]
+    pub fn resource(self) -> &'static Resource {
+        match self {
+            Self::Secret => &SECRETS,
+            Self::ConfigMap => &CONFIG_MAPS,
+            Self::ProviderClass => &kinds::PROVIDER_CLASSES,
+        }
+    }
+
+    /// As kubectl prints it.
+    #[doc(hidden)]
+    pub fn lowercase(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::ConfigMap => "configmap",
+            Self::ProviderClass => "secretproviderclass",
+        }
+    }
+}
+
+/// As in a manifest.
+impl fmt::Display for InputKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.resource().kind)
+    }
+}
+
+/// A Secret or ConfigMap in a known namespace. It is displayed as `secret/NAME` or `configmap/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+#[non_exhaustive]
+pub struct Input {
+    /// Its kind.
+    pub kind: InputKind,
+    /// Its name.
+    pub name: String,
+}
+
+impl Input {
+    /// The object of this kind and name.
+    pub fn new(kind: InputKind, name: impl Into<String>) -> Self {
+        Self { kind, name: name.into() }
+    }
+}
+
+impl fmt::Display for Input {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.kind.lowercase(), self.name)
+    }
+}
+
+impl From<Input> for String {
+    fn from(input: Input) -> Self {
+        input.to_string()
+    }
+}
+
+impl TryFrom<String> for Input {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let parse = |kind: InputKind| {
+            let name = text.strip_prefix(kind.lowercase())?.strip_prefix('/')?;
+            is_name(name).then(|| Self::new(kind, name))
+        };
+        InputKind::WITH_CLASSES.into_iter().find_map(parse).ok_or("expected secret/NAME or configmap/NAME")
+    }
+}
+
+/// Whether it can be the name of an object, and so a segment of a path.
+pub fn is_name(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+}

@@ -1,0 +1,337 @@
+//! Whether pods work, which is independent of the values that they hold. Pure. Times are Unix seconds.
+//!
+//! Health lowers the verdicts of a trace. It causes no restart, but decides whether one has succeeded. Status
+//! messages are not read, because they can quote a program's output.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde_json::Value as Json;
+
+use super::uses::UseKind;
+use crate::object::{Object, filled, items, second, string};
+use crate::verdict::Verdict;
+
+/// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
+pub const LONG_RUN: i64 = 600;
+/// Seconds by which a restarted container has to outlast its failed run.
+const RECOVERY: i64 = 60;
+/// The waiting reason of Coffer's node when it only delivers Secrets. No container is meant to run there.
+const NO_RUNTIME: &str = "NoContainerRuntime";
+
+/// The signs that a pod does not work, or may not.
+#[derive(Clone, Default)]
+pub struct Health {
+    symptoms: Vec<Symptom>,
+    pub exits: Box<[Exit]>,
+}
+
+/// The last run of a container that has been restarted or has failed.
+#[derive(Clone)]
+pub struct Exit {
+    pub container: String,
+    pub started: i64,
+    pub finished: i64,
+    /// The container's, since the pod was created.
+    pub restarts: i64,
+}
+
+impl Exit {
+    fn new(status: &Json, serves: bool) -> Option<Self> {
+        let present = &status["state"]["terminated"];
+        let counts = present.is_object() && (present["exitCode"] != 0 || serves && was_restarted(status));
+        let run = if counts { present } else { &status["lastState"]["terminated"] };
+        let finished = second(&run["finishedAt"])?;
+        Some(Self {
+            // The runtime reports the year 1970 for a program that it could not start.
+            started: second(&run["startedAt"]).filter(|time| 0 < *time).unwrap_or(finished),
+            finished,
+            container: string(&status["name"]).to_owned(),
+            restarts: status["restartCount"].as_i64().unwrap_or_default(),
+        })
+    }
+
+    pub fn is_short(&self) -> bool {
+        self.finished - self.started < LONG_RUN
+    }
+}
+
+#[derive(Clone)]
+pub enum Symptom {
+    /// No node has reported a container.
+    NotStarted,
+    NotReady,
+    /// With the container's name.
+    Container(String, Trouble),
+}
+
+#[derive(Clone)]
+pub enum Trouble {
+    Waiting {
+        reason: String,
+        exit_code: Option<i64>,
+    },
+    Exited(i64),
+    /// It runs, but may be between two crashes.
+    Restarted {
+        exit_code: i64,
+        until: i64,
+    },
+    /// It is ready from its start, whether or not it works.
+    Unprobed {
+        started: i64,
+    },
+}
+
+impl Health {
+    /// `pod` has not finished and is not terminating.
+    pub fn new(pod: &Object) -> Self {
+        let serves = matches!(string(&pod.spec["restartPolicy"]), "" | "Always");
+        let (mut symptoms, mut exits) = (Vec::new(), Vec::new());
+        for (statuses, specs) in
+            [("initContainerStatuses", "initContainers"), ("containerStatuses", "containers")]
+        {
+            for status in items(&pod.status[statuses]) {
+                let spec = items(&pod.spec[specs]).iter().find(|it| it["name"] == status["name"]);
+                let unprobed = !spec.is_some_and(|it| it["readinessProbe"].is_object());
+                let policy = spec.and_then(|it| filled(&it["restartPolicy"]));
+                let serves = policy.map_or(serves && specs == "containers", |it| it == "Always");
+                let exit = Exit::new(status, serves);
+                let loops = serves && was_restarted(status) && exit.as_ref().is_some_and(Exit::is_short);
+                let name = || string(&status["name"]).to_owned();
+                symptoms.extend(trouble(status, unprobed, loops).map(|it| Symptom::Container(name(), it)));
+                exits.extend(exit);
+            }
+        }
+        let containers = items(&pod.status["containerStatuses"]);
+        // A Job's pod is no longer ready once one of its containers has completed.
+        let completing = !serves && containers.iter().any(|it| it["state"]["terminated"]["exitCode"] == 0);
+        if containers.is_empty() {
+            symptoms.push(Symptom::NotStarted);
+        } else if !completing && filled(&pod.condition("Ready")["status"]).is_some_and(|it| it != "True") {
+            symptoms.push(Symptom::NotReady);
+        }
+        symptoms.shrink_to_fit();
+        Self { symptoms, exits: exits.into() }
+    }
+
+    /// The verdict and description of the worst symptom, unless the pod works.
+    pub fn trouble(&self, now: i64, probation: Duration) -> Option<(Verdict, String)> {
+        let (verdict, symptom) = self.worst(UseKind::Environment, now, probation)?;
+        (verdict != Verdict::Current).then(|| (verdict, symptom.to_string()))
+    }
+
+    /// Whether every container has come far enough for a value to be the cause of its trouble.
+    pub fn has_images(&self) -> bool {
+        !self.symptoms.iter().any(Symptom::precedes_pull)
+    }
+
+    /// Whether the pull of an image has failed.
+    pub fn lacks_image(&self) -> bool {
+        self.symptoms.iter().any(Symptom::lacks_image)
+    }
+
+    /// Whether a container that has its image has crashed or cannot be created, and has not recovered.
+    pub fn has_failed(&self, now: i64) -> bool {
+        self.symptoms.iter().any(|it| match it {
+            Symptom::Container(_, Trouble::Restarted { until, .. }) => now < *until,
+            _ => !it.precedes_pull() && it.verdict(now, Duration::ZERO) == Verdict::Stale,
+        })
+    }
+
+    /// Whether it does not serve now. A pod that is merely new or was restarted recently does.
+    pub fn is_down(&self) -> bool {
+        let runs = |it: &Symptom| {
+            matches!(it, Symptom::Container(_, Trouble::Restarted { .. } | Trouble::Unprobed { .. }))
+        };
+        !self.symptoms.iter().all(runs)
+    }
+
+    /// Whether a symptom is that of this container.
+    pub fn concerns(&self, container: &str) -> bool {
+        self.symptoms.iter().any(|it| matches!(it, Symptom::Container(name, _) if name == container))
+    }
+
+    pub fn is_unready(&self) -> bool {
+        self.symptoms.iter().any(|it| matches!(it, Symptom::NotReady))
+    }
+
+    /// The first of the worst symptoms that a use of this kind can cause.
+    pub(crate) fn worst(&self, kind: UseKind, now: i64, probation: Duration) -> Option<(Verdict, &Symptom)> {
+        let relevant =
+            self.symptoms.iter().filter(|it| kind != UseKind::PullCredential || it.precedes_pull());
+        let rated = relevant.map(|symptom| (symptom.verdict(now, probation), symptom));
+        rated.rev().max_by_key(|(verdict, _)| *verdict)
+    }
+}
+
+fn was_restarted(status: &Json) -> bool {
+    Some(0) < status["restartCount"].as_i64()
+}
+
+/// If the container `loops`, even a clean exit is a failure.
+fn trouble(status: &Json, unprobed: bool, loops: bool) -> Option<Trouble> {
+    let (state, last) = (&status["state"], &status["lastState"]["terminated"]);
+    let exit_code = last["exitCode"].as_i64();
+    if let Some(waiting) = state.get("waiting") {
+        let reason = string(&waiting["reason"]).to_owned();
+        return (reason != NO_RUNTIME).then_some(Trouble::Waiting { reason, exit_code });
+    }
+    if let Some(code) = state["terminated"]["exitCode"].as_i64() {
+        return (code != 0 || loops).then_some(Trouble::Exited(code));
+    }
+    let started = second(&state["running"]["startedAt"])?;
+    let lasted = second(&last["finishedAt"]).zip(second(&last["startedAt"])).map(|(end, start)| end - start);
+    // One clean exit is how some programs reload.
+    let failed = exit_code.filter(|code| *code != 0 || Some(1) < status["restartCount"].as_i64());
+    match (failed, lasted) {
+        (Some(exit_code), Some(lasted @ ..LONG_RUN)) => {
+            Some(Trouble::Restarted { exit_code, until: started + lasted + RECOVERY })
+        }
+        _ => unprobed.then_some(Trouble::Unprobed { started }),
+    }
+}
+
+impl Symptom {
+    fn verdict(&self, now: i64, probation: Duration) -> Verdict {
+        let Self::Container(_, trouble) = self else { return Verdict::Unknown };
+        match trouble {
+            Trouble::Waiting { reason, .. } if is_failure(reason) => Verdict::Stale,
+            Trouble::Exited(_) => Verdict::Stale,
+            Trouble::Waiting { .. } => Verdict::Unknown,
+            Trouble::Restarted { until, .. } if now < *until => Verdict::Unknown,
+            Trouble::Unprobed { started } if (now - started).max(0).unsigned_abs() < probation.as_secs() => {
+                Verdict::Unknown
+            }
+            Trouble::Restarted { .. } | Trouble::Unprobed { .. } => Verdict::Current,
+        }
+    }
+
+    fn lacks_image(&self) -> bool {
+        matches!(self, Self::Container(_, Trouble::Waiting { reason, .. }) if reason.contains("Image"))
+    }
+
+    /// Whether an image may not have been pulled yet.
+    fn precedes_pull(&self) -> bool {
+        match self {
+            Self::NotStarted => true,
+            Self::Container(_, Trouble::Waiting { reason, .. }) => {
+                reason.contains("Image") || reason == "ContainerCreating"
+            }
+            Self::NotReady | Self::Container(..) => false,
+        }
+    }
+}
+
+/// Covers `CrashLoopBackOff`, `ImagePullBackOff`, `ErrImagePull`, `CreateContainerConfigError` and the like.
+fn is_failure(reason: &str) -> bool {
+    ["BackOff", "Err", "Invalid"].iter().any(|part| reason.contains(part))
+}
+
+impl fmt::Display for Symptom {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, trouble) = match self {
+            Self::NotStarted => return formatter.write_str("no container has started"),
+            Self::NotReady => return formatter.write_str("the pod's condition Ready is not true"),
+            Self::Container(name, trouble) => (name, trouble),
+        };
+        write!(formatter, "container {name} ")?;
+        match trouble {
+            Trouble::Waiting { reason, .. } if reason.is_empty() => formatter.write_str("is waiting"),
+            Trouble::Waiting { reason, exit_code: None } => write!(formatter, "is in {reason}"),
+            Trouble::Waiting { reason, exit_code: Some(code) } => {
+                write!(formatter, "is in {reason} after exit code {code}")
+            }
+            Trouble::Exited(code) => write!(formatter, "ended with exit code {code}"),
+            Trouble::Restarted { exit_code, .. } => {
+                write!(formatter, "was restarted recently, after exit code {exit_code}")
+            }
+            Trouble::Unprobed { .. } => {
+                formatter.write_str("has no readiness probe and has only just started")
+            }
+        }
+    }
+}
+
+/// How long a container without a readiness probe must have run during a wait: time
+/// for a program to crash on a value that it cannot use.
+pub const PROBATION: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::text::time;
+    use crate::verdict::Verdict::{Current, Stale, Unknown};
+
+    const NOW: i64 = 10_000;
+
+    fn verdict(policy: &str, ready: &str, containers: &[Json]) -> Verdict {
+        let pod = json!({"spec": {"restartPolicy": policy, "containers": [{"name": "probed", "readinessProbe": {}}]},
+            "status": {"conditions": [{"type": "Ready", "status": ready}], "containerStatuses": containers}});
+        let health = Health::new(&serde_json::from_value(pod).unwrap());
+        health.worst(UseKind::File, NOW, Duration::from_secs(10)).map_or(Current, |(verdict, _)| verdict)
+    }
+
+    fn running(age: i64) -> Json {
+        json!({"name": "c", "state": {"running": {"startedAt": time(NOW - age)}}})
+    }
+
+    #[test]
+    fn a_restarted_container_has_to_outlast_its_failed_run() {
+        // Its age, and the length, exit code and number of its earlier runs.
+        for (age, lasted, code, restarts, expected) in [
+            (89, 30, 1, 1, Unknown),
+            (90, 30, 1, 1, Current),
+            (20, 599, 137, 1, Unknown),
+            (20, 600, 137, 1, Current),
+            (20, 30, 0, 1, Current),
+            (20, 30, 0, 2, Unknown),
+        ] {
+            let mut container = running(age);
+            container["restartCount"] = restarts.into();
+            container["lastState"]["terminated"] =
+                json!({"exitCode": code, "startedAt": time(0), "finishedAt": time(lasted)});
+            assert_eq!(verdict("Always", "True", &[container]), expected, "{age} {lasted} {code} {restarts}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_clean_exit_is_a_failure_of_a_server() {
+        for (policy, lasted, restarts, expected) in [
+            ("Always", 599, 1, Stale),
+            ("Always", 600, 1, Unknown),
+            ("Always", 1, 0, Unknown),
+            ("OnFailure", 1, 2, Current),
+        ] {
+            let run = json!({"exitCode": 0, "startedAt": time(1), "finishedAt": time(1 + lasted)});
+            let container = json!({"restartCount": restarts, "state": {"terminated": run}});
+            assert_eq!(verdict(policy, "False", &[container]), expected, "{policy} {lasted} {restarts}");
+        }
+    }
+
+    #[test]
+    fn failures_are_problems_and_slow_starts_are_unknown() {
+        let ended = |code: i64| json!({"state": {"terminated": {"exitCode": code}}});
+        let waiting = |reason: &str| json!({"state": {"waiting": {"reason": reason}}});
+        let mut probed = running(0);
+        probed["name"] = "probed".into();
+        let cases = [
+            ("Always", "True", vec![running(9)], Unknown),
+            ("Always", "True", vec![running(10)], Current),
+            ("Always", "True", vec![probed], Current),
+            ("Never", "True", vec![running(0)], Unknown),
+            ("Always", "False", vec![running(99)], Unknown),
+            ("Always", "False", vec![ended(0)], Unknown),
+            ("Never", "False", vec![ended(0), running(99)], Current),
+            ("OnFailure", "False", vec![ended(0), ended(1)], Stale),
+            ("Always", "False", vec![waiting("PodInitializing"), waiting("ErrImagePull")], Stale),
+            ("Always", "", vec![waiting(NO_RUNTIME)], Current),
+            ("Always", "", vec![], Unknown),
+        ];
+        for (policy, ready, containers, expected) in cases {
+            assert_eq!(verdict(policy, ready, &containers), expected, "{policy} {ready} {containers:?}");
+        }
+    }
+}

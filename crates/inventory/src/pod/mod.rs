@@ -1,0 +1,196 @@
+//! The facts about a pod that decide which values it holds. Times are Unix seconds.
+
+pub mod health;
+pub mod uses;
+
+use coffer_model::ObjectRef;
+use coffer_model::annotations::report::{self, ConsumerKind, Report};
+use serde_json::Value as Json;
+
+use self::health::Health;
+use self::uses::{Use, UseKind};
+use crate::input::InputKind;
+use crate::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS};
+use crate::object::{Object, filled, items, members, second, string};
+
+#[derive(Clone)]
+pub struct Pod {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+    /// The revision of its last update, where the server uses numbers.
+    pub revision: Option<u64>,
+    /// The revision of its creation, if that can be compared with a Secret's. Only a watch can know it.
+    pub birth: Option<u64>,
+    pub node: String,
+    /// Its controller, or itself.
+    pub workload: ObjectRef,
+    /// The Deployment that the name of its ReplicaSet implies, for callers who cannot list ReplicaSets.
+    pub deployment: Option<ObjectRef>,
+    pub created: i64,
+    /// The earliest known time at which its volumes were mounted, unless restarts have hidden it.
+    pub first_started: Option<i64>,
+    /// When it last became ready or stopped being so.
+    pub readiness_changed: Option<i64>,
+    pub finished: bool,
+    pub succeeded: bool,
+    pub terminating: bool,
+    /// The end of its grace period, if it is terminating.
+    pub deadline: Option<i64>,
+    /// The restart annotation of the template that it was created from.
+    pub restarted_at: Option<i64>,
+    /// The reason to believe that its node has stopped working.
+    pub silence: Option<String>,
+    pub health: Health,
+    pub containers: Vec<(String, Run)>,
+    pub uses: Vec<Use>,
+    report: Option<Report>,
+}
+
+/// The state of a container.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Run {
+    /// With its start time.
+    Running(i64),
+    /// An init container that succeeded, with its start time. It may have passed values on.
+    Initialized(i64),
+    /// Waiting, or ended.
+    Stopped,
+}
+
+impl Pod {
+    /// Only the uses of `inputs` are kept.
+    pub fn new(object: &Object, inputs: &[InputKind]) -> Self {
+        let (metadata, status) = (&object.metadata, &object.status);
+        let workload = object.controller().unwrap_or_else(|| object.reference(PODS.kind));
+        let deployment = filled(&metadata.labels["pod-template-hash"])
+            .filter(|_| workload.kind == REPLICA_SETS.kind)
+            .and_then(|hash| workload.name.strip_suffix(hash)?.strip_suffix('-'));
+        // The node controller clears Ready, but not ContainersReady, on the pods of a lost node.
+        let lost = object.condition("Ready")["status"] == "False"
+            && object.condition("ContainersReady")["status"] == "True"
+            && object.condition("Ready")["reason"] != "ReadinessGatesNotReady";
+        // Annotations are copied with manifests. Only a node sets the condition.
+        let reporting = object.condition(report::CONDITION);
+        let report = filled(&metadata.annotations[report::ANNOTATION]).filter(|_| !reporting.is_null());
+        let lists = [
+            ("containerStatuses", false),
+            ("initContainerStatuses", true),
+            ("ephemeralContainerStatuses", false),
+        ];
+        let containers = lists.into_iter().flat_map(|(list, is_init)| {
+            items(&status[list])
+                .iter()
+                .filter_map(move |it| Some((string(&it["name"]).to_owned(), run(it, is_init)?)))
+        });
+        let containers: Vec<(String, Run)> = containers.collect();
+        let run = |container: &str| containers.iter().find(|(name, _)| name == container).map(|it| it.1);
+        let uses = uses::of_kinds(&object.spec, inputs, run);
+        let finished = matches!(string(&status["phase"]), "Succeeded" | "Failed");
+        let terminating = !metadata.deletion_timestamp.is_null();
+        Self {
+            namespace: metadata.namespace.clone(),
+            name: metadata.name.clone(),
+            uid: metadata.uid.clone(),
+            revision: metadata.resource_version.parse().ok(),
+            birth: None,
+            node: string(&object.spec["nodeName"]).to_owned(),
+            deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
+            workload,
+            created: second(&metadata.creation_timestamp).unwrap_or_default(),
+            first_started: first_started(object),
+            readiness_changed: second(&object.condition("Ready")["lastTransitionTime"]),
+            finished,
+            succeeded: status["phase"] == "Succeeded",
+            terminating,
+            deadline: second(&metadata.deletion_timestamp),
+            health: if finished || terminating { Health::default() } else { Health::new(object) },
+            restarted_at: second(&metadata.annotations[RESTARTED_AT]),
+            silence: (lost || reporting["status"] == "Unknown")
+                .then(|| "its node no longer reports".to_owned()),
+            containers,
+            uses,
+            report: report.and_then(|text| serde_json::from_str(text).ok()),
+        }
+    }
+
+    /// The CronJob that the name of its Job implies. That name ends in the scheduled time, in minutes since 1970.
+    pub fn cron_job(&self) -> Option<ObjectRef> {
+        let (name, minute) =
+            self.workload.name.rsplit_once('-').filter(|_| self.workload.kind == JOBS.kind)?;
+        let is_scheduled = minute.parse().is_ok_and(|minute: i64| 10_000_000 < minute);
+        is_scheduled.then(|| ObjectRef::new(CRON_JOBS.kind, &self.namespace, name))
+    }
+
+    pub fn is_batch(&self) -> bool {
+        [JOBS.kind, CRON_JOBS.kind].contains(&self.workload.kind.as_str())
+    }
+
+    /// Whether it is left 10 s after its grace period.
+    pub fn lingers(&self, now: i64) -> bool {
+        self.deadline.is_some_and(|end| end + 10 < now)
+    }
+
+    /// The state of a container, if the node has reported it.
+    pub fn run(&self, container: &str) -> Option<Run> {
+        self.containers.iter().find(|(name, _)| name == container).map(|(_, run)| *run)
+    }
+
+    /// When a running container last started, or the pod's readiness last changed.
+    pub fn steady_since(&self) -> Option<i64> {
+        let starts = self
+            .containers
+            .iter()
+            .filter_map(|(_, run)| if let Run::Running(at) = run { Some(*at) } else { None });
+        starts.chain(self.readiness_changed).max()
+    }
+
+    /// Its uses of one input. A volume that is mounted only through subPaths is represented by those.
+    pub fn uses_of(&self, kind: InputKind, name: &str) -> Vec<&Use> {
+        let represented = |it: &Use| it.is_only_in_sub_paths(&self.uses) && self.reported(it).is_none();
+        self.uses.iter().filter(|usage| usage.is_of(kind, name) && !represented(usage)).collect()
+    }
+
+    /// What Coffer's node reports about a use.
+    pub fn reported(&self, usage: &Use) -> Option<&report::Consumer> {
+        let mut reported =
+            self.report.as_ref()?.consumers.iter().filter(|it| usage.is_of(InputKind::Secret, &it.secret));
+        reported.find(|it| match (it.kind, usage.kind) {
+            (ConsumerKind::Volume, UseKind::File) => it.place == usage.volume,
+            (ConsumerKind::Environment, UseKind::Environment) => it.place == usage.container,
+            (ConsumerKind::SubPath, UseKind::SubPath) => {
+                (&it.place, &it.volume, &it.sub_path) == (&usage.container, &usage.volume, &usage.sub_path)
+            }
+            (ConsumerKind::PullCredential, UseKind::PullCredential) => true,
+            _ => false,
+        })
+    }
+}
+
+/// The kubelet mounts all volumes before it creates the sandbox or a container.
+fn first_started(pod: &Object) -> Option<i64> {
+    let sandbox = pod.condition("PodReadyToStartContainers");
+    if sandbox["status"] == "True" {
+        return second(&sandbox["lastTransitionTime"]);
+    }
+    let statuses = ["initContainerStatuses", "containerStatuses"].map(|list| items(&pod.status[list]));
+    let statuses = statuses.into_iter().flatten();
+    if statuses.clone().any(|it| Some(0) < it["restartCount"].as_i64()) {
+        return None;
+    }
+    statuses.flat_map(|it| members(&it["state"])).filter_map(|(_, state)| second(&state["startedAt"])).min()
+}
+
+fn run(status: &Json, is_init: bool) -> Option<Run> {
+    let state = &status["state"];
+    if let Some(running) = state.get("running") {
+        return second(&running["startedAt"]).map(Run::Running);
+    }
+    if is_init && state["terminated"]["exitCode"] == 0 {
+        return second(&state["terminated"]["startedAt"]).map(Run::Initialized);
+    }
+    state.get("waiting").or(state.get("terminated")).map(|_| Run::Stopped)
+}
+
+/// The pod template annotation that `kubectl rollout restart` sets.
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";

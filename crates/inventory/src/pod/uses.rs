@@ -1,0 +1,427 @@
+//! The uses of Secrets and ConfigMaps in a pod spec, key by key. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use serde_json::Value as Json;
+
+use super::Run;
+use crate::input::{Input, InputKind};
+use crate::object::{filled, items, members, string};
+
+/// How a pod uses a Secret.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UseKind {
+    /// A container's variables.
+    #[default]
+    Environment,
+    /// The files of a volume.
+    File,
+    /// A part of a volume that is mounted through `subPath`.
+    SubPath,
+    /// An image pull credential.
+    PullCredential,
+    /// A storage driver's credential.
+    VolumeCredential,
+}
+
+impl UseKind {
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Environment => "environment",
+            Self::File => "file",
+            Self::SubPath => "subPath",
+            Self::PullCredential => "pull credential",
+            Self::VolumeCredential => "volume credential",
+        }
+    }
+
+    /// The name, followed by the result of [`Use::place`] unless that is empty.
+    #[doc(hidden)]
+    pub fn at(self, place: &str) -> String {
+        format!("{} {place}", self.name()).trim_end().to_owned()
+    }
+}
+
+/// What one environment, volume or subPath mount takes from one Secret or ConfigMap.
+#[derive(Clone, Default)]
+pub struct Use {
+    /// The name of the Secret or ConfigMap.
+    pub secret: String,
+    pub from: InputKind,
+    pub kind: UseKind,
+    /// For a volume, the longest-running container that mounts all of it, or the first such init container.
+    pub container: String,
+    pub volume: String,
+    pub mount_path: String,
+    /// Every container that has these files, and where.
+    pub mounts: Box<[Mount]>,
+    /// The `subPath`, or the `subPathExpr` if `is_expression`.
+    pub(crate) sub_path: String,
+    /// Also set for a CSI mount, because there too it is unknown which keys `sub_path` selects.
+    pub(crate) is_expression: bool,
+    /// The definitions that can affect it. Later ones override earlier ones.
+    parts: Vec<Part>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct Mount {
+    pub container: Box<str>,
+    path: Box<str>,
+}
+
+/// A definition of one variable or file, or of one for each key of an object.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Part {
+    /// The Secret or ConfigMap, if it comes from one.
+    from: Option<(&'static Resource, String)>,
+    /// `None` for all keys.
+    key: Option<String>,
+    /// The variable or relative path. For all keys, their prefix.
+    target: String,
+    optional: bool,
+}
+
+/// The key names of other objects, by plural resource and name.
+pub type OtherKeys = BTreeMap<(&'static str, String), Vec<String>>;
+
+impl Part {
+    fn new(resource: &'static Resource, source: &Json, key: Option<&Json>, target: &Json) -> Self {
+        let name = filled(&source["name"]).or(filled(&source["secretName"]));
+        Self {
+            from: name.map(|name| (resource, name.to_owned())),
+            key: key.map(|key| string(key).to_owned()),
+            target: string(target).to_owned(),
+            optional: source["optional"] == true,
+        }
+    }
+
+    fn whole(kind: InputKind, name: &str) -> Self {
+        Self {
+            from: Some((kind.resource(), name.to_owned())),
+            key: None,
+            target: String::new(),
+            optional: false,
+        }
+    }
+
+    /// Whether it may define this variable or path. An object that is not among `others` may have any key.
+    fn may_define(&self, target: &str, others: &OtherKeys) -> bool {
+        let may_have = |key: &str| {
+            self.from.as_ref().is_some_and(|(resource, name)| {
+                others.get(&(resource.plural, name.clone())).is_none_or(|all| all.iter().any(|it| it == key))
+            })
+        };
+        match &self.key {
+            Some(key) => self.target == target && (!self.optional || may_have(key)),
+            None => target.strip_prefix(&self.target).is_some_and(may_have),
+        }
+    }
+
+    fn name_of(&self, kind: InputKind) -> Option<&str> {
+        self.from.as_ref().filter(|(resource, _)| *resource == kind.resource()).map(|(_, name)| name.as_str())
+    }
+}
+
+impl Use {
+    pub fn is_read_by_container(&self) -> bool {
+        !self.container.is_empty()
+    }
+
+    /// A container that reads all of an input when it starts, by means that the pod spec does not show.
+    pub fn implicit(Input { kind, name }: &Input, container: &str) -> Self {
+        Self {
+            secret: name.clone(),
+            from: *kind,
+            container: container.to_owned(),
+            parts: vec![Part::whole(*kind, name)],
+            ..Self::default()
+        }
+    }
+
+    pub fn input(&self) -> Input {
+        Input::new(self.from, &self.secret)
+    }
+
+    /// Its Secret or ConfigMap, for a pod of `namespace`.
+    pub fn object(&self, namespace: &str) -> ObjectRef {
+        ObjectRef::new(self.from.resource().kind, namespace, &self.secret)
+    }
+
+    pub fn is_of(&self, kind: InputKind, name: &str) -> bool {
+        self.from == kind && self.secret == name
+    }
+
+    pub fn place(&self) -> String {
+        match self.kind {
+            UseKind::Environment => self.container.clone(),
+            UseKind::SubPath => format!("{} {}/{}", self.container, self.volume, self.sub_path),
+            UseKind::File | UseKind::PullCredential | UseKind::VolumeCredential => self.volume.clone(),
+        }
+    }
+
+    /// Whether it is a volume that containers mount only through the subPaths among `all`.
+    pub(crate) fn is_only_in_sub_paths(&self, all: &[Self]) -> bool {
+        self.kind == UseKind::File
+            && self.container.is_empty()
+            && all.iter().any(|other| other.kind == UseKind::SubPath && other.volume == self.volume)
+    }
+
+    fn owns(&self, part: &Part) -> bool {
+        part.name_of(self.from) == Some(&self.secret)
+    }
+
+    /// The keys without which the pod cannot start. `None` if the Secret itself is optional.
+    pub fn required(&self) -> Option<Vec<String>> {
+        let mut parts = self.parts.iter().filter(|part| self.owns(part) && !part.optional).peekable();
+        parts.peek()?;
+        let keys = parts.filter_map(|part| part.key.clone().or_else(|| self.mounted_key()));
+        Some(keys.collect::<BTreeSet<_>>().into_iter().collect())
+    }
+
+    /// The keys that the pod spec names, each with its variable or file.
+    pub fn named_keys(&self) -> impl Iterator<Item = (String, String)> {
+        let parts = self.parts.iter().filter(|part| self.owns(part));
+        parts.filter_map(|part| Some((part.key.clone().or_else(|| self.mounted_key())?, part.target.clone())))
+    }
+
+    /// The key that a subPath selects from a volume with only this Secret. Without the key, the kubelet mounts
+    /// an empty directory.
+    fn mounted_key(&self) -> Option<String> {
+        let selects = self.kind == UseKind::SubPath && !self.is_expression && self.parts.len() == 1;
+        selects.then(|| clean(&self.sub_path)).filter(|key| !key.is_empty())
+    }
+
+    /// Whether it is an environment with `envFrom`.
+    pub fn imports_all_keys(&self) -> bool {
+        self.kind == UseKind::Environment && self.takes_any_key()
+    }
+
+    /// Whether it can have received a key that the pod spec does not name.
+    pub fn takes_any_key(&self) -> bool {
+        self.mounted_key().is_none() && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
+    }
+
+    /// The definitions that follow its first own one, and are not its own.
+    pub(crate) fn later_parts(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().skip_while(|part| !self.owns(part)).filter(|part| !self.owns(part))
+    }
+
+    /// Whether a definition that is not among the `stated` ones may override one of the object's `keys`.
+    pub fn is_overridden_beyond(&self, stated: &[Part], keys: &BTreeSet<String>) -> bool {
+        let has_target = |own: &Part, target: &str| match own.key {
+            Some(_) => own.target == target,
+            None => target.strip_prefix(&own.target).is_some_and(|key| keys.contains(key)),
+        };
+        self.later_parts().filter(|part| !stated.contains(part)).any(|part| {
+            part.key.is_none() || self.parts.iter().any(|own| self.owns(own) && has_target(own, &part.target))
+        })
+    }
+
+    /// The other objects whose keys can override this Secret's.
+    pub(crate) fn overriders(&self) -> Vec<(&'static Resource, String)> {
+        self.later_parts().filter(|part| part.key.is_none()).filter_map(|part| part.from.clone()).collect()
+    }
+
+    /// The objects whose key names [`Self::delivers`] depends on, each with whether it is optional.
+    pub fn layers(&self) -> impl Iterator<Item = (Input, bool)> {
+        let overlaps = |part: &Part| {
+            let mut own = self.parts.iter().filter(|it| self.owns(it));
+            own.any(|it| it.target.starts_with(&part.target) || part.target.starts_with(&it.target))
+        };
+        self.later_parts().filter(move |it| (it.key.is_none() || it.optional) && overlaps(it)).filter_map(
+            |part| {
+                let input = |kind| Some((Input::new(kind, part.name_of(kind)?), part.optional));
+                InputKind::ALL.into_iter().find_map(input)
+            },
+        )
+    }
+
+    /// Whether `key` is certain to end up in a variable or file that no later definition overrides.
+    pub fn delivers(&self, key: &str, others: &OtherKeys) -> bool {
+        let mut targets = BTreeSet::new();
+        for part in &self.parts {
+            match &part.key {
+                _ if !self.owns(part) => targets.retain(|it: &String| !part.may_define(it, others)),
+                Some(other) if other != key => drop(targets.remove(&part.target)),
+                Some(_) => targets.extend([part.target.clone()]),
+                None => targets.extend([format!("{}{key}", part.target)]),
+            }
+        }
+        targets.into_iter().any(|target| self.locate(target).is_some())
+    }
+
+    /// The Secret's key for each variable or absolute path, given the `keys` that the Secret has or had.
+    pub fn bindings(&self, keys: &[&str], others: &OtherKeys) -> BTreeMap<String, String> {
+        let mut bound = BTreeMap::new();
+        for part in &self.parts {
+            let prefixed = |key: &str| format!("{}{key}", part.target);
+            match (&part.key, &part.from) {
+                (Some(key), _) if self.owns(part) => bound.extend([(part.target.clone(), key.clone())]),
+                (None, _) if self.owns(part) => {
+                    let keys = keys.iter().map(|key| (*key).to_owned()).chain(self.mounted_key());
+                    bound.extend(keys.map(|key| (prefixed(&key), key)));
+                }
+                (Some(_), _) if !part.optional => drop(bound.remove(&part.target)),
+                (None, Some((resource, name))) => {
+                    for key in others.get(&(resource.plural, name.clone())).into_iter().flatten() {
+                        bound.remove(&prefixed(key));
+                    }
+                }
+                _ => {}
+            }
+        }
+        bound.into_iter().filter_map(|(target, key)| Some((self.locate(target)?, key))).collect()
+    }
+
+    fn locate(&self, target: String) -> Option<String> {
+        if !matches!(self.kind, UseKind::File | UseKind::SubPath) {
+            return Some(target);
+        }
+        let (path, root) =
+            (clean(&target), if self.is_expression { String::new() } else { clean(&self.sub_path) });
+        let below = std::path::Path::new(&path).strip_prefix(root).ok()?;
+        Some(format!("/{}", clean(&format!("{}/{}", self.mount_path, below.display()))))
+    }
+}
+
+/// A relative path without empty components, dots and the volume's `..data` link.
+fn clean(path: &str) -> String {
+    path.split('/').filter(|part| !matches!(*part, "" | "." | "..data")).collect::<Vec<_>>().join("/")
+}
+
+/// Every use of a Secret in a pod spec.
+pub fn of(spec: &Json) -> Vec<Use> {
+    of_kinds(spec, &[InputKind::Secret], |_| None)
+}
+
+/// Every use of these kinds in a pod. `run` returns the state of a container.
+pub(crate) fn of_kinds(spec: &Json, kinds: &[InputKind], run: impl Fn(&str) -> Option<Run>) -> Vec<Use> {
+    let mut uses = Vec::new();
+    kinds.iter().for_each(|from| add(spec, &Use { from: *from, ..Use::default() }, &run, &mut uses));
+    uses.shrink_to_fit();
+    uses
+}
+
+fn add(spec: &Json, base: &Use, run: impl Fn(&str) -> Option<Run>, uses: &mut Vec<Use>) {
+    let lists = ["containers", "initContainers", "ephemeralContainers"];
+    let containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
+    for container in &containers {
+        let base = Use { container: string(&container["name"]).to_owned(), ..base.clone() };
+        split(&base, &variables(container), uses);
+    }
+    // Of the programs that read a file only once, the oldest has the oldest value.
+    let mut containers = Vec::from_iter(containers.into_iter().map(|it| (it, run(string(&it["name"])))));
+    containers
+        .sort_by_key(|(_, run)| if let Some(Run::Running(started)) = run { *started } else { i64::MAX });
+    for volume in items(&spec["volumes"]) {
+        volume_uses(base, volume, &containers, uses);
+    }
+    for reference in items(&spec["imagePullSecrets"]) {
+        let base = Use { kind: UseKind::PullCredential, ..base.clone() };
+        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
+    }
+}
+
+/// Adds one use for each object of `base.from` in `parts`, without the variables that cannot override its own.
+fn split(base: &Use, parts: &[Part], uses: &mut Vec<Use>) {
+    for secret in parts.iter().filter_map(|part| part.name_of(base.from)).collect::<BTreeSet<_>>() {
+        let mut kept: Vec<Part> = Vec::new();
+        for part in parts {
+            let overrides = |earlier: &Part| earlier.key.is_none() || earlier.target == part.target;
+            if base.kind != UseKind::Environment
+                || part.name_of(base.from) == Some(secret)
+                || kept.iter().any(overrides)
+            {
+                kept.push(part.clone());
+            }
+        }
+        kept.shrink_to_fit();
+        uses.push(Use { secret: secret.to_owned(), parts: kept, ..base.clone() });
+    }
+}
+
+fn variables(container: &Json) -> Vec<Part> {
+    let imports = items(&container["envFrom"]).iter().map(|source| match source.get("secretRef") {
+        Some(secret) => Part::new(&SECRETS, secret, None, &source["prefix"]),
+        None => Part::new(&CONFIG_MAPS, &source["configMapRef"], None, &source["prefix"]),
+    });
+    let single = items(&container["env"]).iter().map(|variable| {
+        let (from, name) = (&variable["valueFrom"], &variable["name"]);
+        let mut part = match from.get("secretKeyRef") {
+            Some(secret) => Part::new(&SECRETS, secret, Some(&secret["key"]), name),
+            None => {
+                Part::new(&CONFIG_MAPS, &from["configMapKeyRef"], Some(&from["configMapKeyRef"]["key"]), name)
+            }
+        };
+        // A variable that expands its earlier definition still has that value.
+        part.optional |= string(&variable["value"]).contains(&format!("$({})", part.target));
+        part
+    });
+    imports.chain(single).collect()
+}
+
+fn files(volume: &Json) -> Vec<Part> {
+    let class = csi_class(volume).map(|name| Part::whole(InputKind::ProviderClass, name));
+    let mut parts = Vec::from_iter(class);
+    for (kind, source) in [volume].into_iter().chain(items(&volume["projected"]["sources"])).flat_map(members)
+    {
+        let resource: &'static Resource = if kind == "secret" { &SECRETS } else { &CONFIG_MAPS };
+        let file = |item: &Json| Part::new(resource, source, Some(&item["key"]), &item["path"]);
+        match (kind.as_str(), items(&source["items"])) {
+            ("secret" | "configMap", []) => parts.push(Part::new(resource, source, None, &Json::Null)),
+            ("secret" | "configMap" | "downwardAPI", listed) => parts.extend(listed.iter().map(file)),
+            ("serviceAccountToken" | "clusterTrustBundle" | "podCertificate", _) => parts.push(file(source)),
+            _ => {}
+        }
+    }
+    parts
+}
+
+fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], uses: &mut Vec<Use>) {
+    let base = Use { kind: UseKind::File, volume: string(&volume["name"]).to_owned(), ..base.clone() };
+    let drivers =
+        members(volume).flat_map(|(_, source)| [&source["secretRef"], &source["nodePublishSecretRef"]]);
+    for reference in drivers.chain([&volume["azureFile"]]).filter(|reference| reference.is_object()) {
+        let base = Use { kind: UseKind::VolumeCredential, ..base.clone() };
+        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
+    }
+    let (parts, mut whole, mut mounts) = (files(volume), None, Vec::new());
+    // An init container may have passed on the files that the others see updated.
+    let mut initialized = None;
+    for (container, run) in containers {
+        for mount in items(&container["volumeMounts"]).iter().filter(|mount| mount["name"] == volume["name"])
+        {
+            let expression = filled(&mount["subPathExpr"]);
+            let mounted = Use {
+                container: string(&container["name"]).to_owned(),
+                mount_path: string(&mount["mountPath"]).to_owned(),
+                sub_path: expression.unwrap_or(string(&mount["subPath"])).to_owned(),
+                is_expression: expression.is_some() || base.from == InputKind::ProviderClass,
+                ..base.clone()
+            };
+            let mount =
+                Mount { container: (*mounted.container).into(), path: clean(&mounted.mount_path).into() };
+            if mounted.sub_path.is_empty() {
+                mounts.push(mount);
+                let first =
+                    if matches!(run, Some(Run::Initialized(_))) { &mut initialized } else { &mut whole };
+                first.get_or_insert(mounted);
+            } else {
+                split(&Use { kind: UseKind::SubPath, mounts: [mount].into(), ..mounted }, &parts, uses);
+            }
+        }
+    }
+    for usage in [whole.or(initialized.is_none().then_some(base)), initialized].into_iter().flatten() {
+        split(&Use { mounts: mounts.as_slice().into(), ..usage }, &parts, uses);
+    }
+}
+
+/// The SecretProviderClass that a pod's volume mounts through the Secrets Store CSI driver.
+pub fn csi_class(volume: &Json) -> Option<&str> {
+    filled(&volume["csi"]["volumeAttributes"]["secretProviderClass"])
+        .filter(|_| volume["csi"]["driver"] == "secrets-store.csi.k8s.io")
+}

@@ -1,0 +1,474 @@
+//! The Secrets that an object other than a pod names. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_model::ObjectRef;
+use coffer_model::eso::{self, push_secret};
+use coffer_providers::duration;
+use coffer_resolver::compare;
+use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_types::time::Timestamp;
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use crate::external;
+use crate::input::InputKind;
+use crate::kinds::{CONTROLLERS, DEPLOYMENTS, GENERATORS, owner_kind};
+use crate::object::{Object, filled, items, members, second, string};
+use crate::pod::uses::{self, UseKind};
+use crate::secret::{self, Timeline};
+use crate::words::{self, Confidence};
+use crate::workload::replicas;
+
+/// The annotation prefixes of the Ingress controllers whose `auth-secret` and the like are known to name Secrets.
+const INGRESS_CONTROLLERS: [&str; 7] = [
+    "nginx.ingress.kubernetes.io",
+    "ingress.kubernetes.io",
+    "nginx.org",
+    "nginx.com",
+    "haproxy.org",
+    "haproxy.com",
+    "haproxy-ingress.github.io",
+];
+
+/// An object other than a pod that names the traced Secret.
+pub struct Referrer<'a> {
+    pub object: &'a ObjectRef,
+    pub usage: &'a Usage,
+    /// Names the required Secret or keys that do not exist.
+    pub missing: Option<String>,
+    /// The number of pods that it should have.
+    pub wanted: usize,
+    /// Whether it is a PushSecret that has pushed the Secret, and whose selector no longer matches it.
+    pub is_former: bool,
+}
+
+impl Referrer<'_> {
+    /// Whether it works without the Secret for now: a workload without replicas, or a pull credential.
+    pub fn can_do_without(&self) -> bool {
+        match self.usage {
+            Usage::PullCredential => true,
+            Usage::PodTemplate(stated) => {
+                let is_scaled = CONTROLLERS.iter().any(|it| owner_kind(it) == self.object.kind);
+                stated.kind == UseKind::PullCredential || is_scaled && self.wanted == 0
+            }
+            _ => false,
+        }
+    }
+}
+
+impl From<&Referrer<'_>> for Reference {
+    fn from(referrer: &Referrer<'_>) -> Self {
+        Self {
+            object: referrer.object.to_string(),
+            namespace: referrer.object.namespace.clone().unwrap_or_default(),
+            usage: referrer.usage.to_string(),
+            missing: referrer.missing.clone().unwrap_or_default(),
+        }
+    }
+}
+
+/// What an object uses a Secret for.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Usage {
+    PodTemplate(Box<Stated>),
+    /// A ServiceAccount's `imagePullSecrets`.
+    PullCredential,
+    /// A ServiceAccount's `secrets`.
+    Mountable,
+    /// An Ingress or a Gateway presents it.
+    Certificate,
+    /// The Secrets Store CSI driver writes it.
+    CsiTarget,
+    /// A store or generator authenticates with it, through this field.
+    Credential(String),
+    /// The `templateFrom` of an ExternalSecret or PushSecret.
+    Template,
+    /// The source of a PushSecret.
+    Pushed(Arc<Push>),
+    /// Only the field, annotation or parameter that names it is known.
+    Field(String),
+}
+
+/// A use as a pod template states it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Stated {
+    pub kind: UseKind,
+    /// The container or volume, which a pull credential lacks.
+    pub place: String,
+    /// Its [`uses::Use::named_keys`].
+    pub keys: Box<[(String, String)]>,
+    pub takes_any_key: bool,
+    pub mounts: Box<[uses::Mount]>,
+    /// Its [`uses::Use::later_parts`], while the workload has pods of another template.
+    pub later: Option<Box<[uses::Part]>>,
+}
+
+/// What a PushSecret has pushed.
+#[derive(PartialEq, Eq)]
+pub struct Push {
+    pub ready: bool,
+    /// One that was never tried is neither ready nor failed.
+    pub failed: bool,
+    /// Whether it overwrites a remote value that exists.
+    pub replaces: bool,
+    /// The time of the last push, in Unix seconds.
+    pub refreshed: Option<i64>,
+    /// Whether a template can put any key of the Secret into what it pushes.
+    has_template: bool,
+    /// Zero if it pushes only once.
+    interval: Duration,
+    pub destinations: Vec<Destination>,
+    /// The Secrets that Coffer's records name.
+    sources: BTreeSet<String>,
+    /// The name and the resource version of the Secret behind each value at an address that it no longer wants.
+    left: BTreeSet<(String, String)>,
+}
+
+#[derive(PartialEq, Eq)]
+pub struct Destination {
+    pub store: ObjectRef,
+    pub key: String,
+    pub property: String,
+    /// The key of the Secret, or "" for all.
+    pub source_key: String,
+}
+
+impl Push {
+    fn new(object: &Object) -> Self {
+        let status: push_secret::Status = eso::decode_partly(&object.status);
+        let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
+        let records = entries.filter_map(|it| it.metadata.as_ref()).flat_map(|it| {
+            let left = items(&it[push_secret::SHELF]).iter().map(|it| (&it["receipt"], true));
+            items(&it[push_secret::RECORDS]).iter().map(|it| (it, it["stale"] == true)).chain(left)
+        });
+        let (mut sources, mut left) = (BTreeSet::new(), BTreeSet::new());
+        for (record, is_left) in records {
+            let Some(secret) = filled(&record["input"]["secret"]) else { continue };
+            sources.insert(secret.to_owned());
+            let version = filled(&record["input"]["version"]).filter(|_| is_left);
+            left.extend(version.map(|it| (secret.to_owned(), it.to_owned())));
+        }
+        let mut destinations = Vec::new();
+        for (store, entries) in status.synced_push_secrets {
+            let (kind, name) = store.split_once('/').unwrap_or_default();
+            let Some(store) = external::origin(&object.metadata.namespace, kind, name) else { continue };
+            destinations.extend(entries.into_values().map(|entry| Destination {
+                store: store.clone(),
+                key: entry.route.remote_ref.remote_key,
+                property: entry.route.remote_ref.property,
+                source_key: entry.route.secret_key,
+            }));
+        }
+        Self {
+            ready: object.condition("Ready")["status"] == "True",
+            failed: object.condition("Ready")["status"] == "False",
+            replaces: object.spec["updatePolicy"] != "IfNotExists",
+            has_template: object.spec["template"].is_object(),
+            refreshed: second(&object.status["refreshTime"]),
+            interval: duration::parse(string(&object.spec["refreshInterval"])).unwrap_or_default(),
+            destinations,
+            sources,
+            left,
+        }
+    }
+
+    /// Whether it has left a value from another version of the Secret `name` in a store.
+    pub fn has_left_earlier(&self, name: &str, version: &str) -> bool {
+        self.left.iter().any(|it| it.0 == name && it.1 != version)
+    }
+
+    /// Whether a key that it replaces was written after its last push, and only a request causes another.
+    pub fn may_be_behind(&self, source: &Timeline) -> bool {
+        let is_pushed = |key: &str| self.destinations.iter().any(|it| ["", key].contains(&&*it.source_key));
+        let is_later = |time: i64| self.refreshed.is_some_and(|last| last < time);
+        self.interval.is_zero()
+            && self.replaces
+            && source.changes().any(|(key, time)| is_later(time) && (self.has_template || is_pushed(key)))
+    }
+
+    pub fn is_overdue(&self, now: Timestamp) -> bool {
+        let last = self.refreshed.and_then(|it| Timestamp::from_second(it).ok());
+        last.is_some_and(|last| compare::is_late(last, self.interval, now))
+    }
+}
+
+impl fmt::Display for Usage {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PodTemplate(it) => write!(formatter, "pod template: {}", it.kind.at(&it.place)),
+            Self::PullCredential => formatter.write_str(UseKind::PullCredential.name()),
+            Self::Mountable => formatter.write_str("mountable Secret"),
+            Self::Certificate => formatter.write_str("TLS certificate"),
+            Self::CsiTarget => formatter.write_str("written by the Secrets Store CSI driver"),
+            Self::Credential(field) => write!(formatter, "credential: {field}"),
+            Self::Template => formatter.write_str("template"),
+            Self::Pushed(push) if push.ready => formatter.write_str("pushed to a store"),
+            Self::Pushed(_) => formatter.write_str("pushed to a store (not ready)"),
+            Self::Field(field) => formatter.write_str(field),
+        }
+    }
+}
+
+/// One mention of a Secret or, in a pod template, of a ConfigMap.
+#[derive(Clone)]
+pub(crate) struct Mention {
+    pub kind: InputKind,
+    /// An empty namespace matches every namespace. An empty name matches by `selector`.
+    pub secret: ObjectKey,
+    pub selector: Json,
+    object: ObjectRef,
+    usage: Usage,
+    /// The keys that must exist. `None` if the Secret itself is optional.
+    pub required: Option<Vec<String>>,
+    /// The number of pods that the object should have.
+    wanted: usize,
+    /// Whether only the record of a push names the Secret.
+    is_former: bool,
+}
+
+impl Mention {
+    pub(crate) fn referrer(&self, secret: Option<&Timeline>) -> Referrer<'_> {
+        let missing = self.required.as_ref().and_then(|keys| secret::missing(self.kind, secret, keys));
+        let is_former =
+            self.is_former || self.selector.is_object() && secret.is_some_and(|it| !self.selects(&it.labels));
+        Referrer { object: &self.object, usage: &self.usage, missing, wanted: self.wanted, is_former }
+    }
+
+    pub(crate) fn has_pushed(&self, name: &str) -> bool {
+        matches!(&self.usage, Usage::Pushed(push) if push.sources.contains(name))
+    }
+
+    /// Whether the name is the text of an annotation that can also be a value or a digest.
+    pub(crate) fn is_guess(&self) -> bool {
+        self.object.kind == "Ingress" && self.required.is_none()
+    }
+
+    /// The workload whose template it is in.
+    pub(crate) fn workload(&self) -> Option<&ObjectRef> {
+        matches!(self.usage, Usage::PodTemplate(..)).then_some(&self.object)
+    }
+
+    pub(crate) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        let label = |key: &str| labels.get(key).map(String::as_str);
+        members(&self.selector["matchLabels"]).all(|(key, value)| label(key) == value.as_str())
+            && items(&self.selector["matchExpressions"]).iter().all(|rule| {
+                let value = label(string(&rule["key"]));
+                let listed = items(&rule["values"]).iter().any(|allowed| allowed.as_str() == value);
+                match string(&rule["operator"]) {
+                    "In" => listed,
+                    "NotIn" => !listed,
+                    "Exists" => value.is_some(),
+                    _ => value.is_none(),
+                }
+            })
+    }
+}
+
+/// Every mention in `object`. Of a pod template, only those of `inputs`.
+pub(crate) fn of(resource: &Resource, object: &Object, inputs: &[InputKind]) -> Vec<Mention> {
+    let mut found = Finder { kind: owner_kind(resource), object, mentions: Vec::new() };
+    let spec = &object.spec;
+    match resource.kind {
+        "ServiceAccount" => {
+            items(&object.image_pull_secrets).iter().for_each(|it| found.named(it, Usage::PullCredential));
+            items(&object.secrets).iter().for_each(|it| found.add(None, &it["name"], Usage::Mountable, None));
+        }
+        "Ingress" => found.ingress(),
+        "Gateway" => found.gateway(),
+        "PersistentVolume" => found.volume(),
+        "StorageClass" => found.storage_class(),
+        "SecretProviderClass" => {
+            for target in items(&spec["secretObjects"]) {
+                found.add(None, &target["secretName"], Usage::CsiTarget, None);
+            }
+        }
+        "SecretStore" | "ClusterSecretStore" => found.credentials("", &spec["provider"]),
+        "ExternalSecret" => found.templates(&spec["target"]["template"]),
+        "PushSecret" => found.push(),
+        _ if resource.group == GENERATORS => found.credentials("", spec),
+        _ => found.workload(inputs),
+    }
+    found.mentions
+}
+
+struct Finder<'a> {
+    kind: &'static str,
+    object: &'a Object,
+    mentions: Vec<Mention>,
+}
+
+impl Finder<'_> {
+    fn mention(&self, namespace: Option<&str>, name: &str, usage: Usage) -> Mention {
+        let secret = ObjectKey::new(namespace.unwrap_or(&self.object.metadata.namespace), name);
+        Mention {
+            kind: InputKind::Secret,
+            secret,
+            selector: Json::Null,
+            object: self.object.reference(self.kind),
+            usage,
+            required: None,
+            wanted: 0,
+            is_former: false,
+        }
+    }
+
+    fn add(&mut self, namespace: Option<&str>, name: &Json, usage: Usage, required: Option<Vec<String>>) {
+        let Some(name) = filled(name) else { return };
+        let mention = self.mention(namespace, name, usage);
+        let required = required.filter(|_| !mention.secret.namespace.is_empty());
+        self.mentions.push(Mention { required, ..mention });
+    }
+
+    /// Adds a required reference of the form `{name, namespace, key}`.
+    fn named(&mut self, reference: &Json, usage: Usage) {
+        let may_cross = self.object.metadata.namespace.is_empty() || self.kind == "Gateway";
+        let keys = filled(&reference["key"]).map(str::to_owned).into_iter().collect();
+        self.add(
+            filled(&reference["namespace"]).filter(|_| may_cross),
+            &reference["name"],
+            usage,
+            Some(keys),
+        );
+    }
+
+    fn workload(&mut self, inputs: &[InputKind]) {
+        let object = self.object;
+        // Old revisions and finished Jobs start no more pods, and a Deployment stands for its ReplicaSets. A CronJob
+        // does not stand for a Job, which can still be waiting with an earlier template.
+        let is_covered = object.controller().is_some_and(|owner| {
+            owner.kind == DEPLOYMENTS.kind || self.kind == "ReplicaSet" && object.spec["replicas"] == 0
+        });
+        if is_covered || object.has_finished() {
+            return;
+        }
+        let wanted = replicas::wanted_pods(self.kind, object);
+        let is_updating = CONTROLLERS.iter().any(|it| owner_kind(it) == self.kind)
+            && replicas::Replicas::of(self.kind, object).may_be_outdated();
+        let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
+        for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
+            let keys = usage.named_keys().collect();
+            let later = is_updating.then(|| usage.later_parts().cloned().collect());
+            let mounts = usage.mounts.clone();
+            let stated = Stated {
+                kind: usage.kind,
+                place: usage.place(),
+                keys,
+                takes_any_key: usage.takes_any_key(),
+                mounts,
+                later,
+            };
+            let stated = Usage::PodTemplate(Box::new(stated));
+            let mention = self.mention(None, &usage.secret, stated);
+            self.mentions.push(Mention { kind: usage.from, required: usage.required(), wanted, ..mention });
+        }
+    }
+
+    fn ingress(&mut self) {
+        let object = self.object;
+        for tls in items(&object.spec["tls"]) {
+            self.add(None, &tls["secretName"], Usage::Certificate, Some(Vec::new()));
+        }
+        for (annotation, value) in members(&object.metadata.annotations) {
+            let (prefix, field) = annotation.split_once('/').unwrap_or(("", annotation));
+            let Some(confidence) = words::of_annotation(field) else { continue };
+            let (namespace, name) = string(value).split_once('/').unzip();
+            let name = name.unwrap_or(string(value));
+            if words::is_name(name) && namespace.is_none_or(words::is_name) {
+                // The name of a required Secret is reported even if no Secret has it.
+                let is_known = Confidence::Likely <= confidence && INGRESS_CONTROLLERS.contains(&prefix);
+                let required = is_known.then(Vec::new);
+                self.add(namespace, &name.into(), Usage::Field(field.to_owned()), required);
+            }
+        }
+    }
+
+    fn gateway(&mut self) {
+        let spec = &self.object.spec;
+        let listeners = items(&spec["listeners"]).iter().flat_map(|it| items(&it["tls"]["certificateRefs"]));
+        for reference in listeners.chain([&spec["tls"]["backend"]["clientCertificateRef"]]) {
+            if matches!(
+                (string(&reference["group"]), string(&reference["kind"])),
+                ("" | "core", "" | "Secret")
+            ) {
+                self.named(reference, Usage::Certificate);
+            }
+        }
+    }
+
+    fn volume(&mut self) {
+        for (driver, source) in members(&self.object.spec) {
+            self.add(
+                filled(&source["secretNamespace"]),
+                &source["secretName"],
+                Usage::Field(driver.clone()),
+                Some(Vec::new()),
+            );
+            for (field, reference) in members(source) {
+                if field == "secretRef" || field.ends_with("SecretRef") {
+                    self.named(reference, Usage::Field(format!("{driver}.{field}")));
+                }
+            }
+        }
+    }
+
+    fn storage_class(&mut self) {
+        let parameters = &self.object.parameters;
+        // A name with a variable is resolved per claim, and then appears in the PersistentVolume.
+        for (key, name) in members(parameters) {
+            if key.ends_with("secret-name") && !string(name).contains("${") {
+                let namespace =
+                    filled(&parameters[format!("{key}space")]).filter(|text| !text.contains("${"));
+                self.add(namespace, name, Usage::Field(key.clone()), Some(Vec::new()));
+            }
+        }
+    }
+
+    /// Finds references by their shape, so that providers which Coffer does not implement are covered too.
+    fn credentials(&mut self, field: &str, json: &Json) {
+        let is_selector = json["key"].is_string() || field.to_ascii_lowercase().ends_with("secretref");
+        if is_selector && json["type"] != "ConfigMap" && field != "credConfig" {
+            self.named(json, Usage::Credential(field.to_owned()));
+        }
+        items(json).iter().for_each(|item| self.credentials(field, item));
+        members(json).for_each(|(field, member)| self.credentials(field, member));
+    }
+
+    fn templates(&mut self, template: &Json) {
+        items(&template["templateFrom"])
+            .iter()
+            .for_each(|source| self.named(&source["secret"], Usage::Template));
+    }
+
+    fn push(&mut self) {
+        let object = self.object;
+        let push = Arc::new(Push::new(object));
+        let (usage, source) = (Usage::Pushed(push.clone()), &object.spec["selector"]["secret"]);
+        self.named(source, usage.clone());
+        if filled(&source["name"]).is_none() && source["selector"].is_object() {
+            self.mentions
+                .push(Mention { selector: source["selector"].clone(), ..self.mention(None, "", usage) });
+        } else {
+            for former in push.sources.iter().filter(|it| source["name"] != **it) {
+                self.mentions.push(Mention { is_former: true, ..self.mention(None, former, usage.clone()) });
+            }
+        }
+        self.templates(&object.spec["template"]);
+    }
+}
+
+/// An object other than a pod that names the Secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Reference {
+    /// `KIND/NAME`.
+    pub object: String,
+    /// The object's namespace, or "".
+    pub namespace: String,
+    /// What it uses the Secret for.
+    pub usage: String,
+    /// The required Secret or keys that do not exist, or "".
+    pub missing: String,
+}

@@ -1,0 +1,148 @@
+//! When the credentials in a Secret expire, and what its companions know of their predecessors.
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::rotation::{COMPANION_TYPE, Fate, Rotation};
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Client, Error};
+use serde::Serialize;
+
+use super::Secret;
+use crate::input::{self, InputKind};
+use crate::kinds::EXTERNAL_SECRETS;
+use crate::text;
+
+/// More ExternalSecrets with a companion do not write one Secret in practice.
+const MAX_COMPANIONS: usize = 16;
+
+#[derive(Default)]
+pub struct Lifetimes {
+    /// The first expiry.
+    pub expires: Option<i64>,
+    pub companions: Vec<Companion>,
+    /// The values of the generations that are not retired yet.
+    pub retained: Vec<SecretMap>,
+    /// The companions that could not be read.
+    pub unread: Vec<String>,
+}
+
+impl Lifetimes {
+    /// Sends one request for each companion that `secret` names.
+    pub async fn read(client: &Client, secret: &Secret) -> Result<Self, Error> {
+        let mut found = Self { expires: stated_expiry(&secret.metadata), ..Self::default() };
+        let names = Credentials::all(&secret.metadata).map(|record| record.companion);
+        for name in names.filter(|name| input::is_name(name)).take(MAX_COMPANIONS) {
+            let key = ObjectKey::new(secret.key().namespace, name);
+            let companion = match Secret::get(client, InputKind::Secret, &key).await {
+                Err(Error::Api(status)) if status.code == 403 => None,
+                other => other?,
+            };
+            let companion = companion.filter(|it| it.secret_type == COMPANION_TYPE);
+            let Some((record, companion)) = companion.and_then(|it| Some((Companion::of(&it)?, it))) else {
+                found.unread.push(key.name);
+                continue;
+            };
+            found.expires = found.expires.into_iter().chain(record.expires).min();
+            // An unconfirmed revocation has that fate too, and may still have holders.
+            let verified = record.rotation.verified;
+            let unretired = record
+                .rotation
+                .previous()
+                .iter()
+                .filter(|it| it.fate != Fate::Unused || verified <= it.number);
+            found.retained.extend(unretired.map(|it| it.values(&companion.data)));
+            found.companions.push(record);
+        }
+        Ok(found)
+    }
+
+    /// Those of the `current` values that a rotation has brought, or all if it knows no earlier ones.
+    pub fn new_values(&self, current: &SecretMap) -> SecretMap {
+        let earlier = Vec::from_iter(self.retained.iter().filter(|it| !it.is_empty()));
+        let mut new = current.clone();
+        new.retain(|key, value| earlier.is_empty() || earlier.iter().any(|it| it.get(key) != Some(value)));
+        new
+    }
+
+    /// Whether the current values of each rotation have passed a login check.
+    pub fn has_logged_in(&self) -> bool {
+        !self.companions.is_empty()
+            && self.companions.iter().all(|it| it.rotation.current().is_some_and(|it| it.logged_in))
+    }
+}
+
+/// What a companion adds to the report on its target.
+#[derive(Clone)]
+pub struct Companion {
+    pub target: ObjectKey,
+    /// The name of the ExternalSecret.
+    pub owner: String,
+    pub rotation: Rotation,
+    /// That of the current generation.
+    pub created: Option<(i64, Basis)>,
+    pub expires: Option<i64>,
+    /// Whether an undo has delivered the current generation.
+    pub is_undone: bool,
+}
+
+impl Companion {
+    /// Reads only the metadata.
+    pub fn of(secret: &Secret) -> Option<Self> {
+        let rotation = Rotation::of(&secret.metadata)?;
+        let created = rotated(&rotation);
+        let is_undone = rotation.previous().last().is_some_and(|replaced| replaced.undone.is_some());
+        let rotation = rotation.without_digests();
+        let target = ObjectKey::new(secret.key().namespace, &rotation.target);
+        let mut owners = secret.metadata.owner_references.iter().flatten();
+        let owner =
+            owners.find(|it| it.kind == EXTERNAL_SECRETS.kind).map_or(&target.name, |it| &it.name).clone();
+        Some(Self { target, owner, rotation, created, is_undone, expires: stated_expiry(&secret.metadata) })
+    }
+}
+
+/// The first expiry that an object states by itself. That of a lease which is renewed is in the companion.
+pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
+    let own = Credentials::all(metadata).flat_map(|record| {
+        let has_companion = !record.companion.is_empty();
+        let entries = record.entries.into_values().filter(move |it| {
+            !has_companion || it.lease.is_none() && it.term.is_some_and(|term| term.is_final())
+        });
+        entries.filter_map(|it| Some(it.term?.expires))
+    });
+    let renewed = Rotation::of(metadata).and_then(|record| record.current()?.expires);
+    own.chain(renewed).min().map(Timestamp::as_second)
+}
+
+/// The finding on a credential that has expired. One that expires soon is the normal case, and none.
+pub fn finding(expiry: i64, now: Timestamp) -> Option<String> {
+    let age = now.as_second() - expiry;
+    (0 <= age).then(|| format!("the credential expired {} ago", text::span(age)))
+}
+
+/// The evidence of a credential's age.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Basis {
+    /// The store created the version then.
+    Store,
+    /// Coffer has seen the value change then.
+    Record,
+    /// The Secret was last written then, perhaps with the same value.
+    #[default]
+    AtLeast,
+}
+
+/// When a rotation has created the current values. An undo can restore values that are older than the history.
+pub fn rotated(record: &Rotation) -> Option<(i64, Basis)> {
+    let current = record.current()?;
+    match current.created() {
+        Some(time) => Some((time.as_second(), Basis::Record)),
+        None if current.restores.is_some() => {
+            Some((record.history.first()?.delivered.as_second(), Basis::AtLeast))
+        }
+        None => None,
+    }
+}

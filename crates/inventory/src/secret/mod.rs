@@ -1,0 +1,569 @@
+//! A Secret, its earlier versions, and the timeline of its keys.
+
+pub mod lifetimes;
+mod subject;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::COMPANION_TYPE;
+use coffer_model::annotations::{is_internal, key_changes};
+use coffer_providers::contract::SecretMap;
+use coffer_resolver::compare;
+use coffer_runtime::api::{ApiError, ObjectKey, percent_encode};
+use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Client, Error};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+
+use self::lifetimes::Lifetimes;
+pub use self::subject::Subject;
+use crate::input::InputKind;
+use crate::object::members;
+use crate::recent::RecentReads;
+use crate::verdict::Evidence;
+use crate::{list, text};
+
+/// The number of earlier versions that are read. Each takes one request.
+pub const MAX_HISTORY: usize = 10;
+/// The reasons of the internal errors that last until somebody repairs their cause.
+const LASTING: [&str; 2] = ["InternalError", "StorageReadError"];
+/// The annotations that name an owner, with its API version and kind.
+const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
+    ("cert-manager.io/certificate-name", "cert-manager.io/v1", "Certificate"),
+    ("meta.helm.sh/release-name", "", "Helm release"),
+];
+
+/// One version of a Secret or ConfigMap, with its values.
+#[derive(Default, Deserialize)]
+pub struct Secret {
+    #[serde(skip)]
+    pub kind: InputKind,
+    /// Read only for a traced Secret.
+    #[serde(skip)]
+    pub lifetimes: Lifetimes,
+    /// The values of the deleted objects that had its name, newest first. Read only for a search by value.
+    #[serde(skip)]
+    pub predecessors: Vec<SecretMap>,
+    pub metadata: ObjectMeta,
+    #[serde(default, deserialize_with = "values")]
+    pub data: SecretMap,
+    #[serde(default, rename = "type")]
+    pub secret_type: String,
+    pub immutable: Option<bool>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ConfigMap {
+    metadata: ObjectMeta,
+    data: Option<BTreeMap<String, Option<String>>>,
+    #[serde(default, deserialize_with = "values")]
+    binary_data: SecretMap,
+    immutable: Option<bool>,
+}
+
+impl From<ConfigMap> for Secret {
+    fn from(ConfigMap { metadata, data: texts, binary_data: mut data, immutable }: ConfigMap) -> Self {
+        data.extend(
+            texts
+                .into_iter()
+                .flatten()
+                .map(|(key, text)| (key, text.unwrap_or_default().into_bytes().into())),
+        );
+        Self { kind: InputKind::ConfigMap, metadata, data, immutable, ..Self::default() }
+    }
+}
+
+/// Why a history has no more versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HistoryEnd {
+    Creation,
+    /// A compaction, a missing permission or the number of versions.
+    Limit,
+    /// Another attempt may not meet it.
+    Failure,
+}
+
+/// What a row needs to know about a Secret. It has no value and no digest.
+#[derive(Clone)]
+pub struct Outline {
+    pub timeline: Timeline,
+    pub secret_type: String,
+    pub deleting: bool,
+    /// See [`compare::is_edited`].
+    pub edited: Option<bool>,
+    /// Whether an ExternalSecret has written it. A pushed copy can have the same annotations.
+    pub was_synced: bool,
+    pub certificate_start: Option<i64>,
+    pub certificate_expiry: Option<i64>,
+    pub credential_expiry: Option<i64>,
+    /// `KIND/NAME`, or "".
+    pub owner: String,
+    /// See [`Secret::written`].
+    pub written: Option<i64>,
+}
+
+impl Outline {
+    /// A short-lived certificate is near its expiry from the start. cert-manager renews one after two thirds.
+    pub fn awaits_renewal(&self, now: Timestamp, warning_period: Duration) -> bool {
+        self.certificate_start.zip(self.certificate_expiry).is_some_and(|(start, end)| {
+            end.abs_diff(start) <= warning_period.as_secs() && now.as_second() < end - (end - start) / 4
+        })
+    }
+
+    /// Takes the names of the keys from `managedFields`, and presumes that no value was edited.
+    pub fn from_metadata(metadata: ObjectMeta) -> Self {
+        let fields = metadata.managed_fields.iter().flatten().filter_map(|entry| entry.fields_v1.as_ref());
+        let names = fields.flat_map(|it| members(&it.0["f:data"]).chain(members(&it.0["f:stringData"])));
+        let keys = names.filter_map(|(name, _)| name.strip_prefix("f:"));
+        let data = keys.map(|key| (key.to_owned(), Vec::new().into())).collect();
+        let mut outline = Secret { metadata, data, ..Secret::default() }.outline();
+        outline.edited = outline.edited.and(Some(false));
+        outline.timeline.metadata_only = true;
+        outline
+    }
+}
+
+/// The object that manages a Secret.
+pub struct Owner {
+    pub object: ObjectRef,
+    /// Whether it may take the value from elsewhere.
+    pub has_source: bool,
+    /// Its API group and version, if it is a custom resource.
+    pub custom_api: Option<(String, String)>,
+}
+
+fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Error> {
+    let data = Option::<BTreeMap<String, Option<k8s_openapi::ByteString>>>::deserialize(deserializer)?;
+    Ok(data.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default().0.into())).collect())
+}
+
+/// Whether the server found a stored value that it cannot read. An outage of etcd is also a 500, without these reasons.
+pub(crate) fn is_unreadable(error: &Error) -> bool {
+    matches!(error, Error::Api(status) if LASTING.contains(&status.reason.as_str()))
+}
+
+pub fn is_transient(error: &Error) -> bool {
+    match error {
+        Error::Api(status) => may_pass(status.code, &status.reason),
+        _ => true,
+    }
+}
+
+/// Whether the next attempt may not meet this failure. The code is 0 without a response.
+pub fn may_pass(code: u16, reason: &str) -> bool {
+    matches!(code, 0 | 401 | 408 | 429 | 500..) && !LASTING.contains(&reason)
+}
+
+impl Secret {
+    /// An object without a type.
+    pub fn of(metadata: ObjectMeta, data: SecretMap) -> Self {
+        Self { metadata, data, ..Self::default() }
+    }
+
+    pub async fn get(client: &Client, kind: InputKind, key: &ObjectKey) -> Result<Option<Self>, Error> {
+        let path = kind.resource().path(&key.namespace, &key.name, "");
+        let found = match kind {
+            InputKind::Secret => list::get(client, &path).await,
+            InputKind::ConfigMap => list::get::<ConfigMap>(client, &path).await.map(Self::from),
+            InputKind::ProviderClass => list::get(client, &path).await.map(|it| Self { kind, ..it }),
+        };
+        match found {
+            Err(Error::Api(status)) if ApiError::from(Error::Api(status.clone())).is_not_found() => Ok(None),
+            other => other.map(Some),
+        }
+    }
+
+    /// The preceding versions, newest first, as far as they are not compacted and the caller may list them.
+    pub async fn history(&self, client: &Client, recent: Option<&RecentReads>) -> (Vec<Self>, HistoryEnd) {
+        let key = self.key();
+        let mut earlier: Vec<Self> = Vec::new();
+        while earlier.len() < MAX_HISTORY {
+            let Ok(version @ 2..) = earlier.last().unwrap_or(self).version().parse::<u64>() else { break };
+            let path = path_at(self.kind, &key, version - 1);
+            if recent.is_some_and(|recent| recent.is_unreadable(&path)) {
+                break;
+            }
+            let Some(listed) = self.list(client, &path).await else { break };
+            if let Some(recent) = recent
+                && listed.as_ref().is_err_and(is_unreadable)
+            {
+                recent.add_unreadable(path);
+            }
+            if listed.as_ref().is_err_and(is_transient) {
+                return (earlier, HistoryEnd::Failure);
+            }
+            if matches!(listed, Ok(None)) {
+                return (earlier, HistoryEnd::Creation);
+            }
+            let precedes = |old: &Self| {
+                old.metadata.uid == self.metadata.uid
+                    && old.version().parse().is_ok_and(|old: u64| old < version)
+            };
+            let Some(previous) = listed.ok().flatten().filter(precedes) else { break };
+            earlier.push(previous);
+        }
+        (earlier, HistoryEnd::Limit)
+    }
+
+    /// The object in the list at `path`. `None` for a kind without values.
+    async fn list(&self, client: &Client, path: &str) -> Option<Result<Option<Self>, Error>> {
+        let mut found = None;
+        let listed = match self.kind {
+            InputKind::Secret => list::each(client, path, &mut |it: Self| found = Some(it)).await,
+            InputKind::ConfigMap => {
+                list::each(client, path, &mut |it: ConfigMap| found = Some(it.into())).await
+            }
+            InputKind::ProviderClass => return None,
+        };
+        Some(listed.map(|_| found))
+    }
+
+    /// The object of this name at `revision`, also from before a deletion. `None` for a kind without values.
+    pub async fn at(&self, client: &Client, revision: u64) -> Option<Result<Option<Self>, Error>> {
+        self.list(client, &path_at(self.kind, &self.key(), revision)).await
+    }
+
+    /// An object of this name in the history that passes `test`, also from before a deletion.
+    ///
+    /// The steps back grow by a quarter, and halve at a compaction. They can miss an object that existed only briefly.
+    pub async fn find_earlier(&self, client: &Client, test: impl Fn(&Self) -> bool) -> Option<Self> {
+        let (mut compacted, mut read, mut step) = (0, self.version().parse::<u64>().ok()?, 1_u64);
+        while compacted + 1 < read {
+            let revision = read - step.min((read - compacted) / 2);
+            match self.at(client, revision).await? {
+                Ok(Some(found)) if test(&found) => return Some(found),
+                Ok(_) => (read, step) = (revision, step.saturating_add(step / 4 + 1)),
+                Err(Error::Api(status)) if status.code == 410 => compacted = revision,
+                Err(_) => return None,
+            }
+        }
+        None
+    }
+
+    pub fn created(&self) -> i64 {
+        self.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second())
+    }
+
+    /// Whether the history has the Secret at one of `revisions`. `None` if it cannot be read for another reason than
+    /// a compaction. An evenly spaced sample is read.
+    pub async fn existed(
+        client: &Client,
+        kind: InputKind,
+        key: &ObjectKey,
+        revisions: &BTreeSet<u64>,
+    ) -> Option<bool> {
+        for revision in revisions.iter().step_by(revisions.len().div_ceil(MAX_HISTORY).max(1)) {
+            let mut found = false;
+            match list::each(client, &path_at(kind, key, *revision), &mut |_: IgnoredAny| found = true).await
+            {
+                _ if found => return Some(true),
+                Err(Error::Api(status)) if status.code == 410 => {}
+                listed => listed.ok()?,
+            }
+        }
+        Some(false)
+    }
+
+    pub fn key(&self) -> ObjectKey {
+        let ObjectMeta { namespace, name, .. } = &self.metadata;
+        ObjectKey::new(namespace.clone().unwrap_or_default(), name.clone().unwrap_or_default())
+    }
+
+    pub fn is_internal(&self) -> bool {
+        is_internal(self.metadata.labels.as_ref())
+    }
+
+    pub fn is_companion(&self) -> bool {
+        self.secret_type == COMPANION_TYPE
+    }
+
+    pub fn version(&self) -> &str {
+        self.metadata.resource_version.as_deref().unwrap_or_default()
+    }
+
+    pub fn annotation(&self, name: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    /// See [`compare::is_edited`].
+    pub fn is_edited(&self) -> Option<bool> {
+        compare::is_edited(&self.metadata, &self.data)
+    }
+
+    pub fn owner(&self) -> Option<Owner> {
+        let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
+        let references = self.metadata.owner_references.iter().flatten();
+        let (api_version, kind, name) = match references.min_by_key(|owner| owner.controller != Some(true)) {
+            Some(owner) => (owner.api_version.as_str(), owner.kind.as_str(), owner.name.as_str()),
+            None => OWNER_ANNOTATIONS.into_iter().find_map(|(annotation, api_version, kind)| {
+                Some((api_version, kind, self.annotation(annotation)?))
+            })?,
+        };
+        let custom_api = api_version.split_once('/').filter(|(group, _)| group.contains('.'));
+        Some(Owner {
+            object: ObjectRef::new(kind, namespace, name),
+            has_source: custom_api.is_some_and(|(group, _)| group != "cert-manager.io"),
+            custom_api: custom_api.map(|(group, version)| (group.to_owned(), version.to_owned())),
+        })
+    }
+
+    /// The expiry of the first certificate in a Secret's `tls.crt`, in Unix seconds.
+    pub fn certificate_expiry(&self) -> Option<i64> {
+        Some(self.certificate_validity()?.1)
+    }
+
+    fn certificate_validity(&self) -> Option<(i64, i64)> {
+        let chain = self.data.get("tls.crt").filter(|_| self.kind == InputKind::Secret)?;
+        let blocks = x509_parser::pem::Pem::iter_from_buffer(chain.expose());
+        let first = blocks.map_while(Result::ok).find(|block| block.label == "CERTIFICATE")?;
+        let validity = first.parse_x509().ok()?.validity().clone();
+        Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
+    }
+
+    pub fn outline(&self) -> Outline {
+        let prefix = coffer_model::hash::field_manager("");
+        let mut managers = self.metadata.managed_fields.iter().flatten().filter_map(|it| it.manager.as_ref());
+        let (certificate_start, certificate_expiry) = self.certificate_validity().unzip();
+        Outline {
+            was_synced: managers.any(|it| it.starts_with(&prefix)),
+            timeline: Timeline::new(self, &[]),
+            secret_type: self.secret_type.clone(),
+            deleting: self.metadata.deletion_timestamp.is_some(),
+            edited: self.is_edited(),
+            certificate_start,
+            certificate_expiry,
+            credential_expiry: lifetimes::stated_expiry(&self.metadata),
+            owner: self.owner().map(|owner| owner.object.to_string()).unwrap_or_default(),
+            written: self.written(),
+        }
+    }
+
+    pub fn changes(&self) -> BTreeMap<String, key_changes::Change> {
+        key_changes::read(&self.metadata, &self.data.keys().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// The latest time in `managedFields`. A write that only removes fields does not move it.
+    pub fn written(&self) -> Option<i64> {
+        self.metadata
+            .managed_fields
+            .iter()
+            .flatten()
+            .filter_map(|it| Some(it.time.as_ref()?.0.as_second()))
+            .max()
+    }
+}
+
+/// The list that has the Secret as it was at `revision`.
+fn path_at(kind: InputKind, key: &ObjectKey, revision: u64) -> String {
+    let mut path = kind.resource().path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
+    percent_encode(&key.name, &mut path);
+    format!("{path}&resourceVersionMatch=Exact&resourceVersion={revision}")
+}
+
+/// A time during which a key had one value, or was absent. It ends where the next period starts.
+#[derive(Clone, Copy)]
+pub struct Period {
+    /// Its start in Unix seconds. For the oldest known period, the latest possible start.
+    pub since: Option<i64>,
+    /// Whether the value equals today's.
+    pub current: bool,
+    pub evidence: Evidence,
+}
+
+/// What is known about a Secret over time, without its values.
+#[derive(Clone)]
+pub struct Timeline {
+    pub kind: InputKind,
+    pub created: i64,
+    pub immutable: bool,
+    pub labels: BTreeMap<String, String>,
+    pub version: String,
+    pub keys: BTreeSet<String>,
+    /// Whether the data was not read, so that `keys` may be incomplete.
+    pub metadata_only: bool,
+    /// Whether it comes from every version since the creation.
+    pub is_complete: bool,
+    /// The periods of present and removed keys, newest first.
+    pub periods: BTreeMap<String, Vec<Period>>,
+    /// The keys that have changed since each earlier resource version.
+    pub(crate) changed_since: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Timeline {
+    /// `earlier` has the directly preceding versions, newest first.
+    pub fn new(secret: &Secret, earlier: &[Secret]) -> Self {
+        let versions: Vec<_> = [secret].into_iter().chain(earlier).map(|it| (it, it.changes())).collect();
+        let names: BTreeSet<&String> = versions
+            .iter()
+            .flat_map(|(version, changes)| version.data.keys().chain(changes.keys()))
+            .collect();
+        let changed = |old: &Secret| {
+            let keys = names.iter().copied().filter(|key| old.data.get(*key) != secret.data.get(*key));
+            (old.version().to_owned(), keys.cloned().collect())
+        };
+        Self {
+            kind: secret.kind,
+            created: secret.created(),
+            immutable: secret.immutable == Some(true),
+            labels: secret.metadata.labels.clone().unwrap_or_default(),
+            version: secret.version().to_owned(),
+            keys: secret.data.keys().cloned().collect(),
+            metadata_only: false,
+            is_complete: false,
+            periods: names.iter().map(|key| ((*key).clone(), periods(key, &versions))).collect(),
+            changed_since: earlier.iter().map(changed).collect(),
+        }
+    }
+
+    /// The latest time at which any key can have changed.
+    pub fn last_change(&self) -> Option<i64> {
+        self.changes().map(|(_, time)| time).max()
+    }
+
+    pub fn dates_every_key(&self) -> bool {
+        self.changes().filter(|(key, _)| self.keys.contains(*key)).count() == self.keys.len()
+    }
+
+    /// The latest time at which each key can have changed.
+    pub fn changes(&self) -> impl Iterator<Item = (&String, i64)> {
+        self.periods.iter().filter_map(|(key, periods)| Some((key, periods.first()?.since?)))
+    }
+
+    /// The changes that the history or the operator's record shows. Any other time may be that of a label, or of a
+    /// re-creation with the same value.
+    pub fn proven_changes(&self) -> impl Iterator<Item = (&String, i64)> {
+        self.changes().filter(|(key, time)| match self.periods[*key].as_slice() {
+            [only] => only.evidence == Evidence::OperatorRecord && self.created < *time,
+            _ => true,
+        })
+    }
+
+    /// For periods that come from comparisons. Whoever started before a key got its present value had another one, even
+    /// if the times do not show which.
+    pub fn merge_earlier_values(&mut self) {
+        for periods in self.periods.values_mut() {
+            periods.dedup_by(|older, newer| {
+                let is_merged = !(older.current || newer.current);
+                newer.since = if is_merged { older.since } else { newer.since };
+                is_merged
+            });
+            if let Some(oldest) = periods.last_mut().filter(|it| !it.current) {
+                oldest.since = Some(0);
+            }
+        }
+    }
+
+    /// Whether the history has the write that gave `key` its value.
+    pub(crate) fn has_origin(&self, key: &str) -> bool {
+        self.is_complete || self.periods.get(key).is_some_and(|it| 1 < it.len())
+    }
+
+    /// Those of the `earlier` times of change that it has lost. A key can pass to a manager with an older time, and
+    /// the entry that dated its change then disappears.
+    pub fn forgotten<'a>(&self, earlier: impl Iterator<Item = (&'a String, i64)>) -> Vec<(&'a String, i64)> {
+        let is_later = |(key, time): &(&String, i64)| {
+            let since = self.periods.get(*key).and_then(|it| it.first()?.since);
+            since.is_some_and(|since| since < *time) && !self.has_origin(key)
+        };
+        earlier.filter(is_later).collect()
+    }
+
+    /// Adds a change that a watch has seen.
+    pub fn note_change(&mut self, key: &str, time: i64) {
+        let periods = self.periods.entry(key.to_owned()).or_default();
+        match periods.first_mut() {
+            Some(last) => last.since = last.since.max(Some(time)),
+            None => periods.push(Period { since: Some(time), current: true, evidence: Evidence::History }),
+        }
+    }
+}
+
+fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {
+    let mut periods: Vec<Period> = Vec::with_capacity(versions.len());
+    let mut previous: Option<&Secret> = None;
+    for (version, changes) in versions.iter().rev() {
+        let (value, change) = (version.data.get(key), changes.get(key));
+        let bound = change.map(|change| change.time.as_second());
+        // If any time moved in this write, it dates the whole write, including removals.
+        let written =
+            version.written().filter(|now| previous.and_then(Secret::written).is_some_and(|old| old < *now));
+        let since = written.or(bound);
+        match periods.last_mut() {
+            Some(period) if previous.is_some_and(|previous| previous.data.get(key) == value) => {
+                period.since = period.since.or(since);
+                if period.since != bound {
+                    period.evidence = Evidence::History;
+                }
+            }
+            _ => {
+                let evidence = match change {
+                    Some(change) if change.recorded => Evidence::OperatorRecord,
+                    Some(_) => Evidence::ManagedFields,
+                    None => Evidence::History,
+                };
+                periods.push(Period { since, current: value == versions[0].0.data.get(key), evidence });
+            }
+        }
+        previous = Some(version);
+    }
+    // Nothing dates the absence of a key that was added later, but the whole version has a time.
+    if let ([oldest, _, ..], Some((version, _))) = (periods.as_mut_slice(), versions.last())
+        && !version.data.contains_key(key)
+    {
+        oldest.since = oldest.since.or(version.written());
+    }
+    periods.reverse();
+    periods
+}
+
+/// Names the object, or those of the `required` keys, that do not exist.
+pub fn missing(kind: InputKind, secret: Option<&Timeline>, required: &[String]) -> Option<String> {
+    let Some(secret) = secret else { return Some(format!("the {kind}")) };
+    let absent: Vec<&str> =
+        required.iter().map(String::as_str).filter(|key| !secret.keys.contains(*key)).collect();
+    (!absent.is_empty() && !secret.metadata_only).then(|| text::keys(&absent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_failure_that_can_pass_cuts_the_history_short() {
+        for (code, reason, expected) in [
+            (410, "Expired", false),
+            (403, "Forbidden", false),
+            (500, "StorageReadError", false),
+            (504, "Timeout", true),
+            (429, "TooManyRequests", true),
+        ] {
+            let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+                let status =
+                    serde_json::json!({"status": "Failure", "code": code, "reason": reason, "message": ""});
+                let body = kube::client::Body::from(status.to_string().into_bytes());
+                std::future::ready(http::Response::builder().status(code).body(body))
+            });
+            let metadata = ObjectMeta { resource_version: Some("7".to_owned()), ..ObjectMeta::default() };
+            let secret = Secret::of(metadata, SecretMap::default());
+            let end = secret.history(&Client::new(service, "n"), None).await.1;
+            assert_eq!(end, if expected { HistoryEnd::Failure } else { HistoryEnd::Limit }, "{reason}");
+        }
+    }
+
+    #[test]
+    fn an_outage_of_etcd_is_not_an_unreadable_secret() {
+        for (message, reason, expected) in [
+            ("Internal error occurred: no matching prefix found", "InternalError", true),
+            ("failed to read one or more secrets from the storage", "StorageReadError", true),
+            ("etcdserver: request timed out", "", false),
+            ("The get operation against secrets could not be completed", "ServerTimeout", false),
+        ] {
+            let error = Error::Api(kube::core::Status::failure(message, reason).with_code(500).boxed());
+            assert_eq!(is_unreadable(&error), expected, "{message}");
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Makes text from the cluster safe for terminals and shells.
+
+use coffer_types::time::{Timestamp, rfc3339};
+
+/// Whether a character can move the cursor, start an escape sequence, or hide or reorder text.
+fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// One line, with a space for each control character.
+pub fn printable(text: &str) -> String {
+    text.replace(is_unsafe, " ")
+}
+
+/// One shell word.
+pub fn quote(word: &str) -> String {
+    // Quoting fails only for NUL, which is not printable.
+    shlex::try_quote(&printable(word)).unwrap_or_default().into_owned()
+}
+
+/// `1 pod` or `2 pods`.
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// `key a` or `keys a, b`.
+pub fn keys<T: std::borrow::Borrow<str>>(names: &[T]) -> String {
+    format!("{} {}", if names.len() == 1 { "key" } else { "keys" }, names.join(", "))
+}
+
+/// A number of seconds in the largest unit of which it has two.
+pub fn span(seconds: i64) -> String {
+    match seconds {
+        ..120 => format!("{} s", seconds.max(0)),
+        120..7200 => format!("{} min", seconds / 60),
+        7200..172_800 => format!("{} h", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Unix seconds in RFC 3339.
+pub fn time(second: i64) -> String {
+    Timestamp::from_second(second).map(rfc3339).unwrap_or_default()
+}
+
+/// A command line for `namespace`, or for all if that is empty. Everything but `program` is quoted for a shell.
+pub fn command(
+    program: &'static str,
+    connection_flags: &[String],
+    namespace: &str,
+    arguments: &[&str],
+) -> String {
+    let scope: &[&str] = if namespace.is_empty() { &["-A"] } else { &["-n", namespace] };
+    let words = connection_flags.iter().map(String::as_str).chain(scope.iter().chain(arguments).copied());
+    words.fold(program.to_owned(), |line, word| line + " " + &quote(word))
+}

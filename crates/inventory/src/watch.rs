@@ -1,0 +1,258 @@
+//! A watch of one resource that reports whether it is current.
+
+use std::time::Duration;
+
+use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, SECRETS};
+use coffer_runtime::informer::{Change, Informer, Kept};
+use coffer_runtime::list_watch::{Config, Event, ListWatch, Update, Watchable};
+use coffer_runtime::outage::Outages;
+use coffer_types::time::{Clock, Timestamp};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use kube::Client;
+
+use crate::kinds;
+use crate::list::Discovery;
+
+/// The interval at which a missing CRD is looked for, and at which a role that may not watch lists.
+const POLL: Duration = Duration::from_secs(30);
+/// The time for which a watch can be interrupted before that counts as a gap.
+const GRACE: Duration = Duration::from_secs(5);
+/// The server encodes a page as a whole, and one object may have 1 MiB.
+const PAGE: u32 = 150;
+
+/// How a watch is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Listing,
+    Watching,
+    NotInstalled,
+    Forbidden,
+    Failed,
+}
+
+impl Phase {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Listing => "listing",
+            Self::Watching => "watching",
+            Self::NotInstalled => "notInstalled",
+            Self::Forbidden => "forbidden",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Whether every object is known.
+    pub fn is_complete(self) -> bool {
+        matches!(self, Self::Watching | Self::NotInstalled)
+    }
+}
+
+/// The API server's time, if it responds and reports one.
+pub async fn server_time(client: &Client) -> Option<Option<Timestamp>> {
+    Discovery::read(client).await.map(|discovery| discovery.now)
+}
+
+/// What a watch keeps of an object.
+pub fn kept<K: kube::Resource, T>(object: K, reduce: impl FnOnce(K) -> T) -> Option<Kept<T>> {
+    let metadata = object.meta();
+    let key = ObjectKey::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone()?);
+    Some(Kept { key, resource_version: metadata.resource_version.clone()?, object: reduce(object) })
+}
+
+pub struct Watch<'a> {
+    pub client: &'a Client,
+    pub clock: &'a dyn Clock,
+    pub outages: &'a Outages,
+    /// "" for all.
+    pub namespace: &'a str,
+    pub resource: Resource,
+    /// Whether a caller who may only list gets a new list every 30 s, instead of a failure.
+    pub may_poll: bool,
+}
+
+impl Watch<'_> {
+    /// Never ends. `report` receives each phase, and [`Phase::Watching`] again after each list.
+    pub async fn run<K: Watchable, T>(
+        self,
+        keep: impl Fn(K) -> Option<Kept<T>>,
+        changed: impl Fn(Change<'_, T>),
+        report: impl Fn(Phase) + Sync,
+    ) {
+        self.run_with_origin(keep, move |change: Change<'_, T>, _| changed(change), report).await;
+    }
+
+    /// Like [`Self::run`]. `changed` also learns whether the change is an event, and not the result of a list.
+    pub async fn run_with_origin<K: Watchable, T>(
+        self,
+        keep: impl Fn(K) -> Option<Kept<T>>,
+        changed: impl Fn(Change<'_, T>, bool),
+        report: impl Fn(Phase) + Sync,
+    ) {
+        let cache = Informer::default();
+        let apply = |event: Event<K>| {
+            let is_event = matches!(event, Event::Apply(_) | Event::Delete(_));
+            if matches!(event, Event::Init) {
+                cache.forget_versions();
+            }
+            cache.update(Update::Event(event), &keep, &|change| changed(change, is_event));
+        };
+        let mut progress =
+            Progress { clock: self.clock, report: &report, grace_ends: None, is_reported: false };
+        loop {
+            for version in [self.resource].into_iter().chain(kinds::older(&self.resource)) {
+                self.follow(&version, &apply, &mut progress).await;
+            }
+            apply(Event::Init);
+            apply(Event::InitDone);
+            self.outages.succeeded(self.resource.plural);
+            progress.enter(Phase::NotInstalled);
+            self.clock.sleep(POLL).await;
+        }
+    }
+
+    /// Returns if the cluster does not serve `version`.
+    async fn follow<K: Watchable>(
+        &self,
+        version: &Resource,
+        apply: &impl Fn(Event<K>),
+        progress: &mut Progress<'_>,
+    ) {
+        let mut config = Config::default().page_size(PAGE);
+        if self.resource == EVENTS {
+            config = config.fields("reason=FailedMount");
+        }
+        let source = ListWatch::new(self.client.clone(), version, self.namespace, config);
+        let mut updates = source.needs_watch(!self.may_poll).updates(self.clock);
+
+        let mut has_just_listed = false;
+        while let Some(update) = progress.next(&mut updates).await {
+            let follows_list =
+                std::mem::replace(&mut has_just_listed, matches!(update, Update::Event(Event::InitDone)));
+            match update {
+                Update::Event(event) => apply(event),
+                Update::Current => self.outages.succeeded(version.plural),
+                Update::Failed(error) if error.code == 403 && self.may_poll && follows_list => {
+                    self.outages.succeeded(version.plural);
+                    progress.enter(Phase::Watching);
+                    self.clock.sleep(POLL).await;
+                }
+                Update::Failed(error) => {
+                    if self.is_absent(&error).await {
+                        return;
+                    }
+                    self.outages.failed(version.plural, &error);
+                    progress.enter(match error.code {
+                        403 => Phase::Forbidden,
+                        410 => Phase::Listing,
+                        _ => Phase::Failed,
+                    });
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn is_absent(&self, error: &ApiError) -> bool {
+        match error.code {
+            404 => ![SECRETS, kinds::PODS].contains(&self.resource),
+            403 => Discovery::read(self.client).await.is_some_and(|it| it.lacks(self.resource.group)),
+            _ => false,
+        }
+    }
+}
+
+/// Reports the phases of a watch, without its short interruptions.
+struct Progress<'a> {
+    clock: &'a dyn Clock,
+    report: &'a (dyn Fn(Phase) + Sync),
+    grace_ends: Option<Duration>,
+    /// Whether the last report was [`Phase::Watching`], and no list has begun since.
+    is_reported: bool,
+}
+
+impl Progress<'_> {
+    fn enter(&mut self, phase: Phase) {
+        self.grace_ends = None;
+        self.is_reported = phase == Phase::Watching;
+        (self.report)(phase);
+    }
+
+    async fn next<K>(&mut self, updates: &mut BoxStream<'_, Update<K>>) -> Option<Update<K>> {
+        let update = loop {
+            let Some(end) = self.grace_ends else { break updates.next().await? };
+            tokio::select! {
+                biased;
+                () = self.clock.sleep(end.saturating_sub(self.clock.monotonic())) => self.enter(Phase::Listing),
+                update = updates.next() => break update?,
+            }
+        };
+        match update {
+            Update::Event(Event::Init) => self.is_reported = false,
+            Update::Current if self.is_reported => self.grace_ends = None,
+            Update::Current => self.enter(Phase::Watching),
+            Update::Interrupted if self.is_reported => {
+                self.grace_ends.get_or_insert(self.clock.monotonic() + GRACE);
+            }
+            _ => {}
+        }
+        Some(update)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::task::Poll;
+
+    use coffer_types::time::Sleep;
+    use futures::FutureExt as _;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// Wakes nobody, so its sleepers have to be polled.
+    #[derive(Clone, Default)]
+    struct Hand(Arc<Mutex<Duration>>);
+
+    impl Clock for Hand {
+        fn now(&self) -> Timestamp {
+            Timestamp::UNIX_EPOCH
+        }
+
+        fn monotonic(&self) -> Duration {
+            *self.0.lock()
+        }
+
+        fn sleep(&self, duration: Duration) -> Sleep {
+            let (clock, end) = (self.clone(), self.monotonic() + duration);
+            let poll = move || if clock.monotonic() < end { Poll::Pending } else { Poll::Ready(()) };
+            Box::pin(std::future::poll_fn(move |_| poll()))
+        }
+    }
+
+    #[test]
+    fn an_interruption_is_a_gap_only_if_it_outlasts_the_grace() {
+        for (seconds, lists, expected) in
+            [(4, false, "watching"), (4, true, "watching watching"), (5, false, "watching listing watching")]
+        {
+            let clock = Hand::default();
+            let reports = Mutex::new(Vec::new());
+            let report = |phase: Phase| reports.lock().push(phase.name());
+            let mut progress =
+                Progress { clock: &clock, report: &report, grace_ends: None, is_reported: false };
+            let mut send = |update: Update<()>| {
+                progress.next(&mut futures::stream::iter([update]).boxed()).now_or_never().unwrap();
+            };
+
+            send(Update::Current);
+            send(Update::Interrupted);
+            if lists {
+                send(Update::Event(Event::Init));
+            }
+            *clock.0.lock() = Duration::from_secs(seconds);
+            send(Update::Current);
+            assert_eq!(reports.lock().join(" "), expected);
+        }
+    }
+}

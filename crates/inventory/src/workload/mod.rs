@@ -1,0 +1,254 @@
+//! What a rollout needs to know about a Deployment, StatefulSet, DaemonSet or Argo Rollout. Pure.
+
+pub mod partition;
+pub mod refusal;
+pub mod reloader;
+pub mod replicas;
+pub mod schedule;
+pub mod unverified;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_runtime::events;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use self::partition::Partition;
+use self::reloader::Policy;
+use self::replicas::Replicas;
+use self::schedule::Schedule;
+use crate::input::{Input, InputKind};
+use crate::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
+use crate::object::{Object, filled, items, members, second, string, strings_with};
+use crate::pod::RESTARTED_AT;
+use crate::pod::uses::{self, Use};
+
+/// The annotation in which restarts note their progress on a workload.
+pub const RESTART_ANNOTATION: &str = "coffer.dev/restart";
+/// A longer one is ignored.
+const MAX_ANNOTATION_BYTES: usize = 64 * 1024;
+/// Seconds without a new pod after which a restart has failed, unless the workload sets its own.
+const DEADLINE: i64 = 600;
+
+/// The annotation that accepts the downtime of an eviction of a workload's only pod.
+const EVICT_ONLY_POD: &str = "coffer.dev/evict-only-pod";
+/// Why a workload without that annotation is left alone.
+pub const ONLY_POD: &str = "a restart would evict its only pod; to accept that downtime, annotate it with coffer.dev/evict-only-pod=true";
+
+/// The annotation that turns off the checks of `admission`.
+pub const SKIP_POD_CHECKS: &str = "coffer.dev/skip-pod-checks";
+
+/// Why a change of the template would not replace all pods safely.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    Paused,
+    OnDelete,
+    Partitioned,
+    /// A parallel StatefulSet stops its last pod without regard to the others.
+    Degraded,
+}
+
+impl Obstacle {
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Paused => "it is paused",
+            Self::OnDelete => "its update strategy is OnDelete",
+            Self::Partitioned => "its rolling update is partitioned",
+            Self::Degraded => "a pod is unavailable, and its rolling update would stop another",
+        }
+    }
+}
+
+pub struct Controller {
+    pub resource: Resource,
+    /// As its pods name it.
+    pub object: ObjectRef,
+    pub uid: String,
+    pub version: String,
+    pub labels: BTreeMap<String, String>,
+    /// A label selector that matches all of its pods.
+    pub selector: String,
+    /// Those of its template. An Argo Rollout that refers to a Deployment has no template.
+    pub uses: Option<Vec<Use>>,
+    /// The PersistentVolumeClaims that its template names.
+    pub claims: Vec<String>,
+    pub skips_pod_checks: bool,
+    /// The method that its own controller offers.
+    pub method: Method,
+    /// The time in the field that `method` sets.
+    pub restarted_at: Option<i64>,
+    pub obstacle: Option<Obstacle>,
+    pub partition: Option<Partition>,
+    pub wanted: usize,
+    pub available: usize,
+    /// Whether it has one pod, which works, and does not accept its eviction.
+    pub keeps_only_pod: bool,
+    /// Whether a restart stops all its pods before a new one works.
+    pub has_downtime: bool,
+    /// Whether its rolling update stops any pod before the successor is created.
+    pub stops_first: bool,
+    /// Whether its controller is replacing pods of an earlier template, and has not given up.
+    pub is_releasing: bool,
+    /// Whether its controller reports that every pod has the present template.
+    pub is_updated: bool,
+    pub deadline: i64,
+    /// When its controller gave up waiting for progress.
+    pub stalled_at: Option<i64>,
+    /// Why its controller cannot create a pod.
+    pub refusal: Option<String>,
+    pub policy: Policy,
+    pub schedule: Schedule,
+    /// The text of [`RESTART_ANNOTATION`], which only restarts interpret.
+    pub restart_annotation: String,
+    pub unverified: BTreeSet<Input>,
+}
+
+impl Controller {
+    pub fn is_parked(&self) -> bool {
+        self.obstacle == Some(Obstacle::Paused) && self.wanted == 0
+    }
+
+    /// Only the uses of `inputs` are kept.
+    pub fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
+        let (metadata, spec) = (&object.metadata, &object.spec);
+        let template = object.template();
+        let policy = Policy::new(&metadata.annotations, &template["metadata"]["annotations"]);
+        let (method, restarted_at) =
+            match resource == ROLLOUTS && !(policy.rolls_template() && template.is_object()) {
+                true => (Method::RestartAt, &spec["restartAt"]),
+                false => (Method::Template, &template["metadata"]["annotations"][RESTARTED_AT]),
+            };
+        let replicas = Replicas::of(resource.kind, object);
+        let Replicas { wanted, present, updated, available, is_observed } = replicas;
+        let progress = object.condition("Progressing");
+        let strategy = &spec["updateStrategy"];
+        let is_parallel = resource == STATEFUL_SETS && spec["podManagementPolicy"] == "Parallel";
+        let obstacles = [
+            (spec["paused"] == true, Obstacle::Paused),
+            (strategy["type"] == "OnDelete", Obstacle::OnDelete),
+            (Some(0) < strategy["rollingUpdate"]["partition"].as_i64(), Obstacle::Partitioned),
+            (is_parallel && (1..wanted).contains(&available) && wanted <= updated, Obstacle::Degraded),
+        ];
+        let surge = &spec["strategy"]["rollingUpdate"]["maxSurge"];
+        let surges = resource == kinds::DEPLOYMENTS && *surge != 0 && *surge != "0%";
+        let unavailable = max_unavailable(resource, spec, wanted);
+        let obstacle = obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why));
+        let labels =
+            members(&spec["selector"]["matchLabels"]).map(|(key, value)| format!("{key}={}", string(value)));
+        Self {
+            resource,
+            object: object.reference(kinds::owner_kind(&resource)),
+            uid: metadata.uid.clone(),
+            version: metadata.resource_version.clone(),
+            labels: strings_with(&metadata.labels, ""),
+            selector: Vec::from_iter(labels).join(","),
+            uses: template.is_object().then(|| uses::of_kinds(&template["spec"], inputs, |_| None)),
+            method,
+            restarted_at: second(restarted_at),
+            obstacle,
+            partition: Partition::of(object),
+            claims: claims(&template["spec"], &spec["volumeClaimTemplates"]),
+            skips_pod_checks: metadata.annotations[SKIP_POD_CHECKS] == "true",
+            wanted,
+            available,
+            // A DaemonSet has one pod for each node in any case.
+            keeps_only_pod: (wanted, available) == (1, 1)
+                && resource != DAEMON_SETS
+                && metadata.annotations[EVICT_ONLY_POD] != "true",
+            has_downtime: spec["strategy"]["type"] == "Recreate"
+                || (wanted == 1 && !surges)
+                || (1..=unavailable).contains(&wanted),
+            stops_first: 0 < unavailable
+                || resource == STATEFUL_SETS
+                || (resource == kinds::DEPLOYMENTS && !surges),
+            is_releasing: obstacle.is_none()
+                && (1..present).contains(&updated)
+                && progress["reason"] != "ProgressDeadlineExceeded",
+            is_updated: replicas.are_updated(),
+            deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
+            stalled_at: second(&progress["lastUpdateTime"])
+                .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),
+            refusal: filled(&object.condition("ReplicaFailure")["message"]).map(refusal::without_values),
+            policy,
+            schedule: Schedule::new(&metadata.annotations),
+            restart_annotation: restart_annotation(object).to_owned(),
+            unverified: unverified::read(&metadata.annotations),
+        }
+    }
+
+    /// Whether its next restart would stop the pod that it keeps. Argo Rollouts evicts a pod before it replaces it.
+    pub fn would_lose_only_pod(&self) -> bool {
+        self.keeps_only_pod && (self.obstacle.is_some() || self.method != Method::Template)
+    }
+
+    pub fn key(&self) -> ObjectKey {
+        ObjectKey::new(self.object.namespace.clone().unwrap_or_default(), &self.object.name)
+    }
+
+    /// Whether its template uses `input`, or it has none that would show.
+    pub fn may_use(&self, input: &Input) -> bool {
+        self.uses.as_ref().is_none_or(|all| all.iter().any(|it| it.is_of(input.kind, &input.name)))
+    }
+
+    /// The same, or its annotations name `input`.
+    pub fn may_read(&self, input: &Input) -> bool {
+        self.may_use(input) || self.policy.names(input)
+    }
+
+    /// The subject of its events.
+    pub fn reference(&self) -> events::Reference {
+        let ObjectKey { namespace, name } = self.key();
+        events::Reference {
+            api_version: self.resource.api_version(),
+            kind: self.resource.kind.to_owned(),
+            namespace,
+            name,
+            uid: self.uid.clone(),
+            resource_version: String::new(),
+        }
+    }
+}
+
+/// How many of the `wanted` pods the `maxUnavailable` of a rolling update covers, whatever it surges.
+fn max_unavailable(resource: Resource, spec: &Json, wanted: usize) -> usize {
+    let updates = [
+        &spec["strategy"]["rollingUpdate"],
+        &spec["updateStrategy"]["rollingUpdate"],
+        &spec["strategy"]["canary"],
+    ];
+    let limits = updates.into_iter().filter_map(|update| match &update["maxUnavailable"] {
+        Json::String(text) => {
+            let hundredths = wanted.saturating_mul(text.strip_suffix('%')?.parse().ok()?);
+            let rounds_up = resource == DAEMON_SETS || resource == STATEFUL_SETS;
+            Some(if rounds_up { hundredths.div_ceil(100) } else { hundredths / 100 })
+        }
+        number => usize::try_from(number.as_u64()?).ok(),
+    });
+    limits.max().unwrap_or_default()
+}
+
+/// How the pods are replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Method {
+    /// By their controller, after a change of the pod template.
+    Template,
+    /// By Argo Rollouts, after a change of `spec.restartAt`.
+    RestartAt,
+    /// One by one, through the Eviction API.
+    Eviction,
+}
+
+/// The claims in the spec of a pod. A StatefulSet's claim `templates` replace the volumes of the same name.
+pub fn claims(spec: &Json, templates: &Json) -> Vec<String> {
+    let is_kept = |volume: &&Json| items(templates).iter().all(|it| it["metadata"]["name"] != volume["name"]);
+    let volumes = items(&spec["volumes"]).iter().filter(is_kept);
+    volumes.filter_map(|it| filled(&it["persistentVolumeClaim"]["claimName"])).map(str::to_owned).collect()
+}
+
+fn restart_annotation(workload: &Object) -> &str {
+    let text = string(&workload.metadata.annotations[RESTART_ANNOTATION]);
+    if text.len() <= MAX_ANNOTATION_BYTES { text } else { "" }
+}

@@ -1,0 +1,202 @@
+//! The annotations of Stakater's Reloader. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use coffer_lang::regex::Pattern;
+use serde_json::Value as Json;
+
+use crate::input::{Input, InputKind};
+use crate::object::strings_with;
+use crate::secret::Secret;
+
+const DOMAIN: &str = "reloader.stakater.com/";
+const AUTO: &str = "reloader.stakater.com/auto";
+const SEARCH: &str = "reloader.stakater.com/search";
+const STRATEGY: &str = "reloader.stakater.com/rollout-strategy";
+const PAUSE: &str = "deployment.reloader.stakater.com/pause-period";
+const MATCH: &str = "reloader.stakater.com/match";
+const IGNORE: &str = "reloader.stakater.com/ignore";
+/// The number of name patterns of one workload that count, and the compiled size of each.
+const MAX_PATTERNS: usize = 256;
+const MAX_PATTERN_BYTES: usize = 256 * 1024;
+
+/// The annotations that concern one kind of input.
+struct Names {
+    auto: &'static str,
+    reload: &'static str,
+    exclude: &'static str,
+}
+
+const SECRETS: Names = Names {
+    auto: "secret.reloader.stakater.com/auto",
+    reload: "secret.reloader.stakater.com/reload",
+    exclude: "secrets.exclude.reloader.stakater.com/reload",
+};
+const CONFIG_MAPS: Names = Names {
+    auto: "configmap.reloader.stakater.com/auto",
+    reload: "configmap.reloader.stakater.com/reload",
+    exclude: "configmaps.exclude.reloader.stakater.com/reload",
+};
+
+const CLASSES: Names = Names {
+    auto: "secretproviderclass.reloader.stakater.com/auto",
+    reload: "secretproviderclass.reloader.stakater.com/reload",
+    exclude: "secretproviderclasses.exclude.reloader.stakater.com/reload",
+};
+
+/// What a workload's annotations say about one input.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Choice {
+    /// Never restart for it.
+    Excluded,
+    /// Nothing.
+    Unstated,
+    /// Restart if the pod spec uses it.
+    IfUsed,
+    /// Restart whether or not the pod spec uses it.
+    Named,
+}
+
+/// An object's annotations.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Marks {
+    pub is_ignored: bool,
+    is_match: bool,
+}
+
+impl Marks {
+    pub fn of(object: &Secret) -> Self {
+        let has = |annotation| object.annotation(annotation) == Some("true");
+        let is_internal = coffer_model::annotations::is_internal(object.metadata.labels.as_ref());
+        Self { is_ignored: has(IGNORE) || is_internal, is_match: has(MATCH) }
+    }
+}
+
+/// A workload's annotations.
+pub struct Policy {
+    own: BTreeMap<String, String>,
+    template: BTreeMap<String, String>,
+    /// For each kind of input.
+    patterns: [OnceLock<Vec<Pattern>>; 3],
+}
+
+impl Policy {
+    pub fn new(workload: &Json, template: &Json) -> Self {
+        Self {
+            own: strings_with(workload, DOMAIN),
+            template: strings_with(template, DOMAIN),
+            patterns: Default::default(),
+        }
+    }
+
+    pub fn is_stated(&self) -> bool {
+        !(self.own.is_empty() && self.template.is_empty())
+    }
+
+    /// Whether it may name objects that its pod spec does not use. Few do, so this saves a search of all objects.
+    pub fn has_names(&self) -> bool {
+        self.own.keys().chain(self.template.keys()).any(|it| it.ends_with("/reload"))
+    }
+
+    pub fn names(&self, input: &Input) -> bool {
+        self.has_names() && self.choice(input, None) == Choice::Named
+    }
+
+    pub fn is_same(&self, other: &Self) -> bool {
+        (&self.own, &self.template) == (&other.own, &other.template)
+    }
+
+    /// Without `object`, its annotations are assumed to allow a restart.
+    pub fn choice(&self, Input { kind, name }: &Input, object: Option<Marks>) -> Choice {
+        let (names, patterns) = match kind {
+            InputKind::Secret => (SECRETS, &self.patterns[0]),
+            InputKind::ConfigMap => (CONFIG_MAPS, &self.patterns[1]),
+            InputKind::ProviderClass => (CLASSES, &self.patterns[2]),
+        };
+        // The pod template's annotations count only if the workload itself selects nothing of this kind.
+        let selects = [AUTO, names.auto, names.reload, SEARCH].iter().any(|it| self.own.contains_key(*it));
+        let get = |name: &str| {
+            self.own.get(name).or(self.template.get(name).filter(|_| !selects)).map_or("", String::as_str)
+        };
+        let auto = [get(AUTO), get(names.auto)];
+        if object.is_some_and(|it| it.is_ignored)
+            || get(names.exclude).split(',').any(|excluded| excluded.trim() == name)
+        {
+            Choice::Excluded
+        } else if patterns
+            .get_or_init(|| compile(get(names.reload)))
+            .iter()
+            .any(|pattern| pattern.is_match(name))
+        {
+            Choice::Named
+        } else if auto.iter().any(|value| matches!(*value, "1" | "t" | "T" | "true" | "True" | "TRUE"))
+            || (get(SEARCH) == "true" && object.is_none_or(|it| it.is_match))
+        {
+            Choice::IfUsed
+        } else if auto == ["", ""] {
+            Choice::Unstated
+        } else {
+            Choice::Excluded
+        }
+    }
+
+    /// Whether an Argo Rollout asks for a new revision instead of a restart.
+    pub(crate) fn rolls_template(&self) -> bool {
+        self.own.get(STRATEGY).is_some_and(|it| it == "rollout")
+    }
+
+    /// The workload's own minimum time between restarts.
+    pub fn pause(&self) -> Option<Duration> {
+        coffer_providers::duration::parse(self.own.get(PAUSE).or(self.template.get(PAUSE))?).ok()
+    }
+}
+
+/// An invalid pattern matches nothing.
+fn compile(patterns: &str) -> Vec<Pattern> {
+    let listed = patterns.split(',').map(str::trim).filter(|pattern| !pattern.is_empty());
+    let compile = |it| Pattern::new(&format!("^(?:{it})$")).ok().filter(|it| it.size() <= MAX_PATTERN_BYTES);
+    listed.take(MAX_PATTERNS).filter_map(compile).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn annotations_select_inputs_as_in_reloader() {
+        select(InputKind::Secret, &SECRETS, &CONFIG_MAPS);
+        select(InputKind::ConfigMap, &CONFIG_MAPS, &SECRETS);
+        select(InputKind::ProviderClass, &CLASSES, &SECRETS);
+    }
+
+    fn select(kind: InputKind, Names { auto, reload, exclude }: &Names, other: &Names) {
+        // The annotations of the workload, its pod template and the Secret.
+        for (annotations, expected) in [
+            (json!([]), Choice::Unstated),
+            (json!([{AUTO: "true"}]), Choice::IfUsed),
+            (json!([{AUTO: "false"}]), Choice::Excluded),
+            (json!([{AUTO: "false", *auto: "True"}]), Choice::IfUsed),
+            (json!([{other.auto: "true"}]), Choice::Unstated),
+            (json!([{}, {AUTO: "true"}]), Choice::IfUsed),
+            (json!([{*reload: "other"}, {AUTO: "true"}]), Choice::Unstated),
+            (json!([{*reload: "(, other, d.*"}]), Choice::Named),
+            (json!([{*reload: "d"}]), Choice::Unstated),
+            (json!([{*reload: r"[\w-.]+"}]), Choice::Named),
+            (json!([{other.reload: "x"}, {AUTO: "true"}]), Choice::IfUsed),
+            (json!([{SEARCH: "true"}]), Choice::Unstated),
+            (json!([{SEARCH: "true"}, {}, {MATCH: "true"}]), Choice::IfUsed),
+            (json!([{*exclude: "a, db"}, {AUTO: "true"}]), Choice::Excluded),
+            (json!([{*reload: "db"}, {}, {IGNORE: "true"}]), Choice::Excluded),
+        ] {
+            let secret =
+                serde_json::from_value(json!({"metadata": {"annotations": annotations[2]}})).unwrap();
+            let choice = Policy::new(&annotations[0], &annotations[1])
+                .choice(&Input::new(kind, "db"), Some(Marks::of(&secret)));
+            assert_eq!(choice, expected, "{annotations}");
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The workloads that a restart has marked, because their new pods may have a predecessor from a node's cache. Pure.
+
+use std::collections::BTreeSet;
+
+use crate::input::Input;
+use crate::object::{Object, string};
+
+pub const ANNOTATION: &str = "coffer.dev/unverified";
+
+/// The inputs that the annotation of a workload names.
+pub fn inputs(workload: &Object) -> BTreeSet<Input> {
+    read(&workload.metadata.annotations)
+}
+
+pub fn read(annotations: &serde_json::Value) -> BTreeSet<Input> {
+    string(&annotations[ANNOTATION]).split(',').filter_map(|it| it.to_owned().try_into().ok()).collect()
+}

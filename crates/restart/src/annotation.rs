@@ -1,0 +1,171 @@
+//! The annotation `coffer.dev/restart` of a workload. Pure. It has names and times, and no value or fingerprint.
+//!
+//! It lets a caller without a stored record continue a restart. Earlier releases kept their failures in it too, and
+//! those are imported as attempts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::input::Input;
+use coffer_inventory::workload::{Controller, RESTART_ANNOTATION};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
+
+use crate::member::Member;
+use crate::record::{Attempt, Record, Restart, State, Values, time};
+
+pub(crate) const ANNOTATION: &str = RESTART_ANNOTATION;
+/// The keys of one change that are written.
+const MAX_KEYS: usize = 16;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Annotation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) attempt: Option<Begun>,
+    /// The changes that its pods lack.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pending: BTreeMap<Input, Pending>,
+    /// The failures for which the command of an earlier release has left it alone.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    holds: BTreeMap<Input, Failure>,
+}
+
+/// A restart that has not been seen to succeed.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Begun {
+    #[serde(with = "time")]
+    pub(crate) started: i64,
+    #[serde(flatten)]
+    pub(crate) restart: Restart,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Pending {
+    #[serde(with = "time")]
+    changed: i64,
+    keys: BTreeSet<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    earlier: BTreeSet<String>,
+    /// The failure for which the controller of an earlier release has left it alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    halt: Option<Failure>,
+    /// The same for a restart that was abandoned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    relapse: Option<Failure>,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Failure {
+    /// `KIND/NAME` or `NAMESPACE:KIND/NAME`.
+    by: String,
+    namespace: Option<String>,
+    #[serde(with = "time")]
+    started: i64,
+    keys: BTreeSet<String>,
+    /// The keys whose values have failed under another name.
+    twins: Map<String, Json>,
+    implied: BTreeSet<String>,
+    reason: String,
+    /// Whether the workload could still succeed.
+    provisional: bool,
+}
+
+impl Annotation {
+    /// The annotation of a workload. Text that cannot be parsed counts as none.
+    pub(crate) fn of(workload: &Controller) -> Self {
+        serde_json::from_str(&workload.restart_annotation).unwrap_or_default()
+    }
+
+    /// `None` removes the annotation.
+    pub(crate) fn text(&self) -> Option<String> {
+        serde_json::to_string(self).ok().filter(|_| *self != Self::default())
+    }
+
+    /// The objects that it names, with repetitions.
+    pub(crate) fn into_inputs(self) -> impl Iterator<Item = Input> {
+        let attempted = self.attempt.into_iter().flat_map(|it| it.restart.inputs);
+        self.pending.into_keys().chain(self.holds.into_keys()).chain(attempted)
+    }
+
+    pub(crate) fn names_inputs(self) -> bool {
+        self.into_inputs().next().is_some()
+    }
+
+    /// What a workload should have after a round that has produced `record`.
+    pub(crate) fn after(member: &Member<'_>, record: &Record, is_stored: bool) -> Self {
+        let mut next = Self::of(member.controller);
+        let attempt = record.attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
+        // An owner that removes the annotation would do so again and again.
+        let attempt = attempt.filter(|it| it.state == State::Starting || next.attempt.is_some());
+        next.attempt =
+            attempt.and_then(|it| Some(Begun { started: it.started, restart: it.restart.clone()? }));
+        let is_needed = |input: &Input| match record.inputs.contains_key(input) {
+            true => !is_stored && member.lacking().any(|it| it.input == input),
+            false => member.has_use_of(input),
+        };
+        next.pending.retain(|input, _| is_needed(input));
+        next.holds.retain(|input, _| is_needed(input));
+        next
+    }
+
+    /// Adds the changes that the workload lacks, for a controller whose record does not outlast it.
+    pub(crate) fn add_changes(&mut self, member: &Member<'_>) {
+        for read in member.reads.iter().filter(|it| it.lacks() && member.stale.contains(it.input)) {
+            let pending = self.pending.entry(read.input.clone()).or_default();
+            pending.changed = pending.changed.max(read.present.since);
+            if pending.keys.len() < MAX_KEYS {
+                pending.keys.extend(read.present_values().map(|it| it.key));
+            }
+        }
+    }
+
+    pub(crate) fn import_changes(&self, record: &mut Record) {
+        for (input, pending) in &self.pending {
+            for key in pending.keys.union(&pending.earlier) {
+                record.note_earlier_change(input, key, pending.changed);
+            }
+        }
+    }
+
+    /// The failures of earlier releases, for a workload in `namespace`.
+    pub(crate) fn failures(&self, namespace: &str, record: &Record) -> Vec<Attempt> {
+        let halts = self.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?, true)));
+        let relapses =
+            self.pending.iter().filter_map(|(input, it)| Some((input, it.relapse.as_ref()?, false)));
+        let holds = self.holds.iter().map(|(input, it)| (input, it, !it.provisional));
+        let attempt = |(input, failure, has_failed): (&Input, &Failure, bool)| {
+            let (other, workload) = failure.by.split_once(':').unzip();
+            let mut values = values_at(record, input, failure.started);
+            values.retain(|it| failure.keys.contains(&it.key) || failure.twins.contains_key(&it.key));
+            let reason = if failure.reason.is_empty() { "its pods did not work" } else { &failure.reason };
+            Attempt {
+                workload: workload.unwrap_or(&failure.by).to_owned(),
+                namespace: other
+                    .or(failure.namespace.as_deref())
+                    .filter(|it| *it != namespace)
+                    .map(str::to_owned),
+                started: failure.started,
+                state: if has_failed { State::Failed } else { State::Abandoned },
+                values,
+                implied: failure.implied.iter().map(|_| input.clone()).collect(),
+                trouble: has_failed.then(|| reason.to_owned()),
+                // A failure under another name can only end when the value has worked, wherever that is.
+                is_unplanned: other.is_some() || !failure.twins.is_empty(),
+                ..Attempt::default()
+            }
+        };
+        halts.chain(relapses).chain(holds).map(attempt).collect()
+    }
+}
+
+/// The values of an object just before `time`. If those are unknown, the oldest on record may be the same.
+pub(crate) fn values_at(record: &Record, input: &Input, time: i64) -> Values {
+    let keys = record.inputs.get(input).into_iter().flat_map(|it| &it.keys);
+    let versions = keys.filter_map(|(key, all)| {
+        let mut known = all.iter().filter(|it| !it.fingerprints.is_empty());
+        Some((key, known.clone().rfind(|it| it.since < time).or(known.next())?))
+    });
+    versions.flat_map(|(key, version)| version.values(input, key)).collect()
+}

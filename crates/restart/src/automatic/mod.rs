@@ -1,0 +1,338 @@
+//! The controller that restarts stale workloads by itself.
+//!
+//! `watches` keeps the workloads, and the digests of the objects that they are restarted for. A change queues its
+//! namespace, and `survey` observes that. One loop makes all rounds, so that two namespaces never try one value at the
+//! same time. On the Standby of a disaster-recovery pair, changes wait for the promotion.
+
+mod notices;
+mod survey;
+mod watches;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_lang::label_selector::LabelSelector;
+use coffer_resolver::TrustedNamespaces;
+use coffer_runtime::api::{Api, ApiError};
+use coffer_runtime::events;
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::Outages;
+use coffer_runtime::site::Site;
+use futures::future::{BoxFuture, join_all};
+use kube::Client;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use self::notices::Notices;
+pub use self::notices::{Listener, Notice, Reason};
+use self::watches::Cache;
+use crate::decide::{Plan, Policy};
+use crate::decision::{Decision, Status, Wait};
+use crate::engine::{Engine, Round};
+use crate::observe::Snapshot;
+use crate::options::{Options, PROBATION};
+use crate::reads::VOLUME_LAG;
+use crate::record::Record;
+
+/// The pause between two rounds while a rollout moves.
+const POLL: Duration = Duration::from_secs(2);
+/// The pause after a failed request.
+const RETRY: Duration = Duration::from_secs(5);
+/// The pause while it waits for anything else.
+const REST: Duration = Duration::from_secs(30);
+/// The limit of each half of a round, so that a request without an answer cannot hold the controller.
+const ROUND_LIMIT: Duration = Duration::from_secs(120);
+/// How long rounds may begin after one read has shown that the cluster is no Standby.
+const SITE_MAX_AGE: Duration = Duration::from_secs(2);
+/// The namespaces that are observed at once.
+const CONCURRENT: usize = 8;
+
+/// The controller's scope and limits.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The namespace, or "" for all.
+    pub namespace: String,
+    /// Whether workloads without Reloader's annotations are restarted too.
+    pub unannotated: bool,
+    /// How long changes are collected, from the first one.
+    pub delay: Duration,
+    /// The minimum time between any two restarts.
+    pub interval: Duration,
+    /// The minimum time between two restarts of one workload.
+    pub cooldown: Duration,
+}
+
+/// Further settings for [`run_with`].
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Controls {
+    /// Whether changes of ConfigMaps cause restarts too.
+    pub config_maps: bool,
+    /// Whether new versions in the mounts of the Secrets Store CSI driver cause restarts too.
+    pub csi: bool,
+    /// Whether pods are evicted where their controller does not replace them.
+    pub evict: bool,
+    /// The workloads of one change that may roll at once, or 0 for all.
+    pub max_parallel: usize,
+    /// How long the first pod with a new value has to stay ready.
+    pub probation: Duration,
+    /// Selects namespaces by their labels.
+    pub namespace_selector: Option<LabelSelector>,
+    /// The namespaces in which nothing is restarted.
+    pub ignored_namespaces: BTreeSet<String>,
+    /// The namespaces whose values are compared with each other's.
+    pub trusted_namespaces: TrustedNamespaces,
+    /// Selects Secrets and ConfigMaps by their labels.
+    pub input_selector: Option<LabelSelector>,
+    /// Receives the metrics.
+    pub metrics: Arc<Registry>,
+    /// Hears of each step.
+    pub listener: Option<Listener>,
+}
+
+impl Default for Controls {
+    fn default() -> Self {
+        Self {
+            config_maps: false,
+            csi: false,
+            evict: false,
+            max_parallel: 1,
+            probation: PROBATION,
+            namespace_selector: None,
+            ignored_namespaces: BTreeSet::new(),
+            trusted_namespaces: TrustedNamespaces::default(),
+            input_selector: None,
+            metrics: Arc::default(),
+            listener: None,
+        }
+    }
+}
+
+/// [`run_with`] with the default controls.
+pub fn run(
+    client: Client,
+    options: Options,
+    settings: Settings,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    run_with(client, options, settings, Controls::default(), stop)
+}
+
+/// Runs until `stop`.
+pub fn run_with(
+    client: Client,
+    options: Options,
+    settings: Settings,
+    controls: Controls,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (api, clock) = (Api::new(client), options.clock.clone());
+        let (recorder, writer) = events::channel("coffer-restart", api.clone(), clock.clone());
+        let policy = Policy {
+            keeps_windows: true,
+            evict: controls.evict,
+            max_parallel: controls.max_parallel,
+            probation: controls.probation,
+            delay: settings.delay,
+            cooldown: settings.cooldown,
+            interval: settings.interval,
+            ..Policy::default()
+        };
+        let mut engine = Engine::new(api.clone(), clock.clone(), policy);
+        engine.trusted_namespaces = controls.trusted_namespaces.clone();
+        engine.outages = Some(Outages::new("restart", clock.clone()).exported(&controls.metrics));
+        let restarter = Restarter {
+            notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),
+            watch_outages: Outages::grouped("restart-watch", clock.clone()).exported(&controls.metrics),
+            rollout_outages: Outages::new("restart-watch", clock.clone()),
+            round_outages: Outages::grouped("restart-round", clock).exported(&controls.metrics),
+            caches: Mutex::default(),
+            due: Mutex::default(),
+            wake: Notify::new(),
+            listed: CancellationToken::new(),
+            api,
+            options,
+            settings,
+            controls,
+        };
+        let work = async { tokio::join!(watches::run(&restarter), restarter.repeat_rounds(engine)) };
+        tokio::join!(writer.run(stop.clone()), stop.run_until_cancelled(work));
+    })
+}
+
+struct Restarter {
+    api: Api,
+    options: Options,
+    settings: Settings,
+    controls: Controls,
+    notices: Notices,
+    watch_outages: Outages,
+    /// Only for the log, because a role without Rollouts is no fault.
+    rollout_outages: Outages,
+    /// By namespace, or [`Site::MARKER`].
+    round_outages: Outages,
+    /// What the watches know, by namespace.
+    caches: Mutex<BTreeMap<String, Cache>>,
+    /// The next round of each namespace that needs one, by the monotonic clock.
+    due: Mutex<BTreeMap<String, Duration>>,
+    wake: Notify,
+    /// Cancelled once the first lists are over.
+    listed: CancellationToken,
+}
+
+impl Restarter {
+    fn schedule(&self, namespace: &str, pause: Duration) {
+        let time = self.options.clock.monotonic() + pause;
+        self.due.lock().entry(namespace.to_owned()).and_modify(|it| *it = time.min(*it)).or_insert(time);
+        self.wake.notify_one();
+    }
+
+    /// Takes the namespaces that have been due for longest. An error is the time until the next one.
+    fn take_due(&self) -> Result<Vec<String>, Duration> {
+        let (mut due, now) = (self.due.lock(), self.options.clock.monotonic());
+        let ready =
+            BTreeSet::from_iter(due.iter().filter(|it| *it.1 <= now).map(|(name, time)| (time, name)));
+        let taken = Vec::from_iter(ready.into_iter().take(CONCURRENT).map(|(_, name)| name.clone()));
+        due.retain(|name, _| !taken.contains(name));
+        if taken.is_empty() {
+            Err(due.values().min().map_or(REST, |time| time.saturating_sub(now)))
+        } else {
+            Ok(taken)
+        }
+    }
+
+    /// Never ends.
+    async fn repeat_rounds(&self, mut engine: Engine) {
+        self.listed.cancelled().await;
+        // The attempts of an earlier leader hold other namespaces from the first round on.
+        for (namespace, cache) in self.caches.lock().iter() {
+            if let Some(record) = cache.listed_record.as_deref().and_then(Record::parse) {
+                engine.publish(Plan { namespace: namespace.clone(), record, ..Plan::default() });
+            }
+        }
+        loop {
+            match self.take_due() {
+                Ok(namespaces) => self.rounds_if_active(&mut engine, &namespaces).await,
+                Err(pause) => tokio::select! {
+                    biased;
+                    () = self.wake.notified() => {}
+                    () = self.options.clock.sleep(pause) => {}
+                },
+            }
+        }
+    }
+
+    /// Runs the round of `first` and those that follow without a pause, as they do after a start.
+    async fn rounds_if_active(&self, engine: &mut Engine, first: &[String]) {
+        let clock = &*self.options.clock;
+        let end = clock.monotonic() + SITE_MAX_AGE;
+        let site = Site::read(&self.api, clock).await;
+        match &site {
+            Site::Unknown(error) => self.round_outages.failed(Site::MARKER, error),
+            _ => self.round_outages.succeeded(Site::MARKER),
+        }
+        if !site.permits_writes() {
+            tracing::debug!("restarts wait, because this cluster is or may be a Standby");
+            return first.iter().for_each(|it| self.schedule(it, REST));
+        }
+        self.round(engine, first).await;
+        while clock.monotonic() < end
+            && let Ok(namespaces) = self.take_due()
+        {
+            self.round(engine, &namespaces).await;
+        }
+    }
+
+    async fn limited<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+        tokio::select! {
+            biased;
+            result = work => result,
+            () = self.options.clock.sleep(ROUND_LIMIT) => Err(ApiError::unreachable("the API server did not respond")),
+        }
+    }
+
+    async fn round(&self, engine: &mut Engine, namespaces: &[String]) {
+        let observers =
+            Vec::from_iter(namespaces.iter().map(|it| self.limited(self.observe(&engine.store, it))));
+        let (results, mut observed) = (join_all(observers).await, Vec::new());
+        for (namespace, result) in namespaces.iter().zip(results) {
+            match result {
+                Ok(Some(observation)) => observed.push(observation),
+                Ok(None) => {
+                    engine.forget(namespace);
+                    self.round_outages.succeeded(namespace);
+                    self.notices.forget(namespace);
+                }
+                Err(error) => self.retry(engine, namespace, &error),
+            }
+        }
+        let snapshots = Vec::from_iter(observed.iter().map(|it| self.select(it)));
+        let before = Vec::from_iter(
+            observed.iter().map(|it| engine.plans.get(&it.namespace).map(|it| it.record.clone())),
+        );
+        engine.introduce(&snapshots);
+        for (snapshot, before) in snapshots.iter().zip(before) {
+            let namespace = &snapshot.observed.namespace;
+            match self.limited(engine.advance(snapshot)).await {
+                Ok(round) => {
+                    self.round_outages.succeeded(namespace);
+                    self.notices.tell(snapshot, &round, engine.store.refusal(namespace));
+                    next_round(snapshot, &round)
+                        .into_iter()
+                        .for_each(|pause| self.schedule(namespace, pause));
+                    if engine.plans.get(namespace).map(|it| &it.record) != before.as_ref() {
+                        self.wake_those_waiting(engine, namespace);
+                    }
+                }
+                Err(error) => self.retry(engine, namespace, &error),
+            }
+        }
+    }
+
+    fn wake_those_waiting(&self, engine: &Engine, namespace: &str) {
+        let waits =
+            |it: &Decision| it.status.awaited().is_some_and(|by| by.namespace.as_deref() == Some(namespace));
+        for plan in
+            engine.plans.values().filter(|it| it.namespace != namespace && it.decisions.iter().any(waits))
+        {
+            self.schedule(&plan.namespace, Duration::ZERO);
+        }
+    }
+
+    fn retry(&self, engine: &mut Engine, namespace: &str, error: &ApiError) {
+        if error.is_conflict() {
+            return self.schedule(namespace, POLL);
+        }
+        self.round_outages.failed(namespace, error);
+        self.notices.count_error(namespace);
+        // Its attempts still count, but after a lasting error, nobody waits for the workloads that it would restart next.
+        let may_pass = coffer_inventory::secret::may_pass(error.code, &error.reason);
+        engine.plans.entry(namespace.to_owned()).and_modify(|it| it.decisions.retain(|_| may_pass));
+        self.schedule(namespace, if may_pass { RETRY } else { REST });
+    }
+}
+
+/// The pause until the namespace's next round, unless only a watch can bring news.
+fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
+    let pauses = round.plan.decisions.iter().filter_map(|it| match &it.status {
+        Status::Idle => None,
+        status if status.is_moving() => Some(POLL),
+        Status::Waiting(Wait::Delay(end) | Wait::Cooldown(end) | Wait::Window(end)) => {
+            Some(Duration::from_secs(end.abs_diff(snapshot.now)).min(REST))
+        }
+        Status::Waiting(Wait::Retry(_)) => Some(RETRY),
+        _ => Some(REST),
+    });
+    // A container that was starting during a change may turn out to be stale.
+    let mut reads = snapshot.members.iter().flat_map(|it| &it.reads);
+    let is_unsettled =
+        reads.any(|it| it.lacks() && !it.is_kept && snapshot.now < it.present.since + VOLUME_LAG);
+    let is_running = round.plan.record.attempts.iter().any(|it| it.is_running());
+    pauses
+        .chain((round.is_unfinished || is_unsettled || is_running).then_some(RETRY))
+        .chain(round.plan.hurry())
+        .min()
+}

@@ -1,0 +1,266 @@
+//! Tells about automatic restarts, through events, the log, metrics and a listener.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use coffer_inventory::watch::Phase;
+use coffer_runtime::events::{Recorder, Severity};
+use coffer_runtime::metrics::{Family, Registry};
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use crate::decision::{Decision, Hindrance, Status, Wait};
+use crate::engine::Round;
+use crate::member::Member;
+use crate::observe::Snapshot;
+use crate::symptoms::START_UP;
+
+/// What has happened to a workload. Each name is also the reason of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum Reason {
+    /// Its restart has begun.
+    Restarted,
+    /// It waits for its window, for a lower wave that cannot move, for a disruption budget, or for another namespace.
+    RestartPostponed,
+    /// It is stale, but a restart would not work or would do harm.
+    RestartSkipped,
+    /// The API server rejected its restart, or that has failed for a reason that holds no other workload.
+    RestartFailed,
+    /// Somebody undid its restart.
+    RestartReverted,
+    /// Its new pods did not become available, so the change goes no further.
+    RestartHalted,
+    /// A new pod is still not ready, and holds the other workloads of its change.
+    RestartSlow,
+}
+
+impl Reason {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Restarted => "Restarted",
+            Self::RestartPostponed => "RestartPostponed",
+            Self::RestartSkipped => "RestartSkipped",
+            Self::RestartFailed => "RestartFailed",
+            Self::RestartReverted => "RestartReverted",
+            Self::RestartHalted => "RestartHalted",
+            Self::RestartSlow => "RestartSlow",
+        }
+    }
+}
+
+/// One step of an automatic restart. It has no value.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Notice {
+    /// What has happened.
+    pub reason: Reason,
+    /// The workload's namespace.
+    pub namespace: String,
+    /// `KIND/NAME`.
+    pub workload: String,
+    /// The details. They can quote text from the cluster.
+    pub message: String,
+}
+
+/// Receives each notice once. It must not block.
+pub type Listener = Arc<dyn Fn(&Notice) + Send + Sync>;
+
+pub(super) struct Notices {
+    recorder: Recorder,
+    listener: Option<Listener>,
+    /// The last reason, by namespace and by the workload's UID.
+    told: Mutex<HashMap<String, BTreeMap<String, Reason>>>,
+    total: Arc<Family>,
+    halted: Arc<Family>,
+    pending: Arc<Family>,
+    watches: Arc<Family>,
+    restarts: Arc<Family>,
+    phases: Arc<Family>,
+    unrecorded: Arc<Family>,
+    errors: Arc<Family>,
+}
+
+impl Notices {
+    pub(super) fn new(recorder: Recorder, listener: Option<Listener>, registry: &Registry) -> Self {
+        Self {
+            recorder,
+            listener,
+            told: Mutex::default(),
+            total: registry.counter(
+                "coffer_restart_notices_total",
+                "Steps of automatic restarts, by the reason of their event.",
+                &["reason"],
+            ),
+            halted: registry.gauge(
+                "coffer_restart_halted",
+                "1 for each change that a failed restart has halted.",
+                &["namespace", "input"],
+            ),
+            pending: registry.gauge(
+                "coffer_restart_pending_workloads",
+                "Workloads whose automatic restart is not finished.",
+                &["namespace"],
+            ),
+            restarts: registry.counter(
+                "coffer_restart_workload_restarts_total",
+                "Automatic restarts of each workload.",
+                &["namespace", "workload"],
+            ),
+            phases: registry.gauge(
+                "coffer_restart_workload_phase",
+                "1 for each workload that is waiting, restarting, blocked, halted or failed.",
+                &["namespace", "workload", "phase"],
+            ),
+            unrecorded: registry.gauge(
+                "coffer_restart_unrecorded",
+                "1 for each namespace whose restart record is kept only in memory.",
+                &["namespace"],
+            ),
+            errors: registry.counter(
+                "coffer_restart_errors_total",
+                "Rounds that could not read a namespace or save its restart record.",
+                &["namespace"],
+            ),
+            watches: registry.gauge(
+                "coffer_restart_watch_current",
+                "1 while the restart controller's watch of a resource is current.",
+                &["resource"],
+            ),
+        }
+    }
+
+    pub(super) fn watch(&self, resource: &str, phase: Phase) {
+        self.watches.set(&[resource], f64::from(u8::from(phase.is_complete())));
+    }
+
+    pub(super) fn count_error(&self, namespace: &str) {
+        self.errors.increment(&[namespace]);
+    }
+
+    pub(super) fn forget_workload(&self, namespace: &str, workload: &str) {
+        self.restarts.remove_starting_with(&[namespace, workload]);
+    }
+
+    pub(super) fn forget(&self, namespace: &str) {
+        self.told.lock().remove(namespace);
+        for family in [&self.halted, &self.pending, &self.phases, &self.unrecorded, &self.errors] {
+            family.remove_starting_with(&[namespace]);
+        }
+    }
+
+    /// `refusal` says why the record could not be saved.
+    pub(super) fn tell(&self, snapshot: &Snapshot<'_>, round: &Round, refusal: Option<&str>) {
+        let (namespace, decisions) = (round.plan.namespace.as_str(), &round.plan.decisions);
+        self.export(round, refusal);
+        let (earlier, mut told) = (self.told.lock().remove(namespace).unwrap_or_default(), BTreeMap::new());
+        let mut has_speaker =
+            decisions.iter().any(|it| it.has_failed && matches!(it.status, Status::Failed(_)));
+        for (member, decision) in
+            snapshot.members.iter().zip(decisions).filter(|it| it.1.status != Status::Idle)
+        {
+            let (uid, news) = (&member.controller.uid, news(member, decision, round));
+            let last = earlier.get(uid).copied();
+            told.extend(news.as_ref().map(|it| it.0).or(last).map(|reason| (uid.clone(), reason)));
+            let Some((reason, message)) = news.filter(|it| it.0 == Reason::Restarted || Some(it.0) != last)
+            else {
+                continue;
+            };
+            let (workload, is_normal) =
+                (member.name.clone(), matches!(reason, Reason::Restarted | Reason::RestartPostponed));
+            let severity = if is_normal { Severity::Normal } else { Severity::Warning };
+            self.recorder.record(&member.controller.reference(), severity, reason.name(), &message);
+            // One workload speaks for a halt: the one that failed, unless it has been reverted or deleted.
+            if matches!(decision.status, Status::Halted { .. }) && std::mem::replace(&mut has_speaker, true) {
+                continue;
+            }
+            match is_normal {
+                true => tracing::info!(namespace, workload, detail = message, "{}", reason.name()),
+                false => tracing::warn!(namespace, workload, detail = message, "{}", reason.name()),
+            }
+            self.total.increment(&[reason.name()]);
+            if let Some(listener) = &self.listener {
+                listener(&Notice { reason, namespace: namespace.to_owned(), workload, message });
+            }
+        }
+        if !told.is_empty() {
+            self.told.lock().insert(namespace.to_owned(), told);
+        }
+    }
+
+    fn export(&self, round: &Round, refusal: Option<&str>) {
+        let namespace = round.plan.namespace.as_str();
+        if let Some(why) = refusal.filter(|_| self.unrecorded.value(&[namespace]) == 0.0) {
+            tracing::warn!(namespace, why, "the restart record is kept only in memory");
+        }
+        for family in [&self.halted, &self.pending, &self.phases, &self.unrecorded] {
+            family.remove_starting_with(&[namespace]);
+        }
+        if refusal.is_some() {
+            self.unrecorded.set(&[namespace], 1.0);
+        }
+        for decision in round.plan.decisions.iter().filter(|it| it.status != Status::Idle) {
+            let workload = decision.workload.to_string();
+            self.pending.add(&[namespace], 1.0);
+            self.phases.set(&[namespace, &workload, decision.phase().name()], 1.0);
+            match &decision.status {
+                Status::Start(_) => self.restarts.increment(&[namespace, &workload]),
+                Status::Halted { input, .. } => self.halted.set(&[namespace, &input.to_string()], 1.0),
+                _ => {}
+            }
+            for input in decision.inputs.iter().filter(|_| decision.has_failed) {
+                self.halted.set(&[namespace, &input.to_string()], 1.0);
+            }
+        }
+    }
+}
+
+fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reason, String)> {
+    let (text, plan) = (decision.describe(), &round.plan);
+    let is_moving = || {
+        plan.decisions
+            .iter()
+            .any(|it| it.status.is_moving() || matches!(it.status, Status::Waiting(Wait::Delay(_))))
+    };
+    let is_slow = || {
+        let running = plan.record.attempts.iter().filter(|it| it.is_of(&member.name) && it.is_running());
+        running.filter_map(|it| member.trouble(it)).any(|(pod, _)| {
+            pod.health.is_down() && pod.steady_since().unwrap_or(pod.created) + START_UP <= member.now
+        })
+    };
+    let halts =
+        !round.is_all_at_once || plan.decisions.iter().any(|it| matches!(it.status, Status::Halted { .. }));
+    Some(match &decision.status {
+        Status::Start(_) => {
+            (Reason::Restarted, format!("{}{}", decision.reason, round.moved.get(&member.name)?))
+        }
+        Status::Rolling(_) if is_slow() => (Reason::RestartSlow, text),
+        Status::Waiting(Wait::Window(_) | Wait::Budget | Wait::Retry(_)) => (Reason::RestartPostponed, text),
+        Status::Waiting(Wait::Cooldown(end)) if member.now + START_UP < *end => {
+            (Reason::RestartPostponed, text)
+        }
+        Status::Waiting(Wait::Wave(_)) if !is_moving() => (Reason::RestartPostponed, text),
+        Status::Waiting(Wait::Turn(by) | Wait::RollingFirst(by))
+            if by.namespace != decision.workload.namespace =>
+        {
+            (Reason::RestartPostponed, text)
+        }
+        Status::Halted { .. } => (Reason::RestartHalted, text),
+        Status::Failed(_) if decision.has_failed && halts => {
+            let advice = "the change is halted until this workload works or the value is corrected";
+            (
+                Reason::RestartHalted,
+                format!("{text}; {advice}; see coffer restart -n {} --status", plan.namespace),
+            )
+        }
+        Status::Failed(_) => (Reason::RestartFailed, format!("{text}; this does not halt the change")),
+        Status::Stuck(Hindrance::Reverted, _) => (Reason::RestartReverted, text),
+        Status::Stuck(Hindrance::Rejected, _) => (Reason::RestartFailed, text),
+        Status::Stuck(..) => (Reason::RestartSkipped, text),
+        Status::Idle
+        | Status::Evict { .. }
+        | Status::Rolling(_)
+        | Status::Stalled(_)
+        | Status::Waiting(_) => return None,
+    })
+}

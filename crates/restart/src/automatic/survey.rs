@@ -1,0 +1,244 @@
+//! What the controller observes in a round, and which workloads it selects.
+//!
+//! The caches only show where to look. Whatever differs from the record, and every workload and pod, is read afresh.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::kinds;
+use coffer_inventory::object::Object;
+use coffer_inventory::secret::Secret;
+use coffer_inventory::workload::Controller;
+use coffer_inventory::workload::reloader::{Choice, Marks};
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
+
+use super::Restarter;
+use crate::annotation::Annotation;
+use crate::content::Content;
+use crate::observe::{Observation, Snapshot};
+use crate::record::Record;
+use crate::store::{Store, Stored};
+
+/// For more workloads than these, the whole namespace is listed.
+const FEW: usize = 3;
+
+/// What a round takes from the cache of its namespace.
+#[derive(Default)]
+struct Cached {
+    workloads: Vec<Arc<Controller>>,
+    /// The objects that a workload may be restarted for.
+    wanted: BTreeMap<Input, Option<Arc<Content>>>,
+    rotations: BTreeMap<Input, [Arc<Content>; 2]>,
+    /// In the first round, the record or its absence.
+    record: Option<Option<Box<Secret>>>,
+}
+
+impl Restarter {
+    /// The kinds whose changes cause restarts.
+    pub(super) fn kinds(&self) -> &'static [InputKind] {
+        match (self.controls.config_maps, self.controls.csi) {
+            (false, false) => &[InputKind::Secret],
+            (false, true) => &[InputKind::Secret, InputKind::ProviderClass],
+            (true, false) => &InputKind::ALL,
+            (true, true) => &InputKind::WITH_CLASSES,
+        }
+    }
+
+    /// Without `marks`, the object's own annotations are assumed to allow a restart.
+    pub(super) fn choice(&self, controller: &Controller, input: &Input, marks: Option<Marks>) -> Choice {
+        if !(self.kinds().contains(&input.kind) && controller.may_read(input)) {
+            return Choice::Excluded;
+        }
+        match controller.policy.choice(input, marks) {
+            Choice::Named => Choice::Named,
+            Choice::IfUsed if controller.may_use(input) => Choice::IfUsed,
+            Choice::Unstated if self.settings.unannotated && controller.may_use(input) => Choice::Unstated,
+            _ => Choice::Excluded,
+        }
+    }
+
+    /// An object that the selector leaves out is marked as ignored.
+    pub(super) fn content(&self, object: &Secret) -> Content {
+        let mut content = Content::new(object);
+        content.marks.is_ignored |= self.controls.input_selector.as_ref().is_some_and(|selector| {
+            !selector.matches_with(|key| object.metadata.labels.as_ref()?.get(key).map(String::as_str))
+        });
+        content
+    }
+
+    fn cached(&self, namespace: &str) -> Cached {
+        let mut caches = self.caches.lock();
+        let Some(cache) = caches.get_mut(namespace) else { return Cached::default() };
+        let mut wanted = BTreeMap::new();
+        for workload in
+            cache.workloads.values().filter(|it| self.settings.unannotated || it.policy.is_stated())
+        {
+            let used = Vec::from_iter(workload.uses.iter().flatten().map(|it| it.input()));
+            let others =
+                (workload.uses.is_none() || workload.policy.has_names()).then(|| cache.objects.keys());
+            let inputs = used.iter().chain(others.into_iter().flatten()).chain(cache.rotations.keys());
+            let chosen = inputs.filter(|it| self.choice(workload, it, None) != Choice::Excluded);
+            wanted.extend(chosen.map(|it| (it.clone(), cache.objects.get(it).cloned().flatten())));
+        }
+        let is_first = !std::mem::replace(&mut cache.has_had_round, true);
+        let record = is_first.then(|| cache.listed_record.take());
+        Cached {
+            workloads: cache.workloads.values().cloned().collect(),
+            wanted,
+            rotations: cache.rotations.clone(),
+            record,
+        }
+    }
+
+    /// `None` if the namespace is not selected, or has neither workloads nor a record.
+    pub(super) async fn observe(
+        &self,
+        store: &Store,
+        namespace: &str,
+    ) -> Result<Option<Observation>, ApiError> {
+        let Cached { workloads, wanted, rotations, record } = self.cached(namespace);
+        if !self.selects(namespace).await? {
+            return Ok(None);
+        }
+        let stored = match record {
+            Some(listed) => Stored::new(namespace, listed.as_deref())?,
+            None => store.load(namespace).await?,
+        };
+        if workloads.is_empty() && stored.version.is_none() {
+            return Ok(None);
+        }
+        let (mut observed, now) = (Observation::new(namespace, stored), self.options.clock.now().as_second());
+        observed.record.prune(|input| workloads.iter().any(|it| it.may_read(input)), now);
+        for (class, [old, new]) in &rotations {
+            note_rotation(&mut observed.record, class, [old, new], now);
+        }
+        let deleted = observed.record.inputs.keys().filter(|input| {
+            !wanted.contains_key(*input)
+                && workloads.iter().any(|it| self.choice(it, input, None) != Choice::Excluded)
+        });
+        for input in Vec::from_iter(deleted.cloned()) {
+            observed.record.note_absence(&input, false, now);
+        }
+        for (input, cached) in wanted {
+            let mut uses = workloads.iter().flat_map(|it| it.uses.iter().flatten());
+            let is_optional = uses.any(|it| it.is_of(input.kind, &input.name) && it.required().is_none());
+            self.note(&mut observed, input, cached, is_optional).await?;
+        }
+        let annotated = workloads.iter().flat_map(|it| Annotation::of(it).into_inputs());
+        let unfinished = BTreeSet::from_iter(observed.record.unfinished().cloned().chain(annotated));
+        observed.inventory =
+            self.inventory(namespace, &concerned(&workloads, &observed.record, &unfinished)).await?;
+        observed.complete(self.api.client(), &unfinished).await?;
+        Ok(Some(observed))
+    }
+
+    async fn note(
+        &self,
+        observed: &mut Observation,
+        input: Input,
+        cached: Option<Arc<Content>>,
+        is_optional: bool,
+    ) -> Result<(), ApiError> {
+        let now = self.options.clock.now().as_second();
+        let is_usable = |it: &Arc<Content>| match observed.record.inputs.contains_key(&input) {
+            true => observed.record.agrees(&input, it),
+            false => !observed.needs_history(&input, it, now),
+        };
+        if let Some(content) = cached.filter(is_usable) {
+            observed.note(&input, content, &[], now);
+        } else if let Some(object) = observed.read(self.api.client(), &input, is_optional, now).await? {
+            let (content, mut caches) = (Arc::new(self.content(&object)), self.caches.lock());
+            if let Some(slot) = caches.get_mut(&observed.namespace).and_then(|it| it.objects.get_mut(&input))
+            {
+                slot.get_or_insert_with(|| content.clone());
+            }
+            observed.contents.insert(input, content);
+        }
+        Ok(())
+    }
+
+    async fn selects(&self, namespace: &str) -> Result<bool, ApiError> {
+        let Some(selector) = &self.controls.namespace_selector else { return Ok(true) };
+        let found = self.api.get::<Object>(&NAMESPACES, &ObjectKey::new("", namespace)).await?;
+        Ok(found.is_some_and(|it| selector.matches_with(|key| it.metadata.labels[key].as_str())))
+    }
+
+    async fn inventory(&self, namespace: &str, workloads: &[&Controller]) -> Result<Inventory, ApiError> {
+        let clock = &*self.options.clock;
+        if workloads.is_empty() {
+            let mut empty = Inventory::default();
+            empty.now = clock.now();
+            return Ok(empty);
+        }
+        let used = Vec::from_iter(
+            kinds::CONTROLLERS.into_iter().filter(|kind| workloads.iter().any(|it| it.resource == *kind)),
+        );
+        // The name of a pod's ReplicaSet shows its Deployment, but not its Argo Rollout.
+        let owned: &[_] = if used.contains(&kinds::ROLLOUTS) {
+            &[kinds::PODS, kinds::REPLICA_SETS]
+        } else {
+            &[kinds::PODS]
+        };
+        let mut lists = Vec::new();
+        if FEW < workloads.len() || workloads.iter().any(|it| it.selector.is_empty()) {
+            lists.extend(used.iter().chain(owned).map(|kind| (*kind, None)));
+        } else {
+            for it in workloads {
+                lists.push((
+                    it.resource,
+                    Some(("fieldSelector", format!("metadata.name={}", it.object.name))),
+                ));
+                lists.extend(owned.iter().map(|kind| (*kind, Some(("labelSelector", it.selector.clone())))));
+            }
+        }
+        Inventory::read_lists(self.api.client(), clock, namespace, &lists, &InputKind::WITH_CLASSES).await
+    }
+
+    /// Only a change that the record shows makes a pod stale.
+    pub(super) fn select<'a>(&self, observed: &'a Observation) -> Snapshot<'a> {
+        let mut snapshot = observed.snapshot();
+        for member in &mut snapshot.members {
+            for input in observed.record.inputs.keys() {
+                let choice =
+                    self.choice(member.controller, input, observed.contents.get(input).map(|it| it.marks));
+                // Workloads are annotated for Reloader because they do not read their files again.
+                let rereads_files = choice == Choice::Unstated && !self.options.files_read_once;
+                if choice != Choice::Excluded && observed.contents.contains_key(input) {
+                    member.select(input, |it| it.lacks() && !(it.is_updated && rereads_files));
+                }
+            }
+        }
+        snapshot
+    }
+}
+
+/// A mount from before the last change on record only catches up.
+fn note_rotation(record: &mut Record, class: &Input, [old, new]: [&Content; 2], now: i64) {
+    if record.inputs.get(class).is_none_or(|it| it.keys.is_empty()) {
+        record.inputs.remove(class);
+        record.note(class, old, now);
+    }
+    if record.inputs.get(class).is_some_and(|it| it.last_change() <= old.written) {
+        record.note(class, new, now);
+    }
+}
+
+/// The workloads that read an `unfinished` object or have an attempt, and those that share any object with them. Each
+/// can fail on a value that a restart would deliver, or show that it works.
+fn concerned<'a>(
+    workloads: &'a [Arc<Controller>],
+    record: &Record,
+    unfinished: &BTreeSet<Input>,
+) -> Vec<&'a Controller> {
+    let is_involved = |it: &&Controller| {
+        unfinished.iter().any(|input| it.may_read(input))
+            || Annotation::of(it).names_inputs()
+            || record.attempts.iter().any(|attempt| attempt.is_of(&it.object.to_string()))
+    };
+    let all = || workloads.iter().map(|it| &**it);
+    let uses = all().filter(is_involved).flat_map(|it| it.uses.iter().flatten());
+    let delivered = BTreeSet::from_iter(uses.filter(|it| it.is_read_by_container()).map(|it| it.input()));
+    all().filter(|it| is_involved(it) || delivered.iter().any(|input| it.may_read(input))).collect()
+}

@@ -1,0 +1,255 @@
+//! The restart controller's watches, and the work that their events cause.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::kinds;
+use coffer_inventory::object::{Object, items, members, string};
+use coffer_inventory::secret::Secret;
+use coffer_inventory::watch::{self, Phase, Watch};
+use coffer_inventory::workload::Controller;
+use coffer_inventory::workload::reloader::Choice;
+use coffer_runtime::api::Resource;
+use coffer_runtime::informer::Change;
+use futures::future::{BoxFuture, join_all};
+use kube::api::DynamicObject;
+use parking_lot::Mutex;
+use serde_json::Value as Json;
+use tokio_util::sync::CancellationToken;
+
+use super::Restarter;
+use crate::annotation::Annotation;
+use crate::content::Content;
+use crate::store::RECORD;
+
+/// The events of a workload are collected for this time.
+const WAKE: Duration = Duration::from_secs(1);
+
+/// What the watches know about one namespace.
+#[derive(Default)]
+pub(super) struct Cache {
+    /// By `KIND/NAME`. One that is never restarted can still be the first to get a value.
+    pub(super) workloads: BTreeMap<String, Arc<Controller>>,
+    /// An object has no content here until a workload asks to be restarted for it.
+    pub(super) objects: BTreeMap<Input, Option<Arc<Content>>>,
+    /// The last rotation of each SecretProviderClass: the versions in one mount before and after.
+    pub(super) rotations: BTreeMap<Input, [Arc<Content>; 2]>,
+    /// The record in the first list, which saves the first round a request.
+    pub(super) listed_record: Option<Box<Secret>>,
+    pub(super) has_had_round: bool,
+}
+
+/// The versions that the CSI driver has mounted in one pod.
+struct Mount {
+    class: Input,
+    uid: Option<String>,
+    versions: Arc<Content>,
+}
+
+/// Never ends. Inputs are listed after the workloads, so that it is known whom each one concerns.
+pub(super) async fn run(restarter: &Restarter) {
+    let (kinds, listed) = (restarter.kinds(), kinds::CONTROLLERS.map(|_| CancellationToken::new()));
+    let workloads =
+        kinds::CONTROLLERS.into_iter().zip(&listed).map(|(it, listed)| restarter.watch_workloads(it, listed));
+    let inputs = async {
+        join_all(listed.iter().map(CancellationToken::cancelled)).await;
+        let listed = Vec::from_iter(kinds.iter().map(|_| CancellationToken::new()));
+        let watches = Vec::from_iter(kinds.iter().zip(&listed).map(|(kind, listed)| match kind {
+            InputKind::ProviderClass => restarter.watch_mounts(listed),
+            _ => restarter.watch_inputs(*kind, listed),
+        }));
+        tokio::join!(join_all(watches), async {
+            join_all(listed.iter().map(CancellationToken::cancelled)).await;
+            restarter.listed.cancel();
+        });
+    };
+    tokio::join!(join_all(workloads), inputs);
+}
+
+impl Restarter {
+    fn watch(&self, resource: Resource) -> Watch<'_> {
+        Watch {
+            client: self.api.client(),
+            clock: &*self.options.clock,
+            namespace: &self.settings.namespace,
+            resource,
+            outages: if resource == kinds::ROLLOUTS { &self.rollout_outages } else { &self.watch_outages },
+            // The roles of earlier releases cannot watch workloads.
+            may_poll: kinds::CONTROLLERS.contains(&resource),
+        }
+    }
+
+    /// Exports each new phase of a watch, and cancels `listed` once the controller need not wait for its first list.
+    fn reporter(&self, resource: Resource, listed: &CancellationToken) -> impl Fn(Phase) {
+        let last = Mutex::new(Phase::Listing);
+        self.notices.watch(resource.plural, Phase::Listing);
+        move |phase| {
+            if std::mem::replace(&mut *last.lock(), phase) == phase {
+                return;
+            }
+            if phase.is_complete() && !listed.is_cancelled() {
+                tracing::info!(resource = resource.plural, state = phase.name(), "restarts are watching");
+            }
+            let is_optional = [kinds::ROLLOUTS, kinds::CSI_POD_STATUSES, *InputKind::ConfigMap.resource()]
+                .contains(&resource);
+            if phase.is_complete() || (is_optional && phase != Phase::Listing) {
+                listed.cancel();
+            }
+            let name = resource.plural;
+            // Argo CD alone serves the group, and then a role without Rollouts looks the same.
+            let is_expected = resource == kinds::ROLLOUTS && phase == Phase::Forbidden;
+            self.notices.watch(name, if is_expected { Phase::NotInstalled } else { phase });
+        }
+    }
+
+    /// Calls `edit` unless the namespace is ignored.
+    fn cache(&self, namespace: &str, edit: impl FnOnce(&mut Cache)) {
+        if !self.controls.ignored_namespaces.contains(namespace) {
+            let mut caches = self.caches.lock();
+            let cache = caches.entry(namespace.to_owned()).or_default();
+            edit(cache);
+            if cache.workloads.is_empty() && cache.objects.is_empty() && cache.listed_record.is_none() {
+                caches.remove(namespace);
+            }
+        }
+    }
+
+    /// Whether a workload may be restarted for `input`.
+    fn is_wanted(&self, cache: &Cache, input: &Input) -> bool {
+        cache.workloads.values().any(|it| self.choice(it, input, None) != Choice::Excluded)
+    }
+
+    fn watch_workloads<'a>(&'a self, resource: Resource, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        let reduce =
+            move |it: DynamicObject| Controller::new(resource, &Object::from(it), &InputKind::WITH_CLASSES);
+        let changed = move |Change { key, old, new }: Change<'_, Controller>| {
+            let inputs = |it: &Controller| Vec::from_iter(it.uses.iter().flatten().map(|it| it.input()));
+            let is_same = old
+                .as_ref()
+                .zip(new.as_ref())
+                .is_some_and(|(old, new)| old.policy.is_same(&new.policy) && inputs(old) == inputs(new));
+            let is_restarting = new.as_ref().is_some_and(|it| Annotation::of(it).names_inputs());
+            let may_ask = old.iter().chain(&new).any(|it| self.settings.unannotated || it.policy.is_stated());
+            let is_news =
+                is_restarting || (may_ask && !is_same) || self.due.lock().contains_key(&key.namespace);
+            let name = format!("{}/{}", kinds::owner_kind(&resource), key.name);
+            self.cache(&key.namespace, |cache| {
+                if let Some(new) = new {
+                    cache.workloads.insert(name, new);
+                } else {
+                    cache.workloads.remove(&name);
+                    self.notices.forget_workload(&key.namespace, &name);
+                }
+                if is_news {
+                    self.schedule(&key.namespace, WAKE);
+                }
+            });
+        };
+        Box::pin(self.watch(resource).run(
+            move |it| watch::kept(it, reduce),
+            changed,
+            self.reporter(resource, listed),
+        ))
+    }
+
+    fn watch_inputs<'a>(&'a self, kind: InputKind, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        let reduce = move |object: DynamicObject| {
+            let input = Input::new(kind, object.metadata.name.clone()?);
+            let (namespace, mut content) = (object.metadata.namespace.clone()?, None);
+            self.cache(&namespace, |cache| {
+                if !is_record(&input) {
+                    content =
+                        self.is_wanted(cache, &input).then(|| Arc::new(self.content(&decode(kind, object))));
+                } else if !cache.has_had_round {
+                    cache.listed_record = Some(Box::new(decode(kind, object)));
+                }
+            });
+            content
+        };
+        let changed = move |Change { key, new, .. }: Change<'_, Option<Arc<Content>>>| {
+            let (input, new) = (Input::new(kind, &key.name), new.as_deref().cloned());
+            self.cache(&key.namespace, |cache| {
+                if is_record(&input) {
+                    // A command may have ended a halt.
+                    let is_waiting = self.due.lock().contains_key(&key.namespace);
+                    cache.listed_record.take_if(|_| new.is_none());
+                    if is_waiting || new.is_none() || !cache.has_had_round {
+                        self.schedule(&key.namespace, super::RETRY);
+                    }
+                    return;
+                }
+                let old = match &new {
+                    Some(new) => cache.objects.insert(input.clone(), new.clone()),
+                    None => cache.objects.remove(&input),
+                };
+                let is_same = old.flatten().zip(new.flatten()).is_some_and(|(old, new)| !old.differs(&new));
+                if !is_same && self.is_wanted(cache, &input) {
+                    self.schedule(&key.namespace, Duration::ZERO);
+                }
+            });
+        };
+        let resource = *kind.resource();
+        Box::pin(self.watch(resource).run(
+            move |it| watch::kept(it, reduce),
+            changed,
+            self.reporter(resource, listed),
+        ))
+    }
+
+    fn watch_mounts<'a>(&'a self, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        let changed = |Change { key, old, new }: Change<'_, Mount>| {
+            let Some((old, new)) = old.zip(new).filter(|(old, new)| old.uid == new.uid) else { return };
+            self.cache(&key.namespace, |cache| {
+                // The driver updates each pod at another time, and a mount from before the last rotation only catches up.
+                let catches_up = cache
+                    .rotations
+                    .get(&new.class)
+                    .is_some_and(|[_, last]| old.versions.written < last.written);
+                let has_changed = !old.versions.entries.is_empty() && old.versions.differs(&new.versions);
+                if has_changed && !catches_up && self.is_wanted(cache, &new.class) {
+                    cache.rotations.insert(new.class.clone(), [old.versions.clone(), new.versions.clone()]);
+                    self.schedule(&key.namespace, Duration::ZERO);
+                }
+            });
+        };
+        Box::pin(self.watch(kinds::CSI_POD_STATUSES).run(
+            |it| watch::kept(it, mount),
+            changed,
+            self.reporter(kinds::CSI_POD_STATUSES, listed),
+        ))
+    }
+}
+
+fn is_record(input: &Input) -> bool {
+    input.kind == InputKind::Secret && input.name == RECORD
+}
+
+fn decode(kind: InputKind, DynamicObject { metadata, data, .. }: DynamicObject) -> Secret {
+    let (texts, encoded) = if kind == InputKind::Secret {
+        (&Json::Null, &data["data"])
+    } else {
+        (&data["data"], &data["binaryData"])
+    };
+    let texts = members(texts).map(|(key, it)| (key, string(it).as_bytes().to_vec()));
+    let encoded =
+        members(encoded).map(|(key, it)| (key, BASE64_STANDARD.decode(string(it)).unwrap_or_default()));
+    let values = texts.chain(encoded).map(|(key, value)| (key.clone(), value.into())).collect();
+    Secret {
+        kind,
+        secret_type: string(&data["type"]).to_owned(),
+        immutable: data["immutable"].as_bool(),
+        ..Secret::of(metadata, values)
+    }
+}
+
+fn mount(DynamicObject { metadata, data, .. }: DynamicObject) -> Mount {
+    let (status, uid) = (&data["status"], metadata.uid.clone());
+    let class = Input::new(InputKind::ProviderClass, string(&status["secretProviderClassName"]));
+    let versions = items(&status["objects"])
+        .iter()
+        .map(|it| (string(&it["id"]).to_owned(), string(&it["version"]).to_owned().into()));
+    Mount { versions: Arc::new(Content::of(&class, &Secret::of(metadata, versions.collect()))), class, uid }
+}

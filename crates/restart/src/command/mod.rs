@@ -1,0 +1,434 @@
+//! A rollout that somebody asks for. It repeats rounds until nothing is left for it to do.
+
+mod tally;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::consumers::Evaluator;
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::list::{self, SearchResult};
+use coffer_inventory::object::{Object, filled};
+use coffer_inventory::secret::Subject;
+use coffer_inventory::target::Target;
+use coffer_inventory::verdict::Verdict;
+use coffer_inventory::{kinds, text};
+use coffer_lang::label_selector::LabelSelector;
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_types::time::Timestamp;
+use futures::future::BoxFuture;
+use kube::{Client, Error};
+use serde::Serialize;
+
+use self::tally::{Findings, Tally};
+use crate::annotation::Annotation;
+use crate::content::Content;
+use crate::decide::{Plan, Policy};
+use crate::engine::Engine;
+use crate::observe::{Observation, Snapshot};
+use crate::options::{Options, PROBATION};
+use crate::report::Report;
+use crate::store::Store;
+use crate::unverified;
+
+/// The shortest pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The rounds after the end of a rollout that repeat a failed write.
+const REWRITES: u32 = 3;
+/// The time for which requests may fail, or a disruption budget may refuse, before the rollout ends.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+/// What [`roll`] restarts, and how.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Request {
+    /// The namespace, or "" for all.
+    pub namespace: String,
+    /// The Secrets and ConfigMaps. With `None`, every Secret that a selected workload uses.
+    pub inputs: Option<Vec<Input>>,
+    /// The ExternalSecrets that were named for them. Each that is not ready is a problem.
+    pub external_secrets: Vec<String>,
+    /// Selects workloads by their labels.
+    pub selector: Option<LabelSelector>,
+    /// The workloads to leave alone. Each has to exist, or to have left a failure on record.
+    pub excluded: Vec<Target>,
+    /// Whether pods are evicted where their controller does not replace them.
+    pub evict: bool,
+    /// The workloads that may roll at once, or 0 for all.
+    pub max_parallel: usize,
+    /// How long the first pod with a new value has to stay ready.
+    pub probation: Duration,
+    /// Whether the last restarts are awaited too.
+    pub wait: bool,
+    /// The limit of the whole rollout. Each workload has its own deadline in any case.
+    pub timeout: Option<Duration>,
+    /// Whether nothing is written.
+    pub dry_run: bool,
+    /// With an earlier time, it continues that request, and repeats no restart that was reverted since.
+    pub asked_at: Option<Timestamp>,
+    /// Whether a workload outside its restart window is left for a later rollout.
+    pub keeps_windows: bool,
+}
+
+impl Default for Request {
+    fn default() -> Self {
+        Self {
+            namespace: String::new(),
+            inputs: Some(Vec::new()),
+            external_secrets: Vec::new(),
+            selector: None,
+            excluded: Vec::new(),
+            evict: false,
+            max_parallel: 1,
+            probation: PROBATION,
+            wait: false,
+            timeout: None,
+            dry_run: false,
+            asked_at: None,
+            keeps_windows: false,
+        }
+    }
+}
+
+/// The result of [`roll`].
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Reports {
+    /// The worst verdict of `items`.
+    pub verdict: Verdict,
+    /// One for each namespace, by name. A problem that prevented the rollout has the request's namespace.
+    pub items: Vec<Report>,
+    /// Whether a workload has not worked with a value. A refused write or a wrong image is no such failure.
+    #[serde(skip)]
+    pub has_failed: bool,
+    /// The workloads whose failure has kept others from their restart. In one namespace, they can be excluded.
+    #[serde(skip)]
+    pub culprits: Vec<Target>,
+    /// Describes the first workload that is blocked or halted. A closed restart window does not count.
+    #[serde(skip)]
+    pub hindrance: Option<String>,
+    /// What the caller should know, although it does not affect the verdict.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
+}
+
+impl Reports {
+    fn new(items: Vec<Report>) -> Self {
+        let verdict = items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current);
+        Self {
+            verdict,
+            items,
+            has_failed: false,
+            culprits: Vec::new(),
+            hindrance: None,
+            warnings: Vec::new(),
+        }
+    }
+
+    fn refusal(namespace: &str, problem: String) -> Self {
+        Self::new(vec![Report::new(namespace, Vec::new(), vec![problem])])
+    }
+}
+
+/// Restarts the workloads that hold a stale key. While it waits, `progress` receives a line for each step.
+///
+/// # Errors
+/// If the first request for a Secret or ConfigMap fails. Nothing has been restarted then.
+pub fn roll<'a>(
+    client: &'a Client,
+    request: &'a Request,
+    options: &'a Options,
+    progress: &'a mut (dyn FnMut(&str) + Send),
+) -> BoxFuture<'a, Result<Reports, Error>> {
+    Box::pin(async move {
+        let command = Command { client, request, options };
+        match command.scope().await {
+            Ok((scope, absent)) => command.run(scope, &absent, progress).await,
+            Err(problem) => Ok(Reports::refusal(&request.namespace, problem)),
+        }
+    })
+}
+
+struct Command<'a> {
+    client: &'a Client,
+    request: &'a Request,
+    options: &'a Options,
+}
+
+/// The inputs of each namespace.
+type Scope = BTreeMap<String, BTreeSet<Input>>;
+
+/// One namespace in one round.
+struct Evidence {
+    observed: Observation,
+    /// The objects that the command names.
+    subjects: Vec<(Input, Subject)>,
+    /// Describes the named ExternalSecrets that are not ready.
+    unsynced: Vec<String>,
+}
+
+impl Command<'_> {
+    fn selects(&self, inventory: &Inventory, workload: &ObjectRef) -> bool {
+        let labels = inventory.controllers.get(workload).map(|it| &it.labels);
+        let matches = |it: &LabelSelector| {
+            labels.is_some_and(|labels| it.matches_with(|key| labels.get(key).map(String::as_str)))
+        };
+        self.request.selector.as_ref().is_none_or(matches) && !self.excludes(workload)
+    }
+
+    fn excludes(&self, workload: &ObjectRef) -> bool {
+        self.request.excluded.iter().any(|it| it.is(workload))
+    }
+
+    /// With the excluded workloads that do not exist.
+    async fn scope(&self) -> Result<(Scope, Vec<&Target>), String> {
+        let Request { namespace, inputs, excluded, selector, .. } = self.request;
+        let named = inputs.as_ref().filter(|_| !namespace.is_empty());
+        let named = named.map(|inputs| Scope::from([(namespace.clone(), inputs.iter().cloned().collect())]));
+        if let Some(scope) = named.as_ref().filter(|_| excluded.is_empty() && selector.is_none()) {
+            return Ok((scope.clone(), Vec::new()));
+        }
+        let inventory = inventory(self.client, self.options, namespace).await;
+        complete(&inventory)?;
+        let workloads = || inventory.controllers.keys().chain(inventory.pods.iter().map(|pod| &pod.workload));
+        let absent =
+            Vec::from_iter(excluded.iter().filter(|it| !workloads().any(|workload| it.is(workload))));
+        if selector.is_some() && !workloads().any(|it| self.selects(&inventory, it)) {
+            return Err(
+                "the selector matches no workload; it applies to a workload's own labels, not its pods'"
+                    .to_owned(),
+            );
+        }
+        let mut scope = Scope::new();
+        for pod in
+            inventory.pods.iter().filter(|pod| !pod.finished && self.selects(&inventory, &pod.workload))
+        {
+            let wanted =
+                |it: &Input| inputs.as_ref().map_or(it.kind == InputKind::Secret, |all| all.contains(it));
+            for input in pod.uses.iter().map(|usage| usage.input()).filter(wanted) {
+                scope.entry(pod.namespace.clone()).or_default().insert(input);
+            }
+        }
+        match inputs.iter().flatten().find(|it| !scope.values().any(|used| used.contains(it))) {
+            Some(unused) if named.is_none() => Err(format!("no pod uses {unused}, so nothing was restarted")),
+            _ => Ok((named.unwrap_or(scope), absent)),
+        }
+    }
+
+    fn policy(&self) -> Policy {
+        let request = self.request;
+        Policy {
+            excluded: request.excluded.clone(),
+            keeps_windows: request.keeps_windows,
+            awaits_all: request.wait && request.inputs.is_some(),
+            is_rotation: self.options.is_rotation,
+            is_dry_run: request.dry_run,
+            evict: request.evict,
+            max_parallel: request.max_parallel,
+            probation: request.probation,
+            ..Policy::default()
+        }
+    }
+
+    async fn run(
+        &self,
+        mut scope: Scope,
+        absent: &[&Target],
+        progress: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<Reports, Error> {
+        let (request, clock) = (self.request, &self.options.clock);
+        let mut engine = Engine::new(Api::new(self.client.clone()), clock.clone(), self.policy());
+        let (begun, first) = (clock.monotonic(), self.gather(&engine.store, &scope).await?);
+        if let Some(refusal) = self.refusal(&first, absent) {
+            return Ok(refusal);
+        }
+        let now = first.iter().map(|it| it.observed.inventory.now).min().unwrap_or_default();
+        engine.policy.asked_at = Some(request.asked_at.unwrap_or(now).as_second());
+        let (mut tally, mut evidence) = (Tally::new(request, self.options), Ok(first));
+        let (mut round_began, mut unhindered, mut rewrites) = (begun, begun, 0);
+        let why = loop {
+            let result = match evidence {
+                Ok(evidence) => self.round(&mut engine, &evidence, &mut tally).await,
+                Err(error) => Err(error),
+            };
+            if let Ok(is_unfinished) = result
+                && (request.dry_run || !tally.continues())
+            {
+                if !is_unfinished || rewrites == REWRITES {
+                    return Ok(tally.finish(None, progress));
+                }
+                rewrites += 1;
+            }
+            let is_idle =
+                |namespace: &str| engine.plans.get(namespace).is_some_and(|it| it.decisions.is_empty());
+            scope.retain(|it, _| !(result == Ok(false) && tally.is_done(it) && is_idle(it)));
+            tally.show(result.err(), progress);
+            let now = clock.monotonic();
+            if !tally.is_hindered() {
+                unhindered = now;
+            } else if PATIENCE <= now.saturating_sub(unhindered) {
+                break format!(
+                    "gave up after {} without progress",
+                    text::span(PATIENCE.as_secs().cast_signed())
+                );
+            }
+            let left = request
+                .timeout
+                .map_or(Duration::MAX, |limit| limit.saturating_sub(now.saturating_sub(begun)));
+            let pause = engine.plans.values().find_map(Plan::hurry).unwrap_or(PAUSE);
+            let next = async {
+                // A round lists pods, so a slow one is followed by a longer pause.
+                clock.sleep(pause.max(now.saturating_sub(round_began))).await;
+                round_began = clock.monotonic();
+                let all = self
+                    .gather(&engine.store, &scope)
+                    .await
+                    .map_err(|error| ApiError::from(error).message)?;
+                all.iter().try_for_each(|it| complete(&it.observed.inventory)).map(|()| all)
+            };
+            evidence = tokio::select! {
+                biased;
+                () = clock.sleep(left), if request.timeout.is_some() => break "the time ran out".to_owned(),
+                evidence = next => evidence,
+            };
+        };
+        Ok(tally.finish(scope.into_keys().next().map(|namespace| (namespace, why)), progress))
+    }
+
+    /// The report if the rollout cannot begin. An `absent` workload can be excluded only if it is on record.
+    fn refusal(&self, all: &[Evidence], absent: &[&Target]) -> Option<Reports> {
+        let mut recorded = Vec::new();
+        for Evidence { observed: Observation { namespace, record, inventory, .. }, .. } in all {
+            if let Err(problem) = complete(inventory) {
+                return Some(Reports::refusal(namespace, problem));
+            }
+            let imported =
+                inventory.controllers.values().flat_map(|it| Annotation::of(it).failures(namespace, record));
+            recorded.extend(imported.chain(record.attempts.clone()).map(|it| it.object(namespace)));
+        }
+        let unknown = absent.iter().find(|it| !recorded.iter().any(|workload| it.is(workload)))?;
+        let problem = format!("the excluded workload {unknown} does not exist, so nothing was restarted");
+        Some(Reports::refusal(&self.request.namespace, problem))
+    }
+
+    /// The inputs are read before the inventory, so that its time is later than their changes.
+    async fn gather(&self, store: &Store, scope: &Scope) -> Result<Vec<Evidence>, Error> {
+        let mut all = Vec::new();
+        for (namespace, inputs) in scope {
+            let mut observed = Observation::new(namespace, store.load(namespace).await?);
+            let (unsynced, mut subjects) = (self.unsynced(namespace).await?, Vec::new());
+            for input in inputs {
+                let key = ObjectKey::new(namespace, &input.name);
+                subjects.push((input.clone(), Subject::read_as(self.client, input.kind, key, None).await?));
+            }
+            observed.inventory = inventory(self.client, self.options, namespace).await;
+            let now = observed.inventory.now.as_second();
+            if observed.unlisted().next().is_none() {
+                let controllers = &observed.inventory.controllers;
+                observed.record.prune(
+                    |input| inputs.contains(input) || controllers.values().any(|it| it.may_read(input)),
+                    now,
+                );
+            }
+            for (input, Subject { secret, earlier, timeline, .. }) in &mut subjects {
+                if let (Some(secret), Some(timeline)) = (secret, timeline) {
+                    observed.note(input, Arc::new(Content::new(secret)), earlier, now);
+                    observed.record.date(secret, timeline);
+                }
+            }
+            observed.complete(self.client, inputs).await?;
+            all.push(Evidence { observed, subjects, unsynced });
+        }
+        Ok(all)
+    }
+
+    async fn unsynced(&self, namespace: &str) -> Result<Vec<String>, Error> {
+        let mut problems = Vec::new();
+        for name in &self.request.external_secrets {
+            let path = kinds::EXTERNAL_SECRETS.path(namespace, name, "");
+            let why = match list::get::<Object>(self.client, &path).await {
+                Ok(object) if object.condition("Ready")["status"] == "True" => continue,
+                Ok(object) => {
+                    let ready = object.condition("Ready");
+                    filled(&ready["message"])
+                        .or(filled(&ready["reason"]))
+                        .unwrap_or("never synced")
+                        .to_owned()
+                }
+                Err(Error::Api(status)) if status.code == 404 => "it was deleted".to_owned(),
+                Err(error) => return Err(error),
+            };
+            problems
+                .push(format!("ExternalSecret/{name} is not ready, so its Secret may be outdated: {why}"));
+        }
+        Ok(problems)
+    }
+
+    /// Returns whether a write has failed that another round should repeat.
+    async fn round(
+        &self,
+        engine: &mut Engine,
+        all: &[Evidence],
+        tally: &mut Tally<'_>,
+    ) -> Result<bool, String> {
+        let (mut snapshots, mut found, mut is_unfinished) = (Vec::new(), Vec::new(), false);
+        for evidence in all {
+            let (snapshot, findings) = self.survey(evidence).await;
+            snapshots.push(snapshot);
+            found.push(findings);
+        }
+        engine.introduce(&snapshots);
+        for (snapshot, findings) in snapshots.iter().zip(found) {
+            let round = engine
+                .advance(snapshot)
+                .await
+                .map_err(|it| format!("cannot save the restart record: {it}"))?;
+            is_unfinished |= round.is_unfinished;
+            tally.add(snapshot, findings, round, engine.store.refusal(&snapshot.observed.namespace));
+        }
+        Ok(is_unfinished)
+    }
+
+    /// Selects the workloads, and finds their stale pods as a trace does.
+    async fn survey<'e>(&self, evidence: &'e Evidence) -> (Snapshot<'e>, Findings<'e>) {
+        let Evidence { observed: observed @ Observation { inventory, .. }, subjects, unsynced } = evidence;
+        let (mut holders, mut problems) = (Vec::new(), unsynced.clone());
+        for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
+            let mut evaluator =
+                Evaluator::of(input.kind, inventory, self.options.for_consumers(), key, timeline.as_ref());
+            evaluator.unreadable = *unreadable;
+            if secret.is_none() && !evaluator.is_dispensable(&inventory.references_to(input.kind, key, None))
+            {
+                let why = if *unreadable { "cannot be read" } else { "does not exist" };
+                problems.push(format!("{} {key} {why}", input.kind.lowercase()));
+            }
+            evaluator.uses.retain(|(pod, _)| self.selects(inventory, &pod.workload));
+            holders.extend(evaluator.all(self.client, secret.as_ref()).await);
+        }
+        let mut snapshot = observed.snapshot();
+        for member in snapshot.members.iter_mut().filter(|it| self.selects(inventory, &it.controller.object))
+        {
+            let controller = member.controller;
+            let used =
+                subjects.iter().map(|it| &it.0).filter(|it| member.has_use_of(it) || controller.may_read(it));
+            member.triggers = used.cloned().collect();
+            holders.iter().filter(|it| it.pod.workload == controller.object).for_each(|it| member.add(it));
+            member.unverified = unverified::remaining(member, &holders);
+        }
+        (snapshot, Findings { holders, problems })
+    }
+}
+
+pub(crate) async fn inventory(client: &Client, options: &Options, namespace: &str) -> Inventory {
+    Inventory::with_classes().fill(client, &*options.clock, namespace, kinds::RESTARTABLE).await
+}
+
+/// A workload whose kind may not be listed is reported as such. Any other gap could hide a restart under way.
+pub(crate) fn complete(inventory: &Inventory) -> Result<(), String> {
+    let failed =
+        inventory.searched.iter().find(|it| it.result == SearchResult::Failed).map(|it| it.message.as_str());
+    inventory.failure(&kinds::PODS).or(failed).map_or(Ok(()), |why| Err(why.to_owned()))
+}

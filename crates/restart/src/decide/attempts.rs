@@ -1,0 +1,395 @@
+//! Opens, updates and ends attempts (invariants 2 and 6).
+//!
+//! | What is seen | The attempt |
+//! |---|---|
+//! | its workload works with a value | loses that value, and ends with the last |
+//! | a pod that has its values keeps failing | has failed |
+//! | its restart is held up by anything else | is stalled |
+//! | its workload is deleted, scaled to zero, reverted or restarted again | has failed if it was in trouble, and is otherwise abandoned |
+
+use std::collections::BTreeSet;
+
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::workload::{Method, Obstacle};
+
+use super::Facts;
+use crate::annotation::{Annotation, values_at};
+use crate::member::Member;
+use crate::mistakes::{Mistake, is_planted};
+use crate::onset::was_failing;
+use crate::progress::{self, Progress};
+use crate::reads::Read;
+use crate::record::{Attempt, MEMORY, Restart, State, Time, Value, Values, find_same};
+use crate::symptoms::{self, GRACE};
+
+/// Seconds that a process has between saving an attempt and patching its workload. After that, it has been killed.
+const PATCH_TIME: i64 = 15;
+/// The attempts without a present value that a record keeps.
+const MAX_EXPIRING: usize = 64;
+
+pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
+    let (mut attempts, members) = (facts.record.attempts.clone(), &facts.snapshot.members);
+    attempts.retain_mut(|it| it.state != State::Starting || confirm(facts, it));
+    members.iter().for_each(|member| import_failures(facts, member, &mut attempts));
+    for member in members {
+        adopt_restart(facts, member, &mut attempts);
+        note_deliveries(facts, member, &mut attempts);
+    }
+    copy_from_other_namespaces(facts, &mut attempts);
+    let lifted = Vec::from_iter(attempts.iter_mut().filter_map(|it| exclude(facts, it)));
+    attempts.splice(..0, lifted);
+    let mut restarted = BTreeSet::new();
+    for attempt in attempts.iter_mut().rev().filter(|it| it.state != State::Starting) {
+        let object = attempt.object(facts.namespace);
+        if attempt.namespace.is_none() && !facts.snapshot.observed.unlisted().any(|it| it == object.kind) {
+            let member = facts.snapshot.member(&attempt.workload).filter(|it| 0 < it.controller.wanted);
+            if member.is_none() || restarted.contains(&attempt.workload) {
+                end(attempt);
+            }
+            restarted.extend(attempt.restart.iter().map(|_| attempt.workload.clone()));
+            member.into_iter().for_each(|member| follow(facts, member, attempt));
+        }
+        // Only the failure of a restart in this namespace outweighs the success of another workload.
+        if attempt.is_unplanned || attempt.namespace.is_some() || attempt.state == State::Abandoned {
+            attempt.values.retain(|it| !facts.tried.contains(it));
+        }
+    }
+    expire(facts, &mut attempts);
+    attempts
+}
+
+/// An exclusion vouches only for the objects that the command names. If the attempt has values of others too, it
+/// keeps those, and the rest is returned as an attempt that holds nobody.
+fn exclude(facts: &Facts<'_>, attempt: &mut Attempt) -> Option<Attempt> {
+    let (members, object) = (&facts.snapshot.members, attempt.object(facts.namespace));
+    if attempt.is_ignored
+        || attempt.state == State::Starting
+        || !facts.policy.excluded.iter().any(|it| it.is(&object))
+    {
+        return None;
+    }
+    let is_named = |input: &Input| members.iter().any(|it| it.triggers.contains(input));
+    let wanted: Values = facts.lacked.iter().filter(|it| is_named(&it.input)).cloned().collect();
+    let is_wanted = |value: &Value| find_same(&wanted, value).is_some();
+    if !attempt.inputs().any(is_named) && !attempt.values.iter().any(is_wanted) {
+        return None;
+    }
+    // No command can name a SecretProviderClass.
+    let is_lifted =
+        |it: &Value| is_named(&it.input) || is_wanted(it) || it.input.kind == InputKind::ProviderClass;
+    let (values, kept): (Values, Values) = attempt.values.iter().cloned().partition(is_lifted);
+    if kept.is_empty() {
+        attempt.is_ignored = true;
+        return None;
+    }
+    attempt.values = kept;
+    (!values.is_empty()).then(|| Attempt { values, restart: None, is_ignored: true, ..attempt.clone() })
+}
+
+/// The attempt of a restart for `inputs` that begins now.
+pub(super) fn open(
+    facts: &Facts<'_>,
+    member: &Member<'_>,
+    method: Method,
+    inputs: &BTreeSet<Input>,
+    is_repair: bool,
+) -> Attempt {
+    let causes = || member.lacking().filter(|it| inputs.contains(it.input));
+    let is_known = causes().any(Read::lacks);
+    let mut values = &member.lacked() - &facts.tried;
+    values.extend(causes().filter(|it| it.lacks() || !is_known).flat_map(Read::lacked));
+    let wanted = (method == Method::Eviction).then_some(member.controller.wanted);
+    Attempt {
+        workload: member.name.clone(),
+        started: facts.now,
+        state: State::Starting,
+        implied: implied(member, &values),
+        values,
+        restart: Some(Restart { method, resumed: None, wanted, inputs: inputs.clone() }),
+        is_ignored: !is_repair
+            && (was_broken(member, inputs)
+                || inputs.iter().any(|it| facts.record.was_broken(it, &member.name))),
+        ..Attempt::default()
+    }
+}
+
+/// Whether its newest pods were failing before the change, so that the next ones will too.
+fn was_broken(member: &Member<'_>, inputs: &BTreeSet<Input>) -> bool {
+    let changed = member.lacking().filter(|it| inputs.contains(it.input)).map(|it| it.present.since).max();
+    let newest = member.live().map(|pod| pod.created).max();
+    changed.is_some_and(|changed| {
+        let mut pods = member.live().filter(|pod| Some(pod.created) == newest);
+        pods.all(|pod| symptoms::trouble(pod, member.now).is_some() && was_failing(pod, changed, member.now))
+    })
+}
+
+fn implied(member: &Member<'_>, values: &Values) -> BTreeSet<Input> {
+    let is_received = |value: &Value| member.reads.iter().any(|it| it.is_received && it.is_of(value));
+    values.iter().filter(|it| !is_received(it)).map(|it| it.input.clone()).collect()
+}
+
+/// Only the first workload that gets a value serves the probation.
+pub(super) fn progress<'a>(
+    facts: &Facts<'_>,
+    member: &Member<'a>,
+    attempt: &Attempt,
+) -> Option<Progress<'a>> {
+    let is_first = attempt.values.is_empty() || !attempt.values.is_subset(&facts.tried);
+    let restart = attempt.restart.as_ref()?;
+    let probation = (is_first && !facts.is_cut_over(&restart.inputs) && !is_planted(Mistake::NoProbation))
+        .then_some(facts.policy.probation);
+    Some(progress::of(member, attempt.started, restart, probation, facts.policy.evict))
+}
+
+/// Returns whether the workload has been patched, or may still be.
+fn confirm(facts: &Facts<'_>, attempt: &mut Attempt) -> bool {
+    let controller = facts.snapshot.member(&attempt.workload).map(|it| it.controller);
+    let patched =
+        controller.and_then(|it| it.restarted_at.max(Annotation::of(it).attempt.map(|it| it.started)));
+    if Some(attempt.started) <= patched {
+        attempt.state = State::Running;
+    }
+    attempt.state == State::Running || facts.now < attempt.started + PATCH_TIME
+}
+
+fn is_same(one: &Attempt, other: &Attempt) -> bool {
+    (&one.namespace, &one.workload, one.started) == (&other.namespace, &other.workload, other.started)
+}
+
+fn import_failures(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
+    for failure in Annotation::of(member.controller).failures(facts.namespace, facts.record) {
+        match attempts.iter_mut().find(|it| is_same(it, &failure) && it.state == failure.state) {
+            Some(known) => known.values.extend(failure.values),
+            None => attempts.insert(0, failure),
+        }
+    }
+}
+
+/// Follows a restart that is not on record: one in the workload's annotation, or a `kubectl rollout restart`.
+fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
+    let controller = member.controller;
+    let own = attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
+    let annotated = Annotation::of(controller).attempt.map(|it| (it.started, it.restart));
+    let is_effective = controller.obstacle.is_none_or(|it| it == Obstacle::Degraded);
+    let by_hand = controller.restarted_at.filter(|_| is_effective).and_then(|started| {
+        let causes =
+            member.lacking().filter(|it| member.stale.contains(it.input) && it.present.since < started);
+        let inputs = causes.map(|it| it.input).chain(own.into_iter().flat_map(Attempt::inputs));
+        let restart = Restart {
+            method: controller.method,
+            resumed: None,
+            wanted: None,
+            inputs: inputs.cloned().collect(),
+        };
+        (!restart.inputs.is_empty()).then_some((started, restart))
+    });
+    let known = facts.record.attempts.iter().filter(|it| it.is_of(&member.name) && !it.is_unplanned);
+    let known = known.map(|it| it.started).max();
+    let found = by_hand.into_iter().chain(annotated).filter(|it| known < Some(it.0) && it.0 <= facts.now);
+    let Some((started, restart)) = found.max_by_key(|it| it.0) else { return };
+    let mut values: Values =
+        restart.inputs.iter().flat_map(|it| values_at(facts.record, it, started)).collect();
+    values.retain(|value| {
+        (member.reads.is_empty() || member.reads.iter().any(|it| it.is_of(value)))
+            && (facts.lacked.contains(value) || !facts.tried.contains(value))
+    });
+    let (workload, implied) = (member.name.clone(), implied(member, &values));
+    attempts.push(Attempt {
+        workload,
+        started,
+        values,
+        implied,
+        restart: Some(restart),
+        ..Attempt::default()
+    });
+}
+
+/// Notes the untried values that have reached its pods without being part of an attempt.
+fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
+    let own = || attempts.iter().filter(|it| it.is_of(&member.name) && it.state != State::Abandoned);
+    let troubled = Vec::from_iter(own().filter(|it| it.trouble.is_some() && member.trouble(it).is_some()));
+    let (mut values, mut started) = (Values::new(), facts.now);
+    for read in member.reads.iter().filter(|it| it.is_received) {
+        if symptoms::unproven(read.pod, facts.policy.probation, facts.now).is_none() {
+            continue;
+        }
+        // A pod that was failing already says nothing about a value, unless that may be the correction.
+        let is_excused = match troubled.is_empty() {
+            _ if facts.record.was_broken(read.input, &member.name) => true,
+            true => {
+                read.pod.created < read.present.since
+                    && read.pod.health.has_images()
+                    && was_failing(read.pod, read.present.since, facts.now)
+            }
+            false => troubled.iter().all(|it| it.is_ignored || !it.concerns(read.input)),
+        };
+        let is_awaited = facts.policy.awaits_all && member.triggers.contains(read.input);
+        for value in
+            read.present_values().filter(|it| !is_excused && read.may_have(it) && !facts.tried.contains(it))
+        {
+            if (is_awaited || find_same(&facts.lacked, &value).is_some())
+                && own().all(|it| !it.values.contains(&value))
+            {
+                started = started.min(read.at.max(read.present.since + 1));
+                values.insert(value);
+            }
+        }
+    }
+    if !values.is_empty() {
+        attempts.push(Attempt {
+            workload: member.name.clone(),
+            started,
+            values,
+            is_unplanned: true,
+            ..Attempt::default()
+        });
+    }
+}
+
+/// Each record has its own key, so a copy has those of this namespace's values that the original has.
+fn copy_from_other_namespaces(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
+    for other in &facts.context.others {
+        attempts.retain(|it| it.is_ignored || it.namespace.as_ref() != Some(&other.namespace));
+        for original in other.record.attempts.iter().filter(|it| it.namespace.is_none() && !it.is_ignored) {
+            let is_shared = |value: &&Value| {
+                let theirs = facts.digests.get(value).map(|it| other.record.key.fingerprint(it));
+                original.values.iter().any(|it| Some(it.fingerprint) == theirs)
+            };
+            let mut copy = Attempt {
+                workload: original.workload.clone(),
+                namespace: Some(other.namespace.clone()),
+                started: original.started,
+                state: original.state,
+                values: facts.lacked.difference(&facts.tried).filter(is_shared).cloned().collect(),
+                trouble: original.trouble.as_ref().map(|_| "its pods did not work".to_owned()),
+                ..Attempt::default()
+            };
+            for lifted in attempts.iter().filter(|it| it.is_ignored) {
+                if is_same(lifted, &copy) {
+                    copy.values.retain(|it| find_same(&lifted.values, it).is_none());
+                }
+            }
+            if !copy.values.is_empty() {
+                attempts.push(copy);
+            }
+        }
+    }
+}
+
+/// Nothing delivers its values any more. Whoever ended an attempt in trouble may have seen it fail.
+fn end(attempt: &mut Attempt) {
+    if attempt.trouble.is_none()
+        && (attempt.is_unplanned && attempt.state == State::Running || attempt.state == State::Stalled)
+    {
+        attempt.values.clear();
+    }
+    attempt.restart = None;
+    attempt.state = if attempt.trouble.is_some() { State::Failed } else { State::Abandoned };
+}
+
+/// Those of its values that `reads` show the workload to have.
+fn received<'r>(attempt: &Attempt, reads: impl Iterator<Item = &'r Read<'r>>) -> Values {
+    let reads = reads.filter(|it| it.is_received || attempt.implied.contains(it.input));
+    reads.flat_map(|read| attempt.values.iter().filter(|it| read.may_have(it))).cloned().collect()
+}
+
+fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
+    let (trouble, started, now) = (member.trouble(attempt), attempt.started, facts.now);
+    if attempt.state == State::Failed && is_planted(Mistake::NoRecovery) {
+        return;
+    }
+    // No round has seen the end of this restart, and a crash so much later says nothing about its values.
+    if attempt.trouble.is_none() && started + MEMORY < now && member.live().all(|pod| started <= pod.created)
+    {
+        attempt.values.clear();
+        return end(attempt);
+    }
+    let is_proof = |read: &&Read<'_>| trouble.is_none() && (attempt.is_unplanned || started <= read.at);
+    let proven = received(attempt, member.working(facts.policy.probation).filter(is_proof));
+    match (progress(facts, member, attempt), trouble) {
+        (Some(progress), trouble) => {
+            if !proven.is_empty() && proven == attempt.values {
+                (attempt.state, attempt.trouble) = (State::Running, None);
+            }
+            follow_restart(facts, member, attempt, progress, trouble.map(|it| it.1));
+        }
+        (None, Some((pod, symptom))) if attempt.state == State::Running => {
+            // Drains and autoscalers often remove a pod that is merely slow, so that is no trouble yet.
+            let crashes = pod.health.has_failed(now);
+            if pod.health.is_down()
+                && started + if crashes { GRACE } else { member.controller.deadline } <= now
+            {
+                attempt.state = State::Failed;
+            }
+            if crashes || attempt.state == State::Failed {
+                attempt.trouble.get_or_insert(symptom);
+            }
+        }
+        (None, _) if member.trying(attempt).is_empty() => end(attempt),
+        (None, _) => {}
+    }
+    // A running restart keeps its values, because its later pods can still fail on them.
+    if attempt.restart.is_none() || attempt.state != State::Running {
+        attempt.values.retain(|it| !proven.contains(it));
+    }
+}
+
+fn follow_restart(
+    facts: &Facts<'_>,
+    member: &Member<'_>,
+    attempt: &mut Attempt,
+    progress: Progress<'_>,
+    mut trouble: Option<String>,
+) {
+    let (started, is_stalled) =
+        (attempt.started, progress::is_stalled(member, attempt, facts.policy.probation));
+    let Some(restart) = &mut attempt.restart else { return };
+    if restart.method == Method::Eviction && trouble.is_some() {
+        restart.wanted = restart.wanted.max(Some(member.controller.wanted));
+    } else if member.working(facts.policy.probation).any(|it| started <= it.pod.created) {
+        restart.wanted = None;
+    }
+    if let Progress::Failed(why) = &progress
+        && progress::has_lost_successor(member, started, restart)
+    {
+        trouble = Some(why.clone());
+    }
+    let is_troubled =
+        trouble.is_some() || is_planted(Mistake::BlamesTheValue) && matches!(progress, Progress::Failed(_));
+    attempt.trouble = attempt.trouble.take().or(trouble);
+    attempt.state = match progress {
+        Progress::Complete => {
+            attempt.values = &attempt.values - &received(attempt, member.reads.iter());
+            // A restart without effect stays on record, so that it is not repeated for ever.
+            let has_newer = member.reads.iter().any(|it| started <= it.present.since);
+            if member.stale.is_empty() || has_newer {
+                return end(attempt);
+            }
+            State::Stalled
+        }
+        Progress::Reverted if attempt.trouble.is_some() => State::Failed,
+        Progress::Reverted => State::Abandoned,
+        _ if attempt.state == State::Failed => State::Failed,
+        Progress::Failed(_) if is_troubled => State::Failed,
+        Progress::Rolling(..) if is_troubled || !is_stalled => State::Running,
+        Progress::Rolling(..) | Progress::Failed(_) => State::Stalled,
+    };
+}
+
+fn expire(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
+    attempts.retain(|it| it.restart.is_some() || !it.values.is_empty());
+    let versions = facts.record.inputs.values().flat_map(|it| it.keys.values()).filter_map(|it| it.last());
+    let (present, mut expiring) = (BTreeSet::from_iter(versions.flat_map(|it| &it.fingerprints)), 0);
+    for attempt in attempts.iter_mut().rev() {
+        let is_over =
+            attempt.restart.is_none() && attempt.values.iter().all(|it| !present.contains(&it.fingerprint));
+        expiring += usize::from(is_over);
+        let end = if MAX_EXPIRING < expiring {
+            Time(facts.now)
+        } else {
+            attempt.expires.unwrap_or(Time(facts.now + MEMORY))
+        };
+        attempt.expires = is_over.then_some(end);
+    }
+    attempts.retain(|it| it.expires.is_none_or(|end| facts.now < end.0));
+}

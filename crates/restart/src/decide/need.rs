@@ -1,0 +1,324 @@
+//! What one workload needs, without regard to the others (invariant 1).
+//!
+//! | Its last restart | Status |
+//! |---|---|
+//! | none, and a pod is trying a value that it got otherwise | rolling or failed |
+//! | none | due if a pod is stale, and otherwise idle |
+//! | rolling without trouble | rolling, so that no probation is interrupted, except by a cut-over |
+//! | in trouble, failed or stalled | due if there is a newer value, and otherwise as it is |
+//! | reverted | due for a newer value, a new command or evictions, and otherwise stuck |
+
+use std::collections::BTreeSet;
+
+use coffer_inventory::input::Input;
+use coffer_inventory::kinds::STATEFUL_SETS;
+use coffer_inventory::workload::{Method, ONLY_POD, Obstacle};
+
+use super::{Facts, attempts};
+use crate::advice;
+use crate::decision::{Decision, Hindrance, Rank, Status, Wait};
+use crate::member::Member;
+use crate::mistakes::{Mistake, is_planted};
+use crate::progress::{self, Progress};
+use crate::reads::Read;
+use crate::record::{Attempt, State, Values};
+use crate::symptoms::{self, START_UP, seconds};
+
+/// Seconds by which the time of a change may be ahead of the API server's.
+const MAX_SKEW: i64 = 60;
+
+struct Need<'a> {
+    facts: &'a Facts<'a>,
+    member: &'a Member<'a>,
+    /// The workload's attempts.
+    own: Vec<&'a Attempt>,
+    /// The objects for which it needs a restart.
+    causes: BTreeSet<Input>,
+    reason: String,
+    /// Whether a pod is in trouble with a value that has been replaced since.
+    is_urgent: bool,
+}
+
+/// A workload that is due gets [`Status::Start`], or the time that it waits for.
+pub(super) fn of_all(facts: &Facts<'_>, attempts: &[Attempt]) -> Vec<Decision> {
+    let mut needs = Vec::from_iter(facts.snapshot.members.iter().map(|it| Need::new(facts, it, attempts)));
+    let at_risk = needs.iter().filter(|it| !it.causes.is_empty() && it.member.risks_downtime());
+    let mut untried = &at_risk.flat_map(|it| it.member.lacked()).collect::<Values>() - &facts.tried;
+    untried.retain(|it| !facts.is_all_at_once(&it.input) && facts.policy.asked_at.is_none());
+    needs.iter_mut().for_each(|it| it.volunteer(&untried));
+    needs.iter().map(Need::decision).collect()
+}
+
+impl<'a> Need<'a> {
+    fn new(facts: &'a Facts<'a>, member: &'a Member<'a>, attempts: &'a [Attempt]) -> Self {
+        let own = Vec::from_iter(attempts.iter().filter(|it| it.is_of(&member.name)));
+        let (causes, reason) = (member.stale.clone(), member.reason.clone());
+        let mut need = Self { facts, member, own: own.clone(), causes, reason, is_urgent: false };
+        // A crashing container would read a correction only after its back-off, and a hung one never.
+        for attempt in own.into_iter().filter(|it| !it.is_ignored && answers_for(member, it)) {
+            let Some((pod, _)) = member.trouble(attempt) else { continue };
+            let is_correction = |it: &&Read<'_>| {
+                attempt.concerns(it.input) && (it.is_kept || attempt.started <= it.present.since)
+            };
+            for read in member.lacking().filter(|it| it.pod.name == pod.name).filter(is_correction) {
+                need.add_cause(read);
+                need.is_urgent = true;
+            }
+        }
+        need
+    }
+
+    fn add_cause(&mut self, read: &Read<'_>) {
+        if self.causes.is_empty() {
+            self.reason = read.describe();
+        }
+        self.causes.insert(read.input.clone());
+    }
+
+    /// A write from before the record causes no restart. But if a workload with downtime is about to get it `untried`,
+    /// a rolling one goes first (invariant 4).
+    fn volunteer(&mut self, untried: &Values) {
+        let (member, controller) = (self.member, self.member.controller);
+        if controller.has_downtime
+            || controller.obstacle.is_some()
+            || controller.schedule.closed_until(member.now) != Ok(None)
+        {
+            return;
+        }
+        for read in
+            member.lacking().filter(|it| !it.lacks() && it.is_received && member.triggers.contains(it.input))
+        {
+            if read.lacked().any(|it| untried.contains(&it)) {
+                self.add_cause(read);
+            }
+        }
+    }
+
+    fn is_cut_over(&self) -> bool {
+        self.facts.is_cut_over(&self.causes)
+    }
+
+    fn has_present_value(&self, attempt: &Attempt) -> bool {
+        attempt.values.iter().any(|it| self.facts.record.is_present(it))
+    }
+
+    fn decision(&self) -> Decision {
+        let Self { facts, member, .. } = *self;
+        let restart = self.own.iter().copied().rfind(|it| it.restart.is_some());
+        let (status, attempt) = match restart {
+            Some(attempt) => (self.during_restart(attempt), Some(attempt)),
+            None => self.without_restart(),
+        };
+        let is_due = matches!(status, Status::Start(_) | Status::Waiting(_));
+        let mut inputs = self.causes.clone();
+        match attempt.filter(|_| !is_due) {
+            Some(Attempt { restart: Some(restart), .. }) => inputs.extend(restart.inputs.iter().cloned()),
+            other => inputs.extend(other.into_iter().flat_map(Attempt::inputs).cloned()),
+        }
+        let has_failure = self.own.iter().any(|it| it.halts() && self.has_present_value(it));
+        let is_failing = attempt.is_some_and(|it| it.trouble.is_some() && !it.is_ignored);
+        let is_repair = match is_due {
+            true => self.is_urgent || has_failure || is_failing,
+            false => has_failure && restart.is_some_and(Attempt::is_running),
+        };
+        let untried = &member.lacked() - &facts.tried;
+        let is_risky = member.risks_downtime() && !untried.is_empty() && !is_planted(Mistake::DowntimeFirst);
+        let evicts = match (&status, restart.and_then(|it| it.restart.as_ref())) {
+            (Status::Start(method), _) => *method == Method::Eviction,
+            (_, Some(it)) => it.method == Method::Eviction,
+            _ => true,
+        };
+        let started = restart.filter(|_| !is_due).map_or(facts.now, |it| it.started);
+        let has_newer = !is_due && restart.is_some_and(|it| self.has_newer_value(it));
+        Decision {
+            workload: member.controller.object.clone(),
+            inputs,
+            reason: self.reason.clone(),
+            is_selected: !self.causes.is_empty() || attempt.is_some_and(|it| answers_for(member, it)),
+            has_failed: attempt.is_some_and(Attempt::halts)
+                && matches!(status, Status::Failed(_) | Status::Stuck(Hindrance::Reverted, _)),
+            is_repair,
+            is_cut_over: self.is_cut_over(),
+            has_work: (evicts && !self.causes.is_empty())
+                || has_newer
+                || progress::is_obstructed(member, started),
+            rank: Rank {
+                can_wait: !is_repair || (is_risky && !self.is_urgent),
+                wave: member.controller.schedule.wave.unwrap_or_default(),
+                is_risky,
+                is_troubled: advice::crash(member.live(), facts.now).is_some()
+                    || member.live().any(|pod| pod.health.is_down() && pod.created + START_UP <= facts.now),
+                restarted: member.controller.restarted_at,
+            },
+            digests: untried.iter().filter_map(|it| facts.digests.get(it).copied()).collect(),
+            is_canary: !member.controller.has_downtime
+                && !self.causes.is_empty()
+                && (is_due || attempt.is_none_or(|it| !it.is_ignored)),
+            untried,
+            status,
+        }
+    }
+
+    /// With the attempt that the status is about.
+    fn without_restart(&self) -> (Status, Option<&'a Attempt>) {
+        let Self { facts, member, .. } = *self;
+        let open = self.own.iter().copied().rev().filter(|it| it.is_running() || it.halts());
+        for attempt in open.filter(|it| !(self.is_urgent || self.is_cut_over()) && self.has_present_value(it))
+        {
+            let unproven = |pod| symptoms::unproven(pod, facts.policy.probation, facts.now);
+            if let Some(state) = member.trying(attempt).into_iter().find_map(unproven) {
+                return (
+                    self.unless_failed(attempt, format!("it has the change already; {state}")),
+                    Some(attempt),
+                );
+            }
+        }
+        let changed = self.lacking().map(|it| it.present.since).max();
+        let is_replaced = member.controller.is_releasing
+            && advice::crash(member.live(), facts.now).is_none()
+            && member.live().any(|pod| changed < Some(pod.created) && facts.now < pod.created + START_UP);
+        let status = match self.causes.is_empty() || member.controller.wanted == 0 {
+            true => Status::Idle,
+            false if is_replaced => Status::Rolling("a release is replacing its pods".to_owned()),
+            false => self.due(None),
+        };
+        (status, None)
+    }
+
+    fn during_restart(&self, attempt: &Attempt) -> Status {
+        let Self { facts: Facts { policy, .. }, member, .. } = *self;
+        let progress =
+            attempts::progress(self.facts, member, attempt).filter(|_| attempt.state != State::Starting);
+        let Some(progress) = progress else { return Status::Rolling("restarting".to_owned()) };
+        let (is_due, has_newer) = (!self.causes.is_empty(), self.has_newer_value(attempt));
+        let is_asked_again = is_due && Some(attempt.started) < policy.asked_at;
+        let evictions =
+            attempt.restart.as_ref().map(|it| it.method).filter(|it| *it == Method::Eviction && policy.evict);
+        match progress {
+            Progress::Complete | Progress::Reverted if has_newer || is_asked_again => self.due(None),
+            Progress::Complete => {
+                Status::Stuck(Hindrance::Rejected, format!("after its restart, it is still {}", self.reason))
+            }
+            Progress::Reverted => match &attempt.trouble {
+                Some(trouble) => Status::Stuck(
+                    Hindrance::Reverted,
+                    format!("it was rolled back before it had worked: {trouble}"),
+                ),
+                None if policy.evict && is_due => self.due(Some(Method::Eviction)),
+                None => Status::Stuck(
+                    Hindrance::Reverted,
+                    "its restart was reverted, probably by its owner or a GitOps tool, and is not repeated"
+                        .to_owned(),
+                ),
+            },
+            Progress::Failed(_) | Progress::Rolling(_, Some(_)) if has_newer => self.due(evictions),
+            Progress::Rolling(..)
+                if has_newer && (self.is_urgent || self.is_cut_over() || attempt.state == State::Stalled) =>
+            {
+                self.due(evictions)
+            }
+            Progress::Failed(why) => Status::Failed(why + advice::hazard(member)),
+            Progress::Rolling(state, Some(_)) if !policy.evict && answers_for(member, attempt) => {
+                Status::Stuck(Hindrance::NeedsEviction, format!("its evictions are unfinished: {state}"))
+            }
+            Progress::Rolling(_, Some(_)) if member.controller.keeps_only_pod => {
+                Status::Stuck(Hindrance::OnlyPod, format!("{}; {ONLY_POD}", self.reason))
+            }
+            Progress::Rolling(progress, Some(pod)) if answers_for(member, attempt) => {
+                Status::Evict { pod: pod.name.clone(), progress }
+            }
+            Progress::Rolling(state, _) if attempt.state == State::Stalled => Status::Stalled(state),
+            Progress::Rolling(state, _) => self.unless_failed(attempt, state),
+        }
+    }
+
+    /// A workload that has failed is rolling again while its pods are up, because they may be recovering.
+    fn unless_failed(&self, attempt: &Attempt, state: String) -> Status {
+        match self.member.trouble(attempt) {
+            Some((pod, why)) if attempt.state == State::Failed && pod.health.is_down() => Status::Failed(why),
+            _ => Status::Rolling(state),
+        }
+    }
+
+    /// After a failure, the change of another object is no cure, and must not be blamed for the next failure.
+    fn has_newer_value(&self, attempt: &Attempt) -> bool {
+        let is_stuck = attempt.halts() && self.has_present_value(attempt);
+        let counts = |input: &Input| attempt.concerns(input) || (!is_stuck && self.causes.contains(input));
+        let mut newer = self.member.reads.iter().filter(|it| attempt.started <= it.present.since);
+        !self.causes.is_empty() && newer.any(|it| counts(it.input))
+    }
+
+    fn lacking(&self) -> impl Iterator<Item = &Read<'a>> {
+        self.member.lacking().filter(|it| self.causes.contains(it.input))
+    }
+
+    /// Chooses the method, unless one is given.
+    fn due(&self, method: Option<Method>) -> Status {
+        let Self { facts: Facts { policy, now, .. }, member, reason, is_urgent, .. } = self;
+        let controller = member.controller;
+        if controller.would_lose_only_pod() || (controller.keeps_only_pod && method == Some(Method::Eviction))
+        {
+            let obstacle = controller.obstacle.map(|it| format!("{}; ", it.text())).unwrap_or_default();
+            return Status::Stuck(Hindrance::OnlyPod, format!("{reason}; {obstacle}{ONLY_POD}"));
+        }
+        // The unavailable pod of a repair is the one that a rolling update replaces first.
+        let method = match controller.obstacle.filter(|it| !(*is_urgent && *it == Obstacle::Degraded)) {
+            None => method.unwrap_or(controller.method),
+            Some(obstacle) if policy.evict && (policy.asked_at.is_some() || obstacle != Obstacle::Paused) => {
+                Method::Eviction
+            }
+            Some(obstacle) => {
+                return Status::Stuck(Hindrance::NeedsEviction, format!("{reason}; {}", obstacle.text()));
+            }
+        };
+        // A StatefulSet's controller waits for such a pod, so its restart would try nothing.
+        if controller.resource == STATEFUL_SETS
+            && !(controller.is_updated || *is_urgent || policy.evict)
+            && let Some(why) = member.live().find_map(|pod| symptoms::failed_pull(pod, *now))
+        {
+            return Status::Stuck(
+                Hindrance::Blocked,
+                format!("its release is stuck, so repair that first; {why}"),
+            );
+        }
+        let window = if policy.keeps_windows && !is_urgent && !self.is_cut_over() {
+            controller.schedule.closed_until(*now)
+        } else {
+            Ok(None)
+        };
+        match controller.schedule.wave.and(window) {
+            Err(invalid) => Status::Stuck(Hindrance::Blocked, invalid.to_string()),
+            _ if self.lacking().any(|it| now + MAX_SKEW < it.present.since) => {
+                Status::Stuck(Hindrance::Unknown, "the change is dated in the future".to_owned())
+            }
+            Ok(Some(start)) => Status::Waiting(Wait::Window(start)),
+            Ok(None) => self.pause(method).map_or(Status::Start(method), Status::Waiting),
+        }
+    }
+
+    fn pause(&self, method: Method) -> Option<Wait> {
+        let Self { facts: &Facts { policy, now, .. }, member, .. } = *self;
+        let last = match method {
+            Method::Eviction => member.pods.iter().map(|pod| pod.created).max(),
+            Method::Template | Method::RestartAt => member.controller.restarted_at,
+        };
+        let last = last.filter(|it| *it <= now).unwrap_or_default();
+        // A pause period can last for days, which is too long for pods that are failing.
+        let suffers = self.lacking().any(|it| symptoms::trouble(it.pod, now).is_some());
+        let pause = member.controller.policy.pause().filter(|it| !suffers || *it < policy.cooldown);
+        let rested = last + seconds(pause.unwrap_or(policy.cooldown));
+        if now < rested && policy.asked_at.is_none() && !self.is_urgent && !self.is_cut_over() {
+            return Some(Wait::Cooldown(rested));
+        }
+        let delay = if self.is_cut_over() { 0 } else { seconds(policy.delay) };
+        let collected = self.lacking().map(|it| it.first_change(last) + delay).min();
+        // Times have whole seconds. A second later, a new pod is provably younger than the change.
+        let times = self.lacking().map(|it| it.present.since).chain([last]).map(|time| time + 1);
+        times.chain(collected).max().filter(|end| now < *end && !policy.is_dry_run).map(Wait::Delay)
+    }
+}
+
+/// Whether this command or controller would have made the attempt itself.
+fn answers_for(member: &Member<'_>, attempt: &Attempt) -> bool {
+    attempt.inputs().any(|it| member.triggers.contains(it))
+}

@@ -1,0 +1,259 @@
+//! Holds back the workloads that have to wait for another (invariants 3 and 4).
+//!
+//! Those that are due are taken by their [`Rank`](crate::decision::Rank). The first row that applies decides.
+//!
+//! | Another workload | Status |
+//! |---|---|
+//! | has failed with a value that this one would get, or with the object that it needs | halted |
+//! | does anything else during a cut-over | goes ahead |
+//! | is in a lower wave of the same change, and has not finished | waits for the wave |
+//! | is trying the same change or is about to, and `max_parallel` is reached | waits for its turn |
+//! | can try a value without downtime, for which this one would stop all its pods | waits for that one |
+//! | has abandoned such a value | halted |
+
+use std::collections::BTreeSet;
+
+use coffer_inventory::input::Input;
+use coffer_model::ObjectRef;
+
+use super::{Facts, attempts};
+use crate::decision::{Decision, Status, Wait};
+use crate::member::Member;
+use crate::mistakes::{Mistake, is_planted};
+use crate::record::{Attempt, State, Value, Values, find_same};
+
+/// The seconds of a rolling workload's cooldown that one with downtime waits for.
+const BRIEF: i64 = 300;
+
+/// One workload that is due, among the others.
+struct Candidate<'a> {
+    facts: &'a Facts<'a>,
+    attempts: &'a [Attempt],
+    /// The other workloads that are not idle, in all namespaces.
+    others: Vec<&'a Decision>,
+    member: &'a Member<'a>,
+    own: &'a Decision,
+    lacked: Values,
+}
+
+/// Opens an attempt for each workload that may start.
+pub(super) fn apply(facts: &Facts<'_>, attempts: &mut Vec<Attempt>, decisions: &mut [Decision]) {
+    let is_due = |it: &Decision| it.status.is_action() || matches!(it.status, Status::Waiting(_));
+    let mut queue = Vec::from_iter((0..decisions.len()).filter(|index| is_due(&decisions[*index])));
+    queue.sort_by(|one, other| place(&decisions[*one]).cmp(&place(&decisions[*other])));
+    let mut has_turn = facts.context.has_turn;
+    for &index in &queue {
+        let (member, own) = (&facts.snapshot.members[index], &decisions[index]);
+        let all = decisions.iter().chain(facts.context.others.iter().flat_map(|it| &it.decisions));
+        let others = all.filter(|it| it.status != Status::Idle && it.workload != own.workload).collect();
+        let candidate = Candidate { facts, attempts, others, member, own, lacked: member.lacked() };
+        let refusal = facts.context.refusals.get(&member.name).filter(|_| own.status.is_action());
+        let mut status = candidate.hold().unwrap_or_else(|| refusal.unwrap_or(&own.status).clone());
+        if let Status::Start(method) = status
+            && !facts.policy.is_dry_run
+        {
+            if has_turn || candidate.is_all_at_once() {
+                attempts.push(attempts::open(facts, member, method, &own.inputs, own.is_repair));
+                has_turn &= facts.policy.interval.is_zero();
+            } else {
+                status = Status::Waiting(Wait::Delay(facts.now + 2));
+            }
+        }
+        decisions[index].status = status;
+    }
+    // Nobody has to act while the workload that has failed is trying a correction.
+    for index in queue {
+        let is_repairing = |it: &Decision| it.is_repair && (it.status.is_moving() || is_next(it));
+        if let Status::Halted { by, .. } = &decisions[index].status
+            && decisions.iter().any(|it| it.workload == *by && is_repairing(it))
+        {
+            decisions[index].status = Status::Waiting(Wait::Turn(by.clone()));
+        }
+    }
+}
+
+fn place(decision: &Decision) -> impl Ord {
+    (decision.rank, &decision.workload.namespace, &decision.workload)
+}
+
+/// Whether it keeps its place in the order although it cannot start in this round.
+fn is_next(decision: &Decision) -> bool {
+    matches!(
+        (&decision.status, decision.is_repair),
+        (Status::Waiting(Wait::Delay(_)), _) | (Status::Waiting(Wait::Retry(_)), true)
+    )
+}
+
+impl Candidate<'_> {
+    fn hold(&self) -> Option<Status> {
+        let failure = self.failure().filter(|_| !is_planted(Mistake::NoHalt));
+        failure.or_else(|| match self.own.status {
+            Status::Evict { .. } | Status::Waiting(Wait::Window(_)) => None,
+            _ if self.own.is_cut_over => None,
+            _ if self.facts.policy.is_dry_run => {
+                self.trouble().map(Status::Waiting).or_else(|| self.abandonment())
+            }
+            _ => {
+                let wait = self.wave().or_else(|| self.turn()).or_else(|| self.canary());
+                wait.map(Status::Waiting).or_else(|| self.abandonment())
+            }
+        })
+    }
+
+    fn is_all_at_once(&self) -> bool {
+        self.own.inputs.iter().any(|it| self.facts.is_all_at_once(it))
+    }
+
+    fn is_risky(&self) -> bool {
+        self.own.rank.is_risky && self.own.rank.can_wait
+    }
+
+    /// Whether both are part of one command.
+    fn is_asked_with(&self, other: &Decision) -> bool {
+        self.facts.policy.asked_at.is_some() && other.is_selected
+    }
+
+    fn shares_input(&self, other: &Decision) -> bool {
+        self.is_asked_with(other)
+            || (other.workload.namespace == self.own.workload.namespace
+                && !other.inputs.is_disjoint(&self.own.inputs))
+    }
+
+    fn shares_untried(&self, other: &Decision) -> bool {
+        match other.workload.namespace == self.own.workload.namespace {
+            true => self.untried_among(&other.untried).is_some(),
+            false => !(self.is_all_at_once() || other.digests.is_disjoint(&self.own.digests)),
+        }
+    }
+
+    /// The object through which it would get one of `values` that has worked nowhere.
+    fn untried_among(&self, values: &Values) -> Option<&Input> {
+        let mut inputs = values.iter().filter_map(|it| find_same(&self.own.untried, it)).map(|it| &it.input);
+        inputs.find(|it| !self.facts.is_all_at_once(it))
+    }
+
+    /// The attempts of other workloads that concern it, with each object through which they do.
+    fn obstacles(&self) -> impl Iterator<Item = (&Attempt, &Input)> {
+        // Otherwise two workloads that are failing together could never try the correction of one of two keys.
+        let has_failed_too = |value: &Value| {
+            let mut own =
+                self.attempts.iter().filter(|it| it.is_of(&self.member.name) && it.trouble.is_some());
+            own.any(|it| {
+                find_same(&it.values, value)
+                    .is_some_and(|same| self.member.reads.iter().any(|read| read.may_have(same)))
+            })
+        };
+        self.attempts.iter().filter(|it| !it.is_of(&self.member.name)).flat_map(move |attempt| {
+            let by_value = attempt.values.iter().filter(|it| !has_failed_too(it)).filter_map(|value| {
+                let needed =
+                    self.own.inputs.get(&value.input).filter(|_| self.facts.record.is_present(value));
+                find_same(&self.lacked, value).map(|it| &it.input).or(needed)
+            });
+            // The next pods of a healthy restart get whatever its objects have by then.
+            let healthy =
+                attempt.restart.iter().filter(|_| attempt.is_running() && attempt.trouble.is_none());
+            let by_object = healthy.flat_map(|it| it.inputs.intersection(&self.own.inputs));
+            let inputs = by_value.chain(by_object).filter(|it| !self.facts.is_all_at_once(it));
+            Vec::from_iter(inputs.map(|it| (attempt, it)))
+        })
+    }
+
+    fn halted(&self, attempt: &Attempt, input: &Input) -> Status {
+        let by = attempt.object(self.facts.namespace);
+        let alike = self.obstacles().filter(|(it, _)| {
+            it.state == attempt.state && !it.is_ignored && it.object(self.facts.namespace) == by
+        });
+        let further = alike.map(|(_, it)| it).filter(|it| *it != input).cloned().collect();
+        Status::Halted { by, input: input.clone(), further, trouble: attempt.trouble.clone() }
+    }
+
+    fn failure(&self) -> Option<Status> {
+        if let Some((attempt, input)) = self.obstacles().find(|(it, _)| it.halts()) {
+            return Some(self.halted(attempt, input));
+        }
+        // A command stops at its first failure.
+        let failed = self.others.iter().find(|it| it.has_failed && self.is_asked_with(it))?;
+        let (by, input, trouble) =
+            (failed.workload.clone(), failed.inputs.first()?.clone(), Some(failed.describe()));
+        let further = failed.inputs.iter().skip(1).cloned().collect();
+        (!self.own.is_repair && !self.is_all_at_once()).then_some(Status::Halted {
+            by,
+            input,
+            further,
+            trouble,
+        })
+    }
+
+    fn wave(&self) -> Option<Wait> {
+        let is_excluded = |other: &Decision| {
+            matches!(other.status, Status::Failed(_))
+                && self
+                    .attempts
+                    .iter()
+                    .any(|it| it.is_ignored && it.object(self.facts.namespace) == other.workload)
+        };
+        let lower = self.others.iter().filter(|it| it.is_selected && it.rank.wave < self.own.rank.wave);
+        let first =
+            lower.filter(|it| self.shares_input(it) && !is_excluded(it)).min_by_key(|it| it.rank.wave)?;
+        (!self.own.is_repair).then(|| Wait::Wave(first.workload.clone()))
+    }
+
+    fn trouble(&self) -> Option<Wait> {
+        self.obstacles().filter(|(it, _)| it.is_running() && it.trouble.is_some()).find_map(
+            |(attempt, input)| {
+                let by = attempt.object(self.facts.namespace);
+                let is_followed = self.others.iter().any(|it| it.workload == by && it.is_selected);
+                (!is_followed).then(|| Wait::Trouble(by, input.clone()))
+            },
+        )
+    }
+
+    fn turn(&self) -> Option<Wait> {
+        let running = Vec::from_iter(self.obstacles().map(|(it, _)| it).filter(|it| it.is_running()));
+        let mut busy: BTreeSet<ObjectRef> =
+            running.iter().map(|it| it.object(self.facts.namespace)).collect();
+        for other in self.others.iter().filter(|_| !self.is_all_at_once()) {
+            let is_ahead = place(other) < place(self.own);
+            let takes_turn = match other.status {
+                // One that is further back in this namespace has not been decided yet.
+                Status::Start(_) if !is_ahead && other.workload.namespace == self.own.workload.namespace => {
+                    false
+                }
+                _ if other.status.is_moving() => self.is_asked_with(other),
+                _ => is_ahead && is_next(other) && (self.shares_input(other) || self.shares_untried(other)),
+            };
+            busy.extend(takes_turn.then(|| other.workload.clone()));
+        }
+        let is_exposed = self.is_risky() && running.iter().any(|it| self.untried_among(&it.values).is_some());
+        let first = busy.first().filter(|_| is_exposed || self.facts.policy.max_parallel <= busy.len())?;
+        self.trouble().or_else(|| Some(Wait::Turn(first.clone())))
+    }
+
+    /// It never waits for a workload that a window, a person or this very workload holds up.
+    fn canary(&self) -> Option<Wait> {
+        let moves_soon = |other: &Decision| match &other.status {
+            Status::Waiting(Wait::Cooldown(end)) => *end <= self.facts.now + BRIEF,
+            Status::Waiting(Wait::Turn(by) | Wait::Trouble(by, _)) => *by != self.own.workload,
+            status => {
+                status.is_moving() || matches!(status, Status::Waiting(Wait::Delay(_) | Wait::Retry(_)))
+            }
+        };
+        let mut rolling = self
+            .others
+            .iter()
+            .filter(|it| self.is_risky() && it.is_canary && it.rank.wave <= self.own.rank.wave);
+        rolling
+            .find(|it| moves_soon(it) && self.shares_untried(it))
+            .map(|it| Wait::RollingFirst(it.workload.clone()))
+    }
+
+    /// Only a command repeats the workload's own failure at the price of downtime.
+    fn abandonment(&self) -> Option<Status> {
+        let counts = |it: &&Attempt| match it.is_of(&self.member.name) {
+            true => it.halts() && self.facts.policy.asked_at.is_none(),
+            false => it.state == State::Abandoned && !it.is_ignored,
+        };
+        let mut ended = self.attempts.iter().filter(|_| self.is_risky()).filter(counts);
+        ended.find_map(|it| Some(self.halted(it, self.untried_among(&it.values)?)))
+    }
+}

@@ -1,0 +1,222 @@
+//! What is decided about one workload. Reports, events, metrics and `--status` all render this. Pure.
+
+use std::collections::BTreeSet;
+
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::workload::Method;
+use coffer_inventory::{secret, text};
+use coffer_model::ObjectRef;
+use coffer_runtime::api::ApiError;
+
+use crate::content::Digest;
+use crate::phase::Phase;
+use crate::record::Values;
+
+#[derive(Clone)]
+pub(crate) struct Decision {
+    pub(crate) workload: ObjectRef,
+    pub(crate) status: Status,
+    /// The objects that it is restarted for, or is trying.
+    pub(crate) inputs: BTreeSet<Input>,
+    /// Why it needs a restart.
+    pub(crate) reason: String,
+    /// Whether this command or controller answers for it.
+    pub(crate) is_selected: bool,
+    /// Whether it has failed or been rolled back, and a value can be the cause.
+    pub(crate) has_failed: bool,
+    /// Whether its restart follows a failure.
+    pub(crate) is_repair: bool,
+    /// Whether it is stale for a Secret whose earlier login the server rejects.
+    pub(crate) is_cut_over: bool,
+    /// Whether Coffer has stale pods left to replace, by evictions or by another restart.
+    pub(crate) has_work: bool,
+    pub(crate) rank: Rank,
+    /// What a restart would give it that has worked nowhere.
+    pub(crate) untried: Values,
+    /// Those of them that are compared across namespaces.
+    pub(crate) digests: BTreeSet<Digest>,
+    /// Whether it can try them for others without downtime.
+    pub(crate) is_canary: bool,
+}
+
+/// The order of restarts. The lowest goes first, and the fields count in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// False for a repair that risks no downtime, so that a second bad value reaches no second workload.
+    pub(crate) can_wait: bool,
+    pub(crate) wave: i32,
+    /// Whether it would stop all its pods for a value that has worked nowhere.
+    pub(crate) is_risky: bool,
+    /// Whether a pod is failing, so that a failure of its restart would say little about a value.
+    pub(crate) is_troubled: bool,
+    /// Its last restart, so that frequent changes starve no workload.
+    pub(crate) restarted: Option<i64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Status {
+    Idle,
+    /// Its restart begins in this round.
+    Start(Method),
+    /// This pod is evicted in this round.
+    Evict {
+        pod: String,
+        progress: String,
+    },
+    Rolling(String),
+    /// It is rolling, but held up by something that no value can have caused.
+    Stalled(String),
+    Waiting(Wait),
+    /// It would get a value with which another workload has not worked.
+    Halted {
+        by: ObjectRef,
+        input: Input,
+        /// The other objects that have such a value.
+        further: BTreeSet<Input>,
+        trouble: Option<String>,
+    },
+    Failed(String),
+    Stuck(Hindrance, String),
+}
+
+/// Why a restart cannot begin yet. Each of these can end by itself. Times are Unix seconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// Until then, further changes are collected or another restart is too recent.
+    Delay(i64),
+    Cooldown(i64),
+    Window(i64),
+    Budget,
+    /// A request has failed for now.
+    Retry(String),
+    /// That workload is being restarted, or is about to be.
+    Turn(ObjectRef),
+    /// That workload is in trouble with the object, and is somebody else's to restart.
+    Trouble(ObjectRef, Input),
+    Wave(ObjectRef),
+    RollingFirst(ObjectRef),
+}
+
+/// Why a workload cannot be restarted until somebody acts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hindrance {
+    /// Only evictions replace its pods.
+    NeedsEviction,
+    /// So they do, because its restart was undone.
+    Reverted,
+    /// An eviction would stop its only pod.
+    OnlyPod,
+    /// A restart would do harm, or an annotation is invalid.
+    Blocked,
+    /// It cannot be told whether new pods could start.
+    Unknown,
+    /// The same, because of a failed request that may succeed in the next round.
+    Unanswered,
+    /// The API server refused, or the restart had no effect.
+    Rejected,
+}
+
+impl Hindrance {
+    /// That of a check whose request has failed.
+    pub(crate) fn after(error: &ApiError) -> Self {
+        if secret::may_pass(error.code, &error.reason) { Self::Unanswered } else { Self::Unknown }
+    }
+}
+
+impl Status {
+    /// Whether it asks for a write.
+    pub(crate) fn is_action(&self) -> bool {
+        matches!(self, Self::Start(_) | Self::Evict { .. })
+    }
+
+    pub(crate) fn is_moving(&self) -> bool {
+        self.is_action() || matches!(self, Self::Rolling(_))
+    }
+
+    /// The objects that a command has to name to lift its halt.
+    pub(crate) fn halted_inputs(&self) -> Vec<&Input> {
+        let Self::Halted { input, further, .. } = self else { return Vec::new() };
+        [input].into_iter().chain(further).filter(|it| it.kind != InputKind::ProviderClass).collect()
+    }
+
+    /// The workload that it waits for.
+    pub(crate) fn awaited(&self) -> Option<&ObjectRef> {
+        match self {
+            Self::Waiting(
+                Wait::Turn(by) | Wait::Trouble(by, _) | Wait::Wave(by) | Wait::RollingFirst(by),
+            )
+            | Self::Halted { by, .. } => Some(by),
+            _ => None,
+        }
+    }
+}
+
+impl Decision {
+    pub(crate) fn phase(&self) -> Phase {
+        match self.status {
+            _ if self.has_failed => Phase::Failed,
+            Status::Idle => Phase::Done,
+            Status::Start(_) | Status::Evict { .. } | Status::Rolling(_) | Status::Stalled(_) => {
+                Phase::Restarting
+            }
+            // A budget may never allow an eviction.
+            Status::Waiting(Wait::Budget) => Phase::Blocked,
+            Status::Waiting(_) => Phase::Waiting,
+            Status::Halted { .. } => Phase::Halted,
+            Status::Failed(_) | Status::Stuck(..) => Phase::Blocked,
+        }
+    }
+
+    /// `KIND/NAME` of another workload, after `NAMESPACE:` if that differs.
+    pub(crate) fn name_of(&self, other: &ObjectRef) -> String {
+        match other.namespace.as_ref().filter(|_| other.namespace != self.workload.namespace) {
+            Some(namespace) => format!("{namespace}:{other}"),
+            None => other.to_string(),
+        }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        let other = self.status.awaited().map(|it| self.name_of(it)).unwrap_or_default();
+        match &self.status {
+            Status::Idle => "done".to_owned(),
+            Status::Start(_) => "restarting".to_owned(),
+            Status::Evict { pod, progress } => format!("{progress}; evicting pod {pod}"),
+            Status::Rolling(text) | Status::Stalled(text) | Status::Failed(text) | Status::Stuck(_, text) => {
+                text.clone()
+            }
+            Status::Halted { input, further, trouble, .. } => {
+                let input =
+                    Vec::from_iter([input].into_iter().chain(further).map(Input::to_string)).join(" and ");
+                let cause = match trouble {
+                    Some(_) => format!("{other} failed with {input}"),
+                    None => format!("it would stop all its pods, and {other} did not finish trying {input}"),
+                };
+                let text = format!("it was left alone, because {cause}; correct the value");
+                let named =
+                    Vec::from_iter(self.status.halted_inputs().into_iter().map(Input::to_string)).join(" ");
+                let namespace = self.workload.namespace.as_deref().unwrap_or_default();
+                match named.is_empty() {
+                    true => text,
+                    false => {
+                        format!("{text}, or run coffer restart -n {namespace} {named} --exclude {other}")
+                    }
+                }
+            }
+            Status::Waiting(wait) => match wait {
+                Wait::Delay(_) => "it starts in a moment".to_owned(),
+                Wait::Cooldown(end) => format!("its last restart is too recent until {}", text::time(*end)),
+                Wait::Window(start) => format!("its restart window opens at {}", text::time(*start)),
+                Wait::Budget => "its disruption budget allows no eviction".to_owned(),
+                Wait::Retry(why) => why.clone(),
+                Wait::Turn(_) => format!("it waits for {other}"),
+                Wait::Trouble(_, input) => {
+                    format!("a restart would deliver {input}, with which {other} has not worked yet")
+                }
+                Wait::Wave(_) => format!("it waits for {other}, which is in a lower wave"),
+                Wait::RollingFirst(_) => {
+                    format!("it waits for {other}, which can try the change without downtime")
+                }
+            },
+        }
+    }
+}

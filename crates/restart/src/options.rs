@@ -1,0 +1,75 @@
+//! The settings that the command, the controller and the status share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_inventory::consumers::caches::NodeCaches;
+use coffer_inventory::consumers::settings::{ContentObserver, KUBELET_SYNC_PERIOD, Settings};
+use coffer_runtime::events::Reference;
+use coffer_types::time::Clock;
+
+pub(crate) const FIELD_MANAGER: &str = "coffer-restart";
+
+/// The default time for which the first pod with a value has to stay ready.
+pub(crate) const PROBATION: Duration = Duration::from_secs(30);
+
+/// Receives a workload whose restart has begun, and the reason.
+pub type RestartListener = Arc<dyn Fn(&Reference, &str) + Send + Sync>;
+
+/// How restarts evaluate consumers, and how they report.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Options {
+    /// For timeouts. The current time is taken from the API server where possible.
+    pub clock: Arc<dyn Clock>,
+    /// Whether a command reads variables and files in the containers, through exec.
+    pub verify: bool,
+    /// Whether processes are assumed to read mounted files only when they start.
+    pub files_read_once: bool,
+    /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
+    pub kubelet_sync_period: Duration,
+    /// The names of the Secrets that are known to have existed, so that their absence is not neutral.
+    pub awaited: Vec<String>,
+    /// Whether a rotation has requested the restarts. A workload that was broken before it then does not count.
+    pub is_rotation: bool,
+    /// Flags that suggested commands need to reach the same cluster, such as `--context`.
+    pub connection_flags: Vec<String>,
+    /// Is called for each restart that a command begins.
+    pub on_restart: Option<RestartListener>,
+    /// What earlier traces have learned about the kubelets' caches.
+    #[doc(hidden)]
+    pub node_caches: Arc<NodeCaches>,
+    /// Is shown everything that is read from a container.
+    #[doc(hidden)]
+    pub observer: Option<Arc<dyn ContentObserver>>,
+}
+
+impl Options {
+    /// The defaults, with which no container is read.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            verify: false,
+            files_read_once: false,
+            kubelet_sync_period: KUBELET_SYNC_PERIOD,
+            awaited: Vec::new(),
+            is_rotation: false,
+            connection_flags: Vec::new(),
+            on_restart: None,
+            node_caches: Arc::default(),
+            observer: None,
+        }
+    }
+
+    pub(crate) fn for_consumers(&self) -> Settings<'_> {
+        Settings {
+            clock: &*self.clock,
+            verify: self.verify,
+            files_read_once: self.files_read_once,
+            kubelet_sync_period: self.kubelet_sync_period,
+            awaited: &self.awaited,
+            node_caches: &self.node_caches,
+            observer: self.observer.as_deref(),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Whether Pod Security would refuse the pods of a workload, for a role that may not create pods.
+//!
+//! Pod Security answers a write of a workload with a warning if its template violates the namespace's `warn` policy,
+//! which defaults to the enforced one. A dry run of an empty patch gets that warning too.
+
+use coffer_inventory::kinds::{DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS};
+use coffer_inventory::object::Object;
+use coffer_inventory::workload::Controller;
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey};
+use serde_json::Value as Json;
+
+const LABEL: &str = "pod-security.kubernetes.io/";
+const WARNING: &str = "would violate PodSecurity ";
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// The namespace's labels enforce nothing that the template violates.
+    Clear,
+    /// With the reason.
+    Refused(String),
+    /// With the name of the check, and why it has no result.
+    Skipped(&'static str),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Level {
+    Privileged,
+    Baseline,
+    Restricted,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Policy {
+    level: Level,
+    /// Of the Kubernetes version. `latest` is the highest.
+    minor: u32,
+}
+
+impl Policy {
+    fn parse(level: &str, version: &str) -> Option<Self> {
+        let level = match level {
+            "privileged" => Level::Privileged,
+            "baseline" => Level::Baseline,
+            "restricted" => Level::Restricted,
+            _ => return None,
+        };
+        let minor = if version == "latest" { u32::MAX } else { version.strip_prefix("v1.")?.parse().ok()? };
+        Some(Self { level, minor })
+    }
+
+    /// The enforced policy and the one that warns, if the labels enforce any.
+    fn of(labels: &Json) -> Option<(Self, Self)> {
+        let label = |name: &str| labels[format!("{LABEL}{name}")].as_str();
+        let (level, version) = (label("enforce")?, label("enforce-version").unwrap_or("latest"));
+        let enforced = Self::parse(level, version).filter(|it| it.level != Level::Privileged)?;
+        let inherited = if label("warn").is_some() { "latest" } else { version };
+        let warned = Self::parse(label("warn").unwrap_or(level), label("warn-version").unwrap_or(inherited));
+        Some((enforced, warned?))
+    }
+
+    fn includes(self, other: Self) -> bool {
+        other.level <= self.level && other.minor <= self.minor
+    }
+}
+
+pub(crate) async fn check(api: &Api, controller: &Controller) -> Result<Finding, ApiError> {
+    let key = controller.key();
+    let labels = match api.get::<Object>(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await {
+        Ok(found) => found.map(|it| it.metadata.labels).unwrap_or_default(),
+        Err(error) if error.code == 403 => {
+            return Ok(Finding::Skipped("Pod Security (Coffer may not get the namespace)"));
+        }
+        Err(error) => return Err(error),
+    };
+    let Some((enforced, warned)) = Policy::of(&labels) else { return Ok(Finding::Clear) };
+    if ![DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS].contains(&controller.resource) {
+        return Ok(Finding::Skipped("Pod Security (it gives no warning for this kind)"));
+    }
+    let path = controller.resource.path(&key.namespace, &key.name, "");
+    let request = http::Request::patch(format!("{path}?dryRun=All"))
+        .header("content-type", "application/merge-patch+json")
+        .body(b"{}".to_vec().into())
+        .map_err(|error| ApiError::unreachable(error.to_string()))?;
+    // The body is not read, because it can quote values of the spec.
+    let response = api.client().send(request).await?;
+    let warnings = response.headers().get_all(http::header::WARNING);
+    match response.status().as_u16() {
+        200 => Ok(judge(enforced, warned, warnings.iter().find_map(|it| violation(it.as_bytes())))),
+        400 | 403 | 422 => Ok(Finding::Skipped("Pod Security (a dry run of a patch was refused)")),
+        code => {
+            let message = format!("a dry run of a patch got the status {code}");
+            Err(ApiError { code, reason: String::new(), message })
+        }
+    }
+}
+
+/// Reads the header `299 - "would violate PodSecurity \"LEVEL:VERSION\": REASONS"`.
+fn violation(header: &[u8]) -> Option<(Policy, String)> {
+    let text: String = serde_json::from_slice(header.splitn(3, |it| *it == b' ').nth(2)?).ok()?;
+    let (level, version) = text.strip_prefix(WARNING)?.split('"').nth(1)?.split_once(':')?;
+    Some((Policy::parse(level, version)?, text))
+}
+
+fn judge(enforced: Policy, warned: Policy, violation: Option<(Policy, String)>) -> Finding {
+    match violation {
+        Some((violated, text)) if enforced.includes(violated) => Finding::Refused(format!("its pods {text}")),
+        Some(_) => {
+            Finding::Skipped("Pod Security (its warning is for a stricter policy than the enforced one)")
+        }
+        None if warned.includes(enforced) => Finding::Clear,
+        None => Finding::Skipped("Pod Security (the namespace warns of less than it enforces)"),
+    }
+}

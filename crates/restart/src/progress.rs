@@ -1,0 +1,163 @@
+//! How far one restart has come. Pure. The first row that applies decides.
+//!
+//! | Condition | Progress |
+//! |---|---|
+//! | a pod that was created for it fails, and is 30 s old | failed |
+//! | its pods are ready, but none has been so for the probation | rolling |
+//! | the template is back as it was, its rollout is over, the new pods work, and stale ones remain | reverted |
+//! | no stale pod remains, and the wanted pods are available and past their probation | complete |
+//! | Coffer replaces the pods, and a scale-down has removed the only successor before it worked | failed |
+//! | Coffer replaces the pods, and the previous one has a healthy successor | the next pod can be evicted |
+//! | evictions are allowed, and a StatefulSet's controller waits for an old pod that does not work | that pod can be evicted |
+//! | they are not, and that pod keeps running with an old value, or has it from an init container | failed |
+//! | no pod has been created within the workload's deadline | failed |
+//! | otherwise | rolling |
+
+use std::time::Duration;
+
+use coffer_inventory::kinds::STATEFUL_SETS;
+use coffer_inventory::pod::{Pod, health};
+use coffer_inventory::text::{count, span};
+use coffer_inventory::verdict::Verdict;
+use coffer_inventory::workload::Method;
+
+use crate::member::Member;
+use crate::record::{Attempt, Restart};
+use crate::symptoms::{self, GRACE, SLOW, START_UP};
+
+pub(crate) enum Progress<'a> {
+    Complete,
+    Reverted,
+    Failed(String),
+    /// With a description, and the pod that can be evicted now.
+    Rolling(String, Option<&'a Pod>),
+}
+
+/// Without a `probation`, the pods only have to become available.
+pub(crate) fn of<'a>(
+    member: &Member<'a>,
+    started: i64,
+    restart: &Restart,
+    probation: Option<Duration>,
+    may_evict: bool,
+) -> Progress<'a> {
+    let (controller, outdated, now) = (member.controller, member.outdated(&restart.inputs), member.now);
+    let by_template = restart.method == Method::Template;
+    let is_behind = |pod: &Pod| {
+        outdated.contains(pod.name.as_str())
+            && (pod.created < started || (by_template && pod.restarted_at != controller.restarted_at))
+    };
+    let behind = member.live().filter(|pod| is_behind(pod)).count();
+    let trouble =
+        |pod: &Pod| pod.health.trouble(now, probation.map_or(Duration::ZERO, |_| health::PROBATION));
+    let unproven = |pod: &Pod| symptoms::unproven(pod, probation?, now);
+    let troubled =
+        member.live().filter(|pod| started <= pod.created).filter_map(|pod| Some((pod, trouble(pod)?)));
+    let worst = troubled.max_by_key(|(pod, (verdict, _))| (*verdict, -pod.created));
+    let symptom = worst.as_ref().map(|(pod, (_, symptom))| format!("pod {}: {symptom}", pod.name));
+    if worst.is_some_and(|(pod, (verdict, _))| verdict == Verdict::Stale && pod.created + GRACE <= now) {
+        return Progress::Failed(symptom.unwrap_or_default());
+    }
+    let new = || member.live().filter(|pod| started <= pod.created);
+    // A pod that was being replaced at the start is trying the value too.
+    let is_early = |pod: &Pod| restart.method == Method::Eviction && !is_behind(pod) && !pod.health.is_down();
+    let mut trying = member.live().filter(|pod| started <= pod.created || is_early(pod));
+    if symptom.is_none()
+        && !new().any(|pod| unproven(pod).is_none())
+        && let Some(why) = trying.find_map(unproven)
+    {
+        return Progress::Rolling(why, None);
+    }
+    let is_undone = restart.method == controller.method && controller.restarted_at < Some(started);
+    if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
+        return Progress::Reverted;
+    }
+    let done = member.live().filter(|pod| !is_behind(pod) && trouble(pod).is_none()).count();
+    let is_available = symptom.is_none() && controller.wanted <= controller.available;
+    if behind == 0 && controller.wanted <= done && is_available && (controller.is_updated || !by_template) {
+        return Progress::Complete;
+    }
+    let mut state =
+        format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
+    state.extend(symptom.iter().chain(&controller.refusal).map(|symptom| format!("; {symptom}")));
+    // A StatefulSet lacks the pods that come after one that does not work.
+    let is_quiet = symptom.is_none()
+        && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)
+        && member.pods.iter().all(|pod| !pod.terminating);
+    let broken =
+        member.live().filter(|pod| is_quiet && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
+    if restart.method == Method::Eviction {
+        let is_complete = is_available && controller.wanted <= member.pods.len();
+        // As a StatefulSet's controller does, start at the last pod.
+        let healthy = member.live().filter(|pod| is_quiet && is_complete && is_behind(pod));
+        let healthy = healthy.max_by_key(|pod| ordinal(pod));
+        if healthy.is_some() && has_lost_successor(member, started, restart) {
+            let why = "it was scaled down before a new pod had worked; to try the present value, delete another pod";
+            return Progress::Failed(why.to_owned());
+        }
+        if let Some(pod) = broken.or(healthy) {
+            return Progress::Rolling(state, Some(pod));
+        }
+    } else if let Some(pod) =
+        broken.filter(|_| controller.resource == STATEFUL_SETS && !controller.is_updated)
+    {
+        if may_evict {
+            return Progress::Rolling(state, Some(pod));
+        }
+        state += &format!("; unless the old pod {} becomes ready, only an eviction replaces it", pod.name);
+        // A container that crashes gets the new value at its next start, but an init container does not run again.
+        let hangs = trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Unknown)
+            && pod.steady_since().is_some_and(|since| since + GRACE <= now);
+        let crashes = trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Stale);
+        let own =
+            || member.lacking().filter(|it| it.pod.name == pod.name && restart.inputs.contains(it.input));
+        let keeps_old_value = own().next().is_some() && own().all(|it| it.is_kept);
+        let is_stuck = outdated.contains(pod.name.as_str()) && (hangs || crashes && keeps_old_value);
+        if is_stuck && started + SLOW <= now {
+            return Progress::Failed(format!("{state}: run coffer restart with --evict"));
+        }
+    }
+    if Some(started) <= controller.stalled_at || controller.deadline < idle_time(member, started, restart) {
+        return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
+    }
+    Progress::Rolling(state, None)
+}
+
+/// Whether no pod is trying the values, and none is about to.
+pub(crate) fn is_stalled(member: &Member<'_>, attempt: &Attempt, probation: Duration) -> bool {
+    let (now, Some(restart)) = (member.now, &attempt.restart) else { return false };
+    let is_trying = |pod: &Pod| match pod.health.has_images() {
+        true => symptoms::unproven(pod, probation, now).is_some(),
+        false => symptoms::is_coming(pod, now),
+    };
+    let is_leaving = |pod: &&Pod| pod.terminating && pod.silence.is_none() && !pod.lingers(now);
+    let is_obstacle =
+        |pod: &&Pod| pod.silence.is_some() || pod.lingers(now) || symptoms::failed_pull(pod, now).is_some();
+    let has_cause = member.controller.refusal.is_some() || member.pods.iter().any(is_obstacle);
+    !(member.trying(attempt).into_iter().any(is_trying) || member.pods.iter().any(is_leaving))
+        && (if has_cause { GRACE } else { START_UP }) <= idle_time(member, attempt.started, restart)
+}
+
+/// Whether a scale-down may have removed the pod that was trying the value. It may have been failing.
+pub(crate) fn has_lost_successor(member: &Member<'_>, started: i64, restart: &Restart) -> bool {
+    Some(member.controller.wanted) < restart.wanted && member.live().all(|pod| pod.created < started)
+}
+
+/// Whether a StatefulSet's controller may be waiting for an old pod, so that the restart has not really begun.
+pub(crate) fn is_obstructed(member: &Member<'_>, started: i64) -> bool {
+    member.controller.resource == STATEFUL_SETS && member.live().any(|pod| is_broken(pod, started))
+}
+
+fn is_broken(pod: &Pod, started: i64) -> bool {
+    pod.created < started && pod.health.is_down()
+}
+
+/// The seconds since the attempt has last moved.
+fn idle_time(member: &Member<'_>, started: i64, restart: &Restart) -> i64 {
+    let resumed = started + i64::from(restart.resumed.unwrap_or_default());
+    member.now - member.pods.iter().map(|pod| pod.created).fold(resumed, i64::max)
+}
+
+fn ordinal(pod: &Pod) -> (usize, &str) {
+    (pod.name.len(), &pod.name)
+}

@@ -1,0 +1,151 @@
+//! Which version of each key a container has. Pure. Times are Unix seconds.
+//!
+//! The kubelet reads an object when a container starts, so only the time of that start can tell. Shortly after a
+//! change, the container may have either version: it then counts as lacking the new one, and also as trying it.
+
+use std::collections::BTreeSet;
+
+use coffer_inventory::consumers::timing::START_MARGIN;
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::pod::uses::{OtherKeys, Use, UseKind};
+use coffer_inventory::pod::{Pod, Run};
+use coffer_inventory::text;
+
+use crate::record::history::Version;
+use crate::record::{Record, Value};
+use crate::symptoms;
+
+/// Seconds by which the files of a volume can lag behind their object, with the kubelet's default sync period.
+pub(crate) const VOLUME_LAG: i64 = 120;
+
+/// One key in one container.
+pub(crate) struct Read<'a> {
+    pub(crate) pod: &'a Pod,
+    pub(crate) input: &'a Input,
+    key: &'a str,
+    versions: &'a [Version],
+    pub(crate) present: &'a Version,
+    /// The container's last start, or else the pod's creation.
+    pub(crate) at: i64,
+    /// The oldest version that it can have, unless it has started before all that are on record.
+    oldest: Option<&'a Version>,
+    /// The newest version that it can have, or is about to get.
+    newest: Option<&'a Version>,
+    /// Whether the pod spec shows that it arrives. An annotation does not, nor a source that another may override.
+    pub(crate) is_received: bool,
+    /// Whether the container keeps it. One that has stopped reads it again.
+    pub(crate) is_kept: bool,
+    /// Whether it is a file that the kubelet updates while the container runs.
+    pub(crate) is_updated: bool,
+}
+
+/// The reads of the objects on record. The pod is presumed to read all of the `named` ones through the API.
+pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i64) -> Vec<Read<'a>> {
+    let containers = pod.containers.iter().filter(|(_, run)| !matches!(run, Run::Initialized(_)));
+    let implied =
+        Vec::from_iter(containers.flat_map(|(name, _)| named.iter().map(|it| Use::implicit(it, name))));
+    let stated = pod.uses.iter().filter(|it| it.is_read_by_container()).map(|it| (it, true));
+    let (is_coming, mut reads) = (symptoms::is_coming(pod, now), Vec::new());
+    for (usage, is_stated) in stated.chain(implied.iter().map(|it| (it, false))) {
+        let Some((input, history)) = record.inputs.get_key_value(&usage.input()) else { continue };
+        let run = pod.run(&usage.container).unwrap_or(Run::Stopped);
+        let exit = pod.health.exits.iter().find(|it| it.container == usage.container);
+        let at = match run {
+            Run::Running(at) | Run::Initialized(at) => at,
+            Run::Stopped => exit.map_or(pod.created, |it| it.started),
+        };
+        let at = at.max(pod.created);
+        let margin = if usage.kind == UseKind::Environment { START_MARGIN } else { VOLUME_LAG };
+        let overrides = OtherKeys::from_iter(usage.layers().filter_map(|(other, _)| {
+            let keys = record.inputs.get(&other)?.keys_since(pod.created);
+            Some(((other.kind.resource().plural, other.name), keys))
+        }));
+        let names = Vec::from_iter(history.keys.keys().map(String::as_str));
+        let used = BTreeSet::from_iter(usage.bindings(&names, &OtherKeys::new()).into_values());
+        for (key, versions) in history.keys.iter().filter(|(key, _)| used.contains(*key)) {
+            let Some(present) = versions.last() else { continue };
+            let certain = versions.iter().rfind(|it| it.since < pod.created || it.since + margin <= at);
+            let has_started = run != Run::Stopped || pod.health.has_images();
+            reads.push(Read {
+                pod,
+                input,
+                key,
+                versions,
+                present,
+                at,
+                oldest: certain.or(versions.first().filter(|it| it.since <= at)),
+                newest: match has_started {
+                    true => versions.iter().rfind(|it| it.since <= at),
+                    false => is_coming.then_some(present),
+                },
+                is_received: is_stated && usage.delivers(key, &overrides),
+                is_kept: run != Run::Stopped,
+                is_updated: usage.kind == UseKind::File && matches!(run, Run::Running(_)),
+            });
+        }
+    }
+    reads
+}
+
+impl Read<'_> {
+    /// Whether the record shows a change that it does not have.
+    pub(crate) fn lacks(&self) -> bool {
+        let candidates = [self.oldest.or(self.versions.first()), self.newest];
+        candidates.into_iter().flatten().any(|it| !it.is_same(self.present))
+    }
+
+    /// The same, or it has started before a write that nobody could compare.
+    pub(crate) fn may_lack(&self) -> bool {
+        self.lacks() || self.oldest.is_none()
+    }
+
+    /// What a restart would or may give it for the first time.
+    pub(crate) fn lacked(&self) -> impl Iterator<Item = Value> {
+        let has = |value: &Value| self.has(value) && self.may_have(value);
+        self.may_lack().then(|| self.present_values()).into_iter().flatten().filter(move |it| !has(it))
+    }
+
+    pub(crate) fn present_values(&self) -> impl Iterator<Item = Value> {
+        self.present.values(self.input, self.key)
+    }
+
+    /// The values that it is certain to have.
+    pub(crate) fn values(&self) -> impl Iterator<Item = Value> {
+        self.oldest.into_iter().flat_map(|it| it.values(self.input, self.key)).filter(|it| self.may_have(it))
+    }
+
+    fn has(&self, value: &Value) -> bool {
+        self.oldest.is_some_and(|it| it.fingerprints.contains(&value.fingerprint))
+    }
+
+    pub(crate) fn may_have(&self, value: &Value) -> bool {
+        self.is_of(value) && self.newest.is_some_and(|it| it.fingerprints.contains(&value.fingerprint))
+    }
+
+    pub(crate) fn is_of(&self, value: &Value) -> bool {
+        *self.input == value.input && self.key == value.key
+    }
+
+    /// The first change of its key since its start and since `time`.
+    pub(crate) fn first_change(&self, time: i64) -> i64 {
+        self.versions.iter().find(|it| self.at.max(time) < it.since).unwrap_or(self.present).since
+    }
+
+    /// Why it is a reason for a restart.
+    pub(crate) fn describe(&self) -> String {
+        let (Self { key, at, .. }, Input { kind, name, .. }, since) = (self, self.input, self.present.since);
+        let event = match kind {
+            InputKind::ProviderClass => format!("{key} got a new version"),
+            _ if self.present.is_absent => format!("key {key} was removed"),
+            _ if self.lacks() => format!("key {key} changed"),
+            _ => format!("the manager of key {key} last wrote"),
+        };
+        let verdict = if self.lacks() && *at < since { "stale" } else { "possibly stale" };
+        match *at < since {
+            true => format!("{verdict}: started {} before {event} ({kind} {name})", text::span(since - at)),
+            false => {
+                format!("{verdict}: started only {} after {event} ({kind} {name})", text::span(at - since))
+            }
+        }
+    }
+}

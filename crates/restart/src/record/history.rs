@@ -1,0 +1,221 @@
+//! The part of the record that says which value each key has had since when. Pure. Times are Unix seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Not;
+
+use coffer_inventory::input::Input;
+use coffer_inventory::secret::{Period, Secret, Timeline};
+use coffer_inventory::verdict::Evidence;
+use serde::{Deserialize, Serialize};
+
+use super::{Fingerprint, Key, MEMORY, Record, Time, Value, time};
+use crate::content::{Content, Digest, Entry};
+use crate::phase::Phase;
+
+/// The versions of one key that are kept.
+const MAX_VERSIONS: usize = 8;
+
+/// What is known about one object. It outlasts a deletion, so that a successor is compared with it.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct History {
+    /// Its last write before it was first seen.
+    #[serde(with = "time")]
+    since: i64,
+    /// The versions of each key, oldest first.
+    pub keys: BTreeMap<String, Vec<Version>>,
+    /// Whether a pod may still lack a change.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_undelivered: bool,
+    /// The workloads that were failing before its last change, and have not worked since. Only a rotation adds one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub broken: BTreeSet<String>,
+    /// Its creation, if it is immutable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    immutable: Option<Time>,
+    /// When an immutable version was last replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced: Option<Time>,
+    /// When it was found to be deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<Time>,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Version {
+    /// The latest time at which it can have been written.
+    #[serde(with = "time")]
+    pub since: i64,
+    /// One for each of [`Entry::digests`]. There is none if the value is only known to have been replaced.
+    pub fingerprints: Vec<Fingerprint>,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_absent: bool,
+}
+
+impl Version {
+    fn new(secret: &Key, input: &Input, key: &str, entry: Option<&Entry>, since: i64) -> Self {
+        let fingerprints = match entry {
+            Some(entry) => entry.digests.iter().map(|it| secret.fingerprint(it)).collect(),
+            None => vec![secret.fingerprint(&Digest::new(input, key, None))],
+        };
+        Self { since, fingerprints, is_absent: entry.is_none() }
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.fingerprints.first() == other.fingerprints.first()
+    }
+
+    pub fn values(&self, input: &Input, key: &str) -> impl Iterator<Item = Value> {
+        self.fingerprints.iter().map(|it| Value {
+            input: input.clone(),
+            key: key.to_owned(),
+            fingerprint: *it,
+        })
+    }
+}
+
+impl History {
+    pub fn last_change(&self) -> i64 {
+        self.keys.values().flatten().map(|it| it.since).fold(self.since, i64::max)
+    }
+
+    /// The keys that it can have had at `time` or since.
+    pub(crate) fn keys_since(&self, time: i64) -> Vec<String> {
+        let was_gone =
+            |versions: &[Version]| versions.last().is_some_and(|it| it.is_absent && it.since < time);
+        self.keys.iter().filter(|(_, versions)| !was_gone(versions)).map(|(key, _)| key.clone()).collect()
+    }
+}
+
+impl Record {
+    /// Notes the next version of an object. A change that its metadata does not date, such as a removal, is dated `now`.
+    pub fn note(&mut self, input: &Input, content: &Content, now: i64) {
+        let is_first = !self.inputs.contains_key(input);
+        let new = || History { since: content.written, ..History::default() };
+        let history = self.inputs.entry(input.clone()).or_insert_with(new);
+        let present = content.entries.iter().map(|it| it.key.to_string());
+        for key in BTreeSet::from_iter(present.chain(history.keys.keys().cloned())) {
+            let entry = content.entry(&key);
+            let versions = history.keys.entry(key.clone()).or_insert_with(|| match is_first {
+                true => Vec::from_iter(entry.filter(|it| it.has_changed).map(|_| Version::default())),
+                false => vec![Version::new(&self.key, input, &key, None, history.since)],
+            });
+            let last = versions.last().map(|it| it.since);
+            let dated = entry.map(|it| it.changed).filter(|time| last < Some(*time));
+            let version = Version::new(&self.key, input, &key, entry, dated.unwrap_or(now));
+            if versions.last().is_none_or(|it| !it.is_same(&version)) {
+                history.is_undelivered |= last.is_some();
+                history.broken.clear();
+                versions.push(version);
+                // A command that is still running queues its workloads again. A halted one awaits this correction.
+                if let Some(queue) = self.queues.get_mut(input) {
+                    queue.retain(|_, it| !it.is_asked || Phase::Halted <= it.phase);
+                }
+            }
+            if MAX_VERSIONS < versions.len() {
+                versions.remove(0);
+                versions[0] = Version::default();
+            }
+        }
+        if history.immutable.is_some_and(|it| it.0 != content.created) {
+            history.replaced = Some(Time(content.created));
+        }
+        (history.immutable, history.deleted) = (content.is_immutable.then_some(Time(content.created)), None);
+    }
+
+    /// A deletion is no change, because a restart cannot deliver it. The creation of an object that `is_optional` is one.
+    pub(crate) fn note_absence(&mut self, input: &Input, is_optional: bool, now: i64) {
+        if is_optional {
+            self.inputs.entry(input.clone()).or_default();
+        } else if let Some(history) = self.inputs.get_mut(input) {
+            history.deleted.get_or_insert(Time(now));
+        }
+    }
+
+    /// Notes that a key had another value until `time`, which may be before the object was first seen.
+    pub(crate) fn note_earlier_change(&mut self, input: &Input, key: &str, time: i64) {
+        let Some(history) = self.inputs.get_mut(input) else { return };
+        let removal = || vec![Version::new(&self.key, input, key, None, time)];
+        let versions = history.keys.entry(key.to_owned()).or_insert_with(removal);
+        if versions.len() == 1 {
+            versions.insert(0, Version::default());
+            history.is_undelivered = true;
+        }
+    }
+
+    /// Forgets the objects that are not in use, and the objects and keys that have long been gone.
+    pub(crate) fn prune(&mut self, is_used: impl Fn(&Input) -> bool, now: i64) {
+        let unfinished = BTreeSet::from_iter(self.unfinished().cloned());
+        self.inputs.retain(|input, history| {
+            if unfinished.contains(input) {
+                return true;
+            }
+            history
+                .keys
+                .retain(|_, all| all.last().is_some_and(|it| !it.is_absent || now < it.since + MEMORY));
+            is_used(input) && history.deleted.is_none_or(|it| now < it.0 + MEMORY)
+        });
+    }
+
+    /// The workloads that were failing before `object` got its present values.
+    pub fn broken_before(&self, object: &Secret) -> BTreeSet<String> {
+        let input = Input::new(object.kind, object.key().name);
+        let history = self.inputs.get(&input).filter(|_| self.agrees(&input, &Content::new(object)));
+        history.map(|it| it.broken.clone()).unwrap_or_default()
+    }
+
+    pub fn was_broken(&self, input: &Input, workload: &str) -> bool {
+        self.inputs.get(input).is_some_and(|it| it.broken.contains(workload))
+    }
+
+    /// Whether the last version on record has exactly these values.
+    pub fn agrees(&self, input: &Input, content: &Content) -> bool {
+        self.inputs.get(input).is_some_and(|history| {
+            content.entries.iter().all(|it| history.keys.contains_key(&*it.key))
+                && self.confirmed(input, content).count() == history.keys.len()
+        })
+    }
+
+    /// The keys whose value in `content` is the last one on record, with their versions.
+    fn confirmed(&self, input: &Input, content: &Content) -> impl Iterator<Item = (&String, &Vec<Version>)> {
+        self.inputs.get(input).into_iter().flat_map(|it| &it.keys).filter(|(key, versions)| {
+            let present = Version::new(&self.key, input, key, content.entry(key), 0);
+            versions.last().is_some_and(|it| it.is_same(&present))
+        })
+    }
+
+    /// Gives `timeline` the recorded periods of each key whose present value is on record.
+    pub fn date(&self, object: &Secret, timeline: &mut Timeline) {
+        self.date_content(&Input::new(object.kind, object.key().name), &Content::new(object), timeline);
+    }
+
+    /// As [`Self::date`], for a caller that keeps no values.
+    pub fn date_content(&self, input: &Input, content: &Content, timeline: &mut Timeline) {
+        for (key, versions) in self.confirmed(input, content) {
+            let known = Vec::from_iter(versions.iter().rev().take_while(|it| !it.fingerprints.is_empty()));
+            let periods = timeline.periods.entry(key.clone()).or_default();
+            let period = |it: &&Version| Period {
+                since: Some(it.since),
+                current: it.is_same(known[0]),
+                evidence: Evidence::History,
+            };
+            let is_better = match (periods.as_slice(), known.as_slice()) {
+                // The API server's history has a change that no round has seen.
+                ([last, _, ..], [own, ..]) if Some(own.since) < last.since => false,
+                // So has the operator's record: the value has gone and returned.
+                ([last], [own, ..])
+                    if last.evidence == Evidence::OperatorRecord && Some(own.since) < last.since =>
+                {
+                    false
+                }
+                ([last, ..], [only]) => Some(only.since) < last.since,
+                (_, [last, earlier, ..]) => earlier.since < last.since,
+                _ => true,
+            };
+            if is_better {
+                *periods = known.iter().map(period).collect();
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! What restarts remember about one namespace: the values that its objects have had, and the attempts to deliver them.
+//!
+//! Pure. Times are Unix seconds. Workloads are named `KIND/NAME`.
+
+pub(crate) mod history;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aws_lc_rs::hmac;
+use coffer_inventory::input::Input;
+use coffer_inventory::workload::Method;
+use coffer_model::ObjectRef;
+use coffer_types::SecretBytes;
+use serde::{Deserialize, Serialize};
+
+use self::history::History;
+use crate::content::Digest;
+use crate::phase::Phase;
+
+/// Seconds for which a value that has disappeared is remembered, in case it returns.
+pub(crate) const MEMORY: i64 = 86_400;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Record {
+    #[serde(skip)]
+    pub key: Key,
+    pub inputs: BTreeMap<Input, History>,
+    /// In the order in which they were opened.
+    pub(crate) attempts: Vec<Attempt>,
+    /// The workloads of each unfinished change, as of the last round. No decision depends on it.
+    pub(crate) queues: BTreeMap<Input, BTreeMap<String, Queued>>,
+    /// The probation of the last restart among them, in seconds, for reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probation: Option<u64>,
+}
+
+/// The random key of a record's fingerprints.
+#[derive(Clone, Default, PartialEq)]
+pub struct Key(pub SecretBytes);
+
+impl Key {
+    pub(crate) fn fingerprint(&self, digest: &Digest) -> Fingerprint {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.expose()), &digest.bytes);
+        Fingerprint(tag.as_ref().iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte)))
+    }
+}
+
+/// The identity of a value within one record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct Fingerprint(u64);
+
+impl From<Fingerprint> for String {
+    fn from(fingerprint: Fingerprint) -> Self {
+        format!("{:016x}", fingerprint.0)
+    }
+}
+
+impl TryFrom<String> for Fingerprint {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        u64::from_str_radix(&text, 16).map(Self)
+    }
+}
+
+/// A value of one key, a credential inside that value, or the key's absence.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Value {
+    pub input: Input,
+    pub key: String,
+    pub fingerprint: Fingerprint,
+}
+
+pub(crate) type Values = BTreeSet<Value>;
+
+/// The one of `values` that is the same as `value`, under whichever name.
+pub(crate) fn find_same<'a>(values: &'a Values, value: &Value) -> Option<&'a Value> {
+    values.get(value).or_else(|| values.iter().find(|it| it.fingerprint == value.fingerprint))
+}
+
+/// The delivery of some values to one workload, which has not been seen to work with them.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Attempt {
+    pub workload: String,
+    /// Only for the copy of another namespace's attempt.
+    pub namespace: Option<String>,
+    #[serde(with = "time")]
+    pub started: i64,
+    pub state: State,
+    pub values: Values,
+    /// The inputs of those values that the pod spec does not show to reach a container.
+    pub implied: BTreeSet<Input>,
+    /// The first symptom that the values can have caused.
+    pub trouble: Option<String>,
+    /// The restart that delivers them, until it has ended.
+    pub restart: Option<Restart>,
+    /// Whether a pod got them without a restart, as after a drain or a release.
+    pub(crate) is_unplanned: bool,
+    /// Whether it holds nobody, because the workload was failing before or somebody has excluded it.
+    pub(crate) is_ignored: bool,
+    /// When it is forgotten, once no object has any of its values.
+    pub expires: Option<Time>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum State {
+    /// It is on record, but the workload may not have been patched.
+    Starting,
+    #[default]
+    Running,
+    /// It makes no progress, for a reason that no value can have caused.
+    Stalled,
+    /// It has ended without a result or any trouble.
+    Abandoned,
+    Failed,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Restart {
+    pub(crate) method: Method,
+    /// The seconds from its start to its last eviction, whose successor gets the whole deadline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) resumed: Option<u32>,
+    /// For evictions, the pods that were wanted at its start, until a successor has worked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wanted: Option<usize>,
+    /// The objects whose changes have caused it.
+    #[serde(rename = "for")]
+    pub inputs: BTreeSet<Input>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Queued {
+    pub phase: Phase,
+    /// A reason that a reader cannot work out, because it depends on a check or on the restarter's flags.
+    pub obstacle: Option<String>,
+    /// Whether only a command has queued it, so that nobody may be left to deliver the next change.
+    #[serde(default, rename = "isAsked", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_asked: bool,
+}
+
+impl Attempt {
+    pub(crate) fn is_of(&self, workload: &str) -> bool {
+        self.namespace.is_none() && self.workload == workload
+    }
+
+    /// Its workload, if it is in the record of `namespace`.
+    pub(crate) fn object(&self, namespace: &str) -> ObjectRef {
+        let (kind, name) = self.workload.split_once('/').unwrap_or_default();
+        ObjectRef::new(kind, self.namespace.as_deref().unwrap_or(namespace), name)
+    }
+
+    /// The objects that it is for or has values of, with repetitions.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &Input> {
+        self.restart.iter().flat_map(|it| &it.inputs).chain(self.values.iter().map(|it| &it.input))
+    }
+
+    pub(crate) fn concerns(&self, input: &Input) -> bool {
+        self.inputs().any(|it| it == input)
+    }
+
+    /// Whether it takes a turn from other workloads.
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(self.state, State::Starting | State::Running) && !self.is_ignored
+    }
+
+    /// Whether it keeps its values from other workloads.
+    pub(crate) fn halts(&self) -> bool {
+        self.state == State::Failed && !self.is_ignored
+    }
+}
+
+impl Record {
+    /// Whether its key has this value now.
+    pub fn is_present(&self, value: &Value) -> bool {
+        let versions = self.inputs.get(&value.input).and_then(|it| it.keys.get(&value.key));
+        versions.and_then(|it| it.last()).is_some_and(|it| it.fingerprints.contains(&value.fingerprint))
+    }
+
+    /// The objects whose pods have to be examined, with repetitions.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Input> {
+        let changed = self.inputs.iter().filter(|(_, it)| it.is_undelivered).map(|(input, _)| input);
+        changed.chain(self.queues.keys()).chain(self.attempts.iter().flat_map(Attempt::inputs))
+    }
+
+    /// Whether a change was under way in the last round.
+    pub fn is_active(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// Where a workload stood in the last round, if it is part of an unfinished change of `input`.
+    pub fn phase(&self, input: &Input, workload: &str) -> Option<Phase> {
+        Some(self.queues.get(input)?.get(workload)?.phase)
+    }
+}
+
+/// Unix seconds.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Time(#[serde(with = "time")] pub i64);
+
+/// Unix seconds as RFC 3339.
+pub(crate) mod time {
+    use coffer_types::time::Timestamp;
+    use serde::de::Error as _;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(second: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&coffer_inventory::text::time(*second))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
+        String::deserialize(deserializer)?.parse().map(Timestamp::as_second).map_err(D::Error::custom)
+    }
+}

@@ -1,0 +1,166 @@
+//! Keeps each record in a Secret. Every write is conditional, which serializes commands and the controller.
+//!
+//! A caller who may not write a record works on a copy in memory, until somebody else changes the stored one.
+
+use std::collections::HashMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_inventory::input::InputKind;
+use coffer_inventory::object::Object;
+use coffer_inventory::secret::Secret;
+use coffer_inventory::workload::refusal;
+use coffer_model::annotations::INTERNAL_LABEL;
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_runtime::random::SystemRandom;
+use coffer_types::random::{self, Random as _};
+use kube::{Client, Error};
+use serde_json::json;
+
+use crate::options::FIELD_MANAGER;
+use crate::record::{Key, Record};
+
+/// The name of the Secret.
+pub const RECORD: &str = "coffer-restart";
+const TYPE: &str = "coffer.dev/restart-record";
+const KEY_BYTES: usize = 32;
+
+impl Record {
+    pub fn parse(secret: &Secret) -> Option<Self> {
+        let key = secret.data.get("key").filter(|it| secret.secret_type == TYPE && it.len() == KEY_BYTES)?;
+        let record: Self = serde_json::from_slice(secret.data.get("record")?.expose()).ok()?;
+        Some(Self { key: Key(key.clone()), ..record })
+    }
+
+    /// For reports, which can do without it.
+    pub async fn read(client: &Client, namespace: &str) -> Option<Self> {
+        Self::parse(&get(client, namespace).await.ok()??)
+    }
+}
+
+async fn get(client: &Client, namespace: &str) -> Result<Option<Secret>, Error> {
+    Secret::get(client, InputKind::Secret, &ObjectKey::new(namespace, RECORD)).await
+}
+
+/// A record as it was last read or written.
+#[derive(Clone)]
+pub struct Stored {
+    pub record: Record,
+    /// The Secret's resource version, if it exists.
+    pub version: Option<String>,
+    /// Why it is kept only in memory.
+    pub(crate) refusal: Option<String>,
+    /// Whether a Secret of that name is or may be somebody else's.
+    is_foreign: bool,
+}
+
+impl Stored {
+    pub fn new(namespace: &str, secret: Option<&Secret>) -> Result<Self, Error> {
+        let failure =
+            |why: &str| Error::Api(kube::core::Status::failure(why, "Invalid").with_code(422).boxed());
+        let own = secret.filter(|it| it.secret_type == TYPE);
+        let record = match own {
+            Some(own) => Record::parse(own).ok_or_else(|| {
+                failure(&format!(
+                    "the restart record in Secret {namespace}/{RECORD} is invalid; deleting it forgets all failures"
+                ))
+            })?,
+            None => {
+                let mut key = vec![0; KEY_BYTES];
+                SystemRandom::default().fill(&mut key).map_err(|error| failure(&error.to_string()))?;
+                Record { key: Key(key.into()), ..Record::default() }
+            }
+        };
+        let is_foreign = secret.is_some() && own.is_none();
+        let refusal = is_foreign.then(|| format!("the Secret {RECORD} has another type than {TYPE}"));
+        Ok(Self { record, version: own.map(|it| it.version().to_owned()), refusal, is_foreign })
+    }
+}
+
+pub struct Store {
+    api: Api,
+    /// The records that could not be written, by namespace.
+    unsaved: HashMap<String, Stored>,
+}
+
+impl Store {
+    pub fn new(api: Api) -> Self {
+        Self { api, unsaved: HashMap::new() }
+    }
+
+    pub async fn load(&self, namespace: &str) -> Result<Stored, Error> {
+        let stored = match get(self.api.client(), namespace).await {
+            Err(Error::Api(status)) if status.code == 403 => {
+                Stored { refusal: Some(status.message), is_foreign: true, ..Stored::new(namespace, None)? }
+            }
+            found => Stored::new(namespace, found?.as_ref())?,
+        };
+        Ok(match self.unsaved.get(namespace).filter(|it| it.version == stored.version) {
+            Some(own) => Stored { is_foreign: stored.is_foreign, ..own.clone() },
+            None => stored,
+        })
+    }
+
+    /// Why the record of a namespace is kept only in memory.
+    pub(crate) fn refusal(&self, namespace: &str) -> Option<&str> {
+        self.unsaved.get(namespace)?.refusal.as_deref()
+    }
+
+    pub(crate) fn forget(&mut self, namespace: &str) {
+        self.unsaved.remove(namespace);
+    }
+
+    /// Replaces `stored`. After an error, the round has to begin again.
+    pub(crate) async fn save(
+        &mut self,
+        namespace: &str,
+        stored: &mut Stored,
+        record: &Record,
+    ) -> Result<(), ApiError> {
+        if stored.record == *record {
+            return Ok(());
+        }
+        if !stored.is_foreign {
+            match self.write(namespace, stored.version.as_deref(), record).await {
+                Ok(written) => {
+                    (stored.version, stored.refusal) = (Some(written.metadata.resource_version), None)
+                }
+                Err(error) if matches!(error.code, 400 | 403 | 405 | 413 | 415 | 422) => {
+                    stored.refusal = Some(refusal::without_values(&error.message));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        stored.record = record.clone();
+        match stored.refusal {
+            Some(_) => self.unsaved.insert(namespace.to_owned(), stored.clone()),
+            None => self.unsaved.remove(namespace),
+        };
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        namespace: &str,
+        version: Option<&str>,
+        record: &Record,
+    ) -> Result<Object, ApiError> {
+        let unsent = |error: &dyn std::error::Error| ApiError::unreachable(error.to_string());
+        let text = serde_json::to_vec(record).map_err(|it| unsent(&it))?;
+        let data = json!({"key": BASE64_STANDARD.encode(record.key.0.expose()), "record": BASE64_STANDARD.encode(text)});
+        if version.is_some() {
+            let patch = json!({"metadata": {"resourceVersion": version}, "data": data});
+            return self
+                .api
+                .merge_patch(&SECRETS, &ObjectKey::new(namespace, RECORD), "", &patch, FIELD_MANAGER)
+                .await;
+        }
+        // RBAC can limit a creation to one name only if it is an apply. With a manager of its own, the second of two
+        // creators gets a conflict.
+        let manager = random::uuid(&SystemRandom::default()).map_err(|it| unsent(&it))?;
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "type": TYPE, "data": data,
+            "metadata": {"name": RECORD, "namespace": namespace, "labels": {INTERNAL_LABEL: "restart-record"}}});
+        let path = format!("{}?fieldManager={FIELD_MANAGER}-{manager}", SECRETS.path(namespace, RECORD, ""));
+        let request = http::Request::patch(path).header("content-type", "application/apply-patch+yaml");
+        self.api.request(request.body(secret.to_string().into_bytes()).map_err(|it| unsent(&it))?).await
+    }
+}

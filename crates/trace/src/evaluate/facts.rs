@@ -1,0 +1,384 @@
+//! The typed evidence about one Secret, and the one place where it becomes a report. Pure.
+//!
+//! The report types describe objects and kinds as strings. Decisions use the types here instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use coffer_inventory::consumers::starts::{self, PodStart};
+use coffer_inventory::consumers::{Consumer, Holder};
+use coffer_inventory::external::{External, Source};
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::list::Search;
+use coffer_inventory::pod::Pod;
+use coffer_inventory::pod::uses::UseKind;
+use coffer_inventory::references::{Referrer, Usage};
+use coffer_inventory::secret::{Owner, Subject};
+use coffer_inventory::verdict::Verdict;
+use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::Rotation;
+use coffer_restart::Action;
+use coffer_restart::advice::Decision;
+use serde::Serialize;
+
+use super::judge::Conclusion;
+use super::under_way::{self, UnderWay};
+use crate::csi::Mount;
+use crate::output::standing::{Outlook, Standing};
+use crate::output::{AtRest, Life, SecretFacts, Severity, Workload};
+use crate::search::copies::values::ValueSearch;
+use crate::search::copies::{OtherCopy, TracedCopy};
+use crate::search::holders::Match;
+use crate::search::holders::unchecked::{Acknowledged, UncheckedHolder};
+use crate::search::losses::Loss;
+use crate::search::owner::{OwnerCondition, OwnerStatus};
+use crate::search::vacancy::Vacancy;
+
+/// Everything that was gathered about one Secret.
+#[derive(Default)]
+pub(crate) struct Facts<'a> {
+    pub(crate) secret: Option<SecretFacts>,
+    /// Whether it does not exist, and no pod or other object needs it.
+    pub(crate) dispensable: bool,
+    pub(crate) owner: Option<Owner>,
+    /// Of an owner that is a custom resource other than an ExternalSecret, if it could be read.
+    pub(crate) owner_status: Option<OwnerStatus>,
+    /// The ExternalSecrets that write it, its owner first.
+    pub(crate) sources: Vec<(&'a External, Source)>,
+    pub(crate) at_rest: AtRest,
+    pub(crate) holders: Vec<Holder<'a>>,
+    /// `KIND/NAME` of the workloads that were failing before a rotation. They neither hold it nor prove its value.
+    pub(crate) broken: BTreeSet<String>,
+    /// One for each workload of `holders`, in the order of the workloads.
+    pub(crate) decisions: Vec<Decision<'a>>,
+    pub(crate) under_way: Vec<UnderWay>,
+    pub(crate) vacancies: Vec<Vacancy<'a>>,
+    /// Whether it is examined for the report on another Secret.
+    pub(crate) is_copy: bool,
+    /// By key.
+    pub(crate) losses: BTreeMap<String, Loss>,
+    pub(crate) referrers: Vec<Referrer<'a>>,
+    /// The references that were found by a search, rather than known from the API.
+    pub(crate) matches: Vec<Match>,
+    pub(crate) acknowledged: Acknowledged,
+    pub(crate) unchecked: Vec<UncheckedHolder>,
+    /// See [`Trace::is_rendered`].
+    pub(crate) is_rendered: bool,
+    /// The objects that have an old value only where normally nothing reads it.
+    pub(crate) records: Vec<Match>,
+    pub(crate) copies: Vec<OtherCopy>,
+    /// The Secret that a controller copies into this one, compared with it.
+    pub(crate) origin: Option<(Verdict, String)>,
+    /// The lists of the searches for references and copies.
+    pub(crate) searched_widely: Vec<Search>,
+    pub(crate) searched: Vec<Search>,
+    /// The gaps that were noticed while gathering.
+    pub(crate) not_checked: Vec<String>,
+    /// Whether an old value from a file has been found nowhere.
+    pub(crate) has_unfound_value: bool,
+    /// Whether reading the containers was requested, even if none could be read.
+    pub(crate) verify: bool,
+}
+
+impl Facts<'_> {
+    pub(crate) fn was_broken(&self, pod: &Pod) -> bool {
+        self.broken.contains(&pod.workload.to_string())
+    }
+
+    /// In progress if the stale pods of `workload` are being replaced or wait for their turn, and stale if their
+    /// restart is withheld. Nobody is advised to restart it in either case.
+    pub(crate) fn restart_of(&self, workload: &ObjectRef) -> Option<Standing> {
+        let index = self.decisions.binary_search_by(|it| it.workload.cmp(workload)).ok();
+        let is_rolling = |it: &Decision<'_>| it.action == Action::InProgress && it.obstacle.is_none();
+        under_way::restart_of(&self.under_way, workload)
+            .or_else(|| is_rolling(&self.decisions[index?]).then_some(Standing::InProgress))
+    }
+}
+
+/// The report on one Secret or ConfigMap: a [`Life`], and the typed facts for which that has no field.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Trace {
+    /// The kind of the traced object.
+    pub kind: InputKind,
+    /// The documented fields of the report.
+    #[serde(flatten)]
+    pub life: Life,
+    /// Whether a person has to act.
+    pub standing: Standing,
+    /// The standing of each item of `life.findings`. That of a warning is current.
+    #[serde(rename = "findingStandings")]
+    pub finding_standings: Vec<Standing>,
+    /// The outlook of each item of `life.findings`.
+    #[serde(skip)]
+    pub outlooks: Vec<Outlook>,
+    /// Its unfinished rotations and restarts.
+    #[serde(rename = "underWay")]
+    pub under_way: Vec<UnderWay>,
+    /// The times of the consuming pods that have not finished, by name.
+    pub starts: Vec<PodStart>,
+    /// The conditions of `life.owner`, if that is a custom resource other than an ExternalSecret.
+    #[serde(rename = "ownerConditions")]
+    pub owner_conditions: Vec<OwnerCondition>,
+    /// The objects that may hold the value, and that trace cannot evaluate.
+    #[serde(rename = "uncheckedHolders")]
+    pub unchecked_holders: Vec<UncheckedHolder>,
+    /// When its first credential expires unless it is renewed, in RFC 3339, or "".
+    #[serde(rename = "credentialExpires")]
+    pub credential_expires: String,
+    /// The latest rotation of each ExternalSecret that has a companion.
+    pub rotations: Vec<Rotation>,
+    /// Whether it is not in use, and the pod template of a workload without a working pod names it.
+    #[serde(skip)]
+    pub is_untried: bool,
+    /// Whether a pod that uses a changed key has succeeded since the change, or runs and is no Job's.
+    #[serde(skip)]
+    pub is_in_use: bool,
+    /// For each use that is not current, the Unix times between which its pod has read the Secret. `None` unless all
+    /// of them are stale variables, because a file can have been read at any time.
+    #[serde(skip)]
+    pub stale_reads: Option<Vec<RangeInclusive<i64>>>,
+    /// One for each item of `life.copies`.
+    #[serde(skip)]
+    pub copies: Vec<TracedCopy>,
+    /// In a rotation, whether a deployment tool writes its values into other objects.
+    #[serde(skip)]
+    pub is_rendered: bool,
+    /// The kind of each item of `life.consumers`.
+    #[serde(skip)]
+    kinds: Vec<UseKind>,
+    #[serde(skip)]
+    verify: bool,
+}
+
+impl Trace {
+    pub(crate) fn new(
+        Subject { kind, key, secret, timeline, .. }: &Subject,
+        facts: Facts<'_>,
+        conclusion: Conclusion,
+    ) -> Self {
+        let Conclusion {
+            findings,
+            finding_standings,
+            outlooks,
+            copies,
+            not_checked,
+            verdict,
+            standing,
+            summary,
+        } = conclusion;
+        let restarts = Vec::from_iter(facts.decisions.iter().map(|it| facts.restart_of(it.workload)));
+        let lines = |severity: Severity| {
+            findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
+        };
+        let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
+        let starts = starts::of(&facts.holders);
+        let stale_reads = starts::stale_reads(&facts.holders);
+        let changed = timeline.as_ref().and_then(|it| it.last_change());
+        let has_tried = |it: &Holder<'_>| {
+            // A Job that runs may be retrying its login, or may not have come to it.
+            let serves =
+                !(it.pod.finished || it.pod.terminating || it.pod.is_batch() || facts.was_broken(it.pod));
+            serves && it.pod.health.has_images() || it.pod.succeeded && changed < Some(it.pod.created)
+        };
+        let rotated = Vec::from_iter(timeline.iter().flat_map(|it| it.proven_changes()).map(|(key, _)| key));
+        let takes_change =
+            |it: &Holder<'_>| rotated.is_empty() || it.consumer.keys.iter().any(|key| rotated.contains(&key));
+        let is_in_use = facts.holders.iter().any(|it| has_tried(it) && takes_change(it));
+        let is_idle = |workload: &ObjectRef| {
+            let mut pods = facts.holders.iter().filter(|it| has_tried(it)).map(|it| it.pod);
+            !pods.any(|pod| pod.workload == *workload || pod.deployment.as_ref() == Some(workload))
+        };
+        let is_untried = !is_in_use
+            && facts
+                .referrers
+                .iter()
+                .any(|it| matches!(it.usage, Usage::PodTemplate(..)) && is_idle(it.object));
+        let mut sources = facts.sources.into_iter().map(|(_, source)| source);
+        #[expect(deprecated, reason = "released fields stay filled")]
+        let life = Life {
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            secret: facts.secret,
+            source: sources.next(),
+            other_sources: sources.collect(),
+            owner: facts.owner.map(|owner| owner.object.to_string()).unwrap_or_default(),
+            at_rest: facts.at_rest,
+            consumers: facts.holders.into_iter().map(|holder| holder.consumer).collect(),
+            broken: lines(Severity::Problem),
+            undetermined: lines(Severity::Undetermined),
+            warnings: lines(Severity::Warning),
+            findings,
+            not_checked,
+            workloads: workloads(facts.decisions, restarts, &facts.vacancies),
+            references: facts
+                .referrers
+                .iter()
+                .map(Into::into)
+                .chain(facts.matches.iter().map(Into::into))
+                .collect(),
+            copies: facts.copies.into_iter().map(Into::into).collect(),
+            searched: [facts.searched, facts.searched_widely].concat(),
+            verdict,
+            summary,
+        };
+        let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
+        let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
+        Self {
+            kind: *kind,
+            standing,
+            finding_standings,
+            outlooks,
+            under_way: facts.under_way,
+            stale_reads,
+            copies,
+            is_rendered: facts.is_rendered,
+            is_untried,
+            is_in_use,
+            credential_expires: lifetimes
+                .and_then(|it| it.expires)
+                .map(coffer_inventory::text::time)
+                .unwrap_or_default(),
+            rotations: lifetimes.iter().flat_map(|it| &it.companions).map(|it| it.rotation.clone()).collect(),
+            life,
+            starts,
+            owner_conditions,
+            unchecked_holders: facts.unchecked,
+            kinds,
+            verify: facts.verify,
+        }
+    }
+
+    /// Hides the names of keys that contain a searched value, in every field that can quote one.
+    pub(crate) fn concealed(mut self, search: Option<&ValueSearch>) -> Self {
+        let (Some(search), life) = (search, &mut self.life) else { return self };
+        #[expect(deprecated, reason = "released fields stay filled")]
+        let lists = [&mut life.broken, &mut life.undetermined, &mut life.warnings, &mut life.not_checked];
+        let mut texts = Vec::from_iter(lists.into_iter().flatten().chain([&mut life.summary]));
+        texts.extend(life.findings.iter_mut().flat_map(|it| [&mut it.message, &mut it.fix]));
+        texts.extend(life.references.iter_mut().flat_map(|it| [&mut it.usage, &mut it.missing]));
+        texts.extend(self.under_way.iter_mut().map(|it| &mut it.message));
+        texts.extend(self.unchecked_holders.iter_mut().map(|it| &mut it.usage));
+        for it in &mut life.copies {
+            texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.fix]));
+        }
+        for it in &mut life.consumers {
+            texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.place, &mut it.path]));
+        }
+        for it in life.source.iter_mut().chain(&mut life.other_sources) {
+            texts.extend(it.differing_keys.iter_mut().chain([
+                &mut it.message,
+                &mut it.evidence,
+                &mut it.not_asked,
+            ]));
+            texts.extend(it.entries.iter_mut().flat_map(|it| [&mut it.key, &mut it.remote]));
+        }
+        search.conceal(texts);
+        if let Some(SecretFacts { keys, changed, .. }) = &mut life.secret {
+            let mut times = Vec::from_iter(std::mem::take(changed));
+            search.conceal(keys.iter_mut().chain(times.iter_mut().map(|(key, _)| key)));
+            changed.extend(times);
+        }
+        self
+    }
+
+    /// The traced object.
+    pub fn input(&self) -> Input {
+        Input::new(self.kind, &self.life.name)
+    }
+
+    /// The consumers that use the Secret in this way.
+    pub fn consumers_of(&self, kind: UseKind) -> impl Iterator<Item = &Consumer> {
+        let consumers = self.life.consumers.iter().zip(&self.kinds);
+        consumers.filter(move |(_, found)| **found == kind).map(|(consumer, _)| consumer)
+    }
+
+    /// Whether a consumer is unknown or possibly stale, no change is under way, and reading the containers was not
+    /// requested.
+    pub fn needs_verification(&self) -> bool {
+        let is_open = |it: &Consumer| !it.certain && it.verdict != Verdict::Current && !it.is_unhealthy();
+        !self.verify && self.under_way.is_empty() && self.life.consumers.iter().any(is_open)
+    }
+}
+
+/// The fields that a [`Life`] lacks are empty.
+impl From<Life> for Trace {
+    fn from(life: Life) -> Self {
+        use UseKind::{File, PullCredential, SubPath, VolumeCredential};
+        let kind = |it: &Consumer| {
+            [File, SubPath, PullCredential, VolumeCredential].into_iter().find(|kind| kind.name() == it.kind)
+        };
+        let kinds = life.consumers.iter().map(|it| kind(it).unwrap_or(UseKind::Environment)).collect();
+        let finding_standings = life.findings.iter().map(|it| it.severity.into()).collect();
+        Self { standing: Standing::of(life.verdict, true), finding_standings, life, kinds, ..Self::default() }
+    }
+}
+
+/// `restarts` has [`Facts::restart_of`] for each decision.
+fn workloads(
+    decisions: Vec<Decision<'_>>,
+    restarts: Vec<Option<Standing>>,
+    vacancies: &[Vacancy<'_>],
+) -> Vec<Workload> {
+    let mut all = BTreeMap::new();
+    for (decision, restart) in decisions.into_iter().zip(restarts) {
+        let listed: &mut Workload = all.entry(decision.workload).or_insert(decision.into());
+        if let Some(restart) = restart {
+            listed.fix.clear();
+            listed.restarting = restart == Standing::InProgress && listed.verdict != Verdict::Current;
+        }
+    }
+    for Vacancy { workload, .. } in vacancies {
+        let listed = all
+            .entry(*workload)
+            .or_insert_with(|| Workload { name: workload.to_string(), ..Workload::default() });
+        listed.verdict = listed.verdict.max(Verdict::Unknown);
+    }
+    all.into_values().collect()
+}
+
+/// The reports on several Secrets and ConfigMaps.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Traces {
+    /// The worst verdict, or current if there are no Secrets.
+    pub verdict: Verdict,
+    /// One report for each Secret and ConfigMap.
+    pub items: Vec<Trace>,
+    /// The values that the traced workloads mount without a Secret.
+    #[serde(rename = "csiMounts", skip_serializing_if = "Vec::is_empty")]
+    pub csi_mounts: Vec<Mount>,
+}
+
+impl Traces {
+    pub(crate) fn new(items: Vec<Trace>) -> Self {
+        let verdict = items.iter().map(|it| it.life.verdict).max().unwrap_or(Verdict::Current);
+        Self { verdict, items, csi_mounts: Vec::new() }
+    }
+
+    /// Adds the result of [`crate::csi::mounts`], which counts towards the verdict.
+    pub fn add_csi_mounts(&mut self, mounts: Vec<Mount>) {
+        self.verdict = mounts.iter().map(|it| it.verdict).fold(self.verdict, Verdict::max);
+        self.csi_mounts.extend(mounts);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::absent_secret;
+
+    #[test]
+    fn verification_is_not_suggested_once_it_was_requested() {
+        for verify in [false, true] {
+            let conclusion = Conclusion::default();
+            let mut trace = Trace::new(&absent_secret(), Facts { verify, ..Facts::default() }, conclusion);
+            trace.life.consumers.push(Consumer {
+                verdict: Verdict::Unknown,
+                certain: false,
+                ..Consumer::default()
+            });
+            assert_eq!(trace.needs_verification(), !verify);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What a person has to do about a listed Secret. Pure.
+
+use coffer_inventory::{kinds, text};
+use coffer_model::ObjectRef;
+use serde::Serialize;
+
+use crate::output::Row;
+use crate::output::standing::Standing;
+use crate::search::options::Options;
+
+/// One reason to look at a Secret.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// What is wrong.
+    pub kind: ProblemKind,
+    /// How certain that is. It is current for a warning.
+    pub standing: Standing,
+    /// `KIND/NAME` of the workload or other object that it concerns, or "".
+    pub object: String,
+    /// When it began, in RFC 3339, or "".
+    pub since: String,
+    /// The command that fixes or examines it.
+    pub fix: String,
+    #[serde(skip)]
+    subject: Option<ObjectRef>,
+}
+
+/// The kind of a [`Problem`]. A cause comes before its effects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// A rotation needs a person.
+    RotationStuck,
+    /// A workload has failed with the value, so no other is restarted.
+    RestartHalted,
+    /// A workload cannot be restarted.
+    RestartBlocked,
+    /// An ExternalSecret or a PushSecret is not ready.
+    SyncFailed,
+    /// One is late, or has not delivered its last change.
+    SyncOverdue,
+    /// The Secret differs from what its ExternalSecret wrote.
+    Edited,
+    /// An object needs the Secret or a key, and it does not exist.
+    Missing,
+    /// A certificate or a credential has expired.
+    Expired,
+    /// The Secret is being deleted.
+    Deleting,
+    /// A pod crashes or cannot start.
+    Failing,
+    /// A pod has an old value.
+    Stale,
+    /// A pod or a mirror is older than a write that may have changed nothing.
+    PossiblyStale,
+    /// The evidence does not decide.
+    #[default]
+    Unverified,
+    /// A certificate expires soon.
+    Expiring,
+}
+
+impl ProblemKind {
+    /// The words for people.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::RotationStuck => "rotation stuck",
+            Self::RestartHalted => "restart halted",
+            Self::RestartBlocked => "restart blocked",
+            Self::SyncFailed => "sync failed",
+            Self::SyncOverdue => "sync overdue",
+            Self::Edited => "edited",
+            Self::Missing => "missing",
+            Self::Expired => "expired",
+            Self::Deleting => "deleting",
+            Self::Failing => "failing",
+            Self::Stale => "stale",
+            Self::PossiblyStale => "possibly stale",
+            Self::Unverified => "unverified",
+            Self::Expiring => "expiring",
+        }
+    }
+}
+
+impl Problem {
+    /// It has no `fix` yet, because the monitor needs none.
+    pub(crate) fn new(kind: ProblemKind, subject: Option<&ObjectRef>, since: Option<i64>) -> Self {
+        Self {
+            kind,
+            standing: match kind {
+                ProblemKind::PossiblyStale => Standing::PossiblyStale,
+                ProblemKind::Unverified => Standing::Unknown,
+                ProblemKind::Expiring => Standing::Current,
+                _ => Standing::Stale,
+            },
+            object: subject.map(ToString::to_string).unwrap_or_default(),
+            since: since.map(text::time).unwrap_or_default(),
+            fix: String::new(),
+            subject: subject.cloned(),
+        }
+    }
+
+    /// Sets the `fix`. Unless it `may_restart`, a restart could spread a bad value or disturb another restart.
+    pub(crate) fn advise(&mut self, row: &Row, may_restart: bool, options: &Options) {
+        let secret = format!("secret/{}", row.name);
+        let (kind, name) = self.subject.as_ref().map_or(("", ""), |it| (&*it.kind, &*it.name));
+        let is_restartable = kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == kind);
+        let mut arguments = vec![secret.as_str()];
+        arguments.extend(options.files_read_once.then_some("--files-read-once"));
+        arguments.extend(options.verify.then_some("--verify"));
+
+        let command = |program, arguments: &[&str]| options.command(program, &row.namespace, arguments);
+        self.fix = match self.kind {
+            ProblemKind::RotationStuck => command("coffer rotate", &[&format!("es/{name}"), "--status"]),
+            ProblemKind::RestartHalted | ProblemKind::RestartBlocked => {
+                command("coffer restart", &["--status"])
+            }
+            ProblemKind::SyncFailed => command("kubectl describe", &[&self.object]),
+            ProblemKind::Stale if may_restart && is_restartable => command("coffer restart", &arguments),
+            ProblemKind::Stale | ProblemKind::PossiblyStale => command("coffer trace", &arguments),
+            _ => command("coffer trace", &[&secret]),
+        };
+    }
+}

@@ -1,0 +1,134 @@
+//! The rotations and restarts that are delivering a change, which every report leads with.
+
+use std::collections::BTreeMap;
+
+use coffer_inventory::consumers::Holder;
+use coffer_inventory::kinds;
+use coffer_inventory::secret::lifetimes::Companion;
+use coffer_inventory::verdict::{Evidence, State, Verdict};
+use coffer_model::ObjectRef;
+use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_restart::{Change, Phase};
+use serde::Serialize;
+
+use super::problem::{Problem, ProblemKind};
+use crate::output::standing::Standing;
+use crate::search::options::Options;
+
+/// An unfinished rotation or restart for one Secret or ConfigMap.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct UnderWay {
+    /// In progress, or stale if it needs a person.
+    pub standing: Standing,
+    /// What it is, such as "rotation in progress" or "restart halted".
+    pub title: &'static str,
+    /// How far it has come, and what it waits for.
+    pub message: String,
+    /// The command that shows the details and the way on, or "".
+    pub fix: String,
+    #[serde(skip)]
+    restarts: Restarts,
+    /// If it needs a person.
+    #[serde(skip)]
+    pub(crate) problem: Option<Problem>,
+}
+
+/// The workloads that an [`UnderWay`] restarts.
+#[derive(Debug, Clone, Default, PartialEq)]
+enum Restarts {
+    #[default]
+    None,
+    /// All that can be restarted.
+    All,
+    /// By `KIND/NAME`.
+    These(BTreeMap<String, Phase>),
+}
+
+/// The entry of a report's gaps if the status of restarts cannot be read.
+pub(crate) const UNREAD: &str = "the restarts under way";
+
+impl UnderWay {
+    pub(crate) fn restart(change: Change, options: &Options) -> Self {
+        let status = || options.command("coffer restart", &change.namespace, &["--status"]);
+        let kind = if change.phase == Phase::Blocked {
+            ProblemKind::RestartBlocked
+        } else {
+            ProblemKind::RestartHalted
+        };
+        Self {
+            problem: change.phase.needs_person().then(|| Problem::new(kind, None, None)),
+            standing: standing(change.phase).unwrap_or(Standing::InProgress),
+            title: match change.phase {
+                Phase::Blocked => "restart blocked",
+                Phase::Halted | Phase::Failed => "restart halted",
+                _ => "restart in progress",
+            },
+            // The change's own command would overrule a halt or a window, which a report must not advise.
+            fix: if change.phase == Phase::Restarting { String::new() } else { status() },
+            message: change.message,
+            restarts: Restarts::These(change.workloads.into_iter().map(|it| (it.name, it.phase)).collect()),
+        }
+    }
+
+    /// `None` if the rotation has finished, and needs no person.
+    pub(crate) fn rotation(
+        Companion { target, owner, rotation, .. }: &Companion,
+        options: &Options,
+    ) -> Option<Self> {
+        let Rotation { stage, stuck, obstacle, .. } = rotation;
+        let status =
+            || options.command("coffer rotate", &target.namespace, &[&format!("es/{owner}"), "--status"]);
+        let subject = ObjectRef::new(kinds::EXTERNAL_SECRETS.kind, &target.namespace, owner);
+        let since = rotation.started().filter(|_| Stage::Delivering < *stage).map(|it| it.as_second());
+        if rotation.is_at_rest() {
+            // Everything has the current value, so this changes no verdict.
+            return (!rotation.stalled.is_empty()).then(|| Self {
+                standing: Standing::Current,
+                title: "rotation stalled",
+                message: rotation.stalled.clone(),
+                ..Self::default()
+            });
+        }
+        Some(Self {
+            problem: stuck.then(|| Problem::new(ProblemKind::RotationStuck, Some(&subject), since)),
+            standing: if *stuck { Standing::Stale } else { Standing::InProgress },
+            title: if *stuck { "rotation stuck" } else { "rotation in progress" },
+            message: if obstacle.is_empty() { stage.to_string() } else { format!("{stage}; {obstacle}") },
+            fix: if *stuck { status() } else { String::new() },
+            restarts: if *stage == Stage::Rolling { Restarts::All } else { Restarts::None },
+        })
+    }
+}
+
+/// That of a workload in this phase, unless its restart is over.
+pub(crate) fn standing(phase: Phase) -> Option<Standing> {
+    (phase != Phase::Done).then_some(if phase.needs_person() {
+        Standing::Stale
+    } else {
+        Standing::InProgress
+    })
+}
+
+/// In progress if one of the `changes` restarts `workload`, and stale if one is withholding that restart.
+pub(crate) fn restart_of(changes: &[UnderWay], workload: &ObjectRef) -> Option<Standing> {
+    let is_restartable = || kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == workload.kind);
+    let standings = changes.iter().filter_map(|change| match &change.restarts {
+        Restarts::None => None,
+        Restarts::All => is_restartable().then_some(change.standing),
+        Restarts::These(phases) => standing(*phases.get(&workload.to_string())?),
+    });
+    standings.max()
+}
+
+/// Whether a person has to act on one use by a pod. `restart` is the result of [`restart_of`] for its workload.
+pub(crate) fn standing_of_use(holder: &Holder<'_>, restart: Option<Standing>) -> Standing {
+    let consumer = &holder.consumer;
+    let is_passing =
+        consumer.state == State::Stale || consumer.is_unhealthy() && consumer.verdict == Verdict::Unknown;
+    match (consumer.verdict, consumer.evidence) {
+        (Verdict::Unknown, Evidence::SyncPeriod) => Standing::InProgress,
+        _ if is_passing && restart == Some(Standing::InProgress) => Standing::InProgress,
+        (verdict, _) => Standing::of(verdict, consumer.certain),
+    }
+}

@@ -1,0 +1,252 @@
+//! The state of each object on the way from the store to the pods, for diagrams. Pure.
+
+use std::collections::BTreeMap;
+
+use coffer_inventory::consumers::Consumer;
+use coffer_inventory::external::Source;
+use coffer_inventory::verdict::{Evidence, State, Verdict};
+use serde::Serialize;
+
+use super::standing::Standing;
+use super::{AtRest, Life, Part, Severity};
+
+/// One object on a value's way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Link {
+    /// Its position on that way.
+    pub part: Part,
+    /// `KIND/NAME`; for a pod its name, and for the stored copy "".
+    pub object: String,
+    /// The ExternalSecret of a store, the workload of a pod, or "".
+    pub parent: String,
+    /// Its own state.
+    pub verdict: Verdict,
+    /// That state in a few words.
+    pub label: &'static str,
+}
+
+type Status = (Verdict, &'static str);
+
+fn link(part: Part, object: &str, parent: &str, (verdict, label): Status) -> Link {
+    Link { part, object: object.to_owned(), parent: parent.to_owned(), verdict, label }
+}
+
+impl Life {
+    /// The stores, ExternalSecrets, Secret, stored copy, workloads and pods. The last two are ordered worst first.
+    pub fn links(&self) -> Vec<Link> {
+        let mut links = Vec::new();
+        for source in self.sources() {
+            let mut stores: Vec<&str> = source.entries.iter().map(|entry| entry.store.as_str()).collect();
+            stores.sort_unstable();
+            stores.dedup();
+            let external = &source.external_secret;
+            links.extend(stores.into_iter().map(|it| link(Part::Store, it, external, store(source, it))));
+            links.push(link(Part::Sync, external, "", sync(source)));
+        }
+        if self.source.is_none() && self.has(Part::Sync, Severity::Problem) {
+            links.push(link(Part::Sync, &self.owner, "", (Verdict::Stale, "failed")));
+        } else if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
+            links.push(link(Part::Sync, &self.owner, "", (Verdict::Unknown, "source not checked")));
+        }
+        links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));
+        links.push(link(Part::AtRest, "", "", at_rest(&self.at_rest)));
+        for (part, name) in [(Part::Workload, workload as fn(&Consumer) -> (&str, &str)), (Part::Pod, pod)] {
+            let mut worst = BTreeMap::new();
+            for consumer in &self.consumers {
+                let ranked = self.rank(consumer);
+                let known = worst.entry(name(consumer)).or_insert(ranked);
+                *known = ranked.max(*known);
+            }
+            // Only a workload without live pods is worse than all its uses.
+            for it in
+                self.workloads.iter().filter(|it| part == Part::Workload && it.verdict == Verdict::Unknown)
+            {
+                let vacant = (2, (Verdict::Unknown, "no pod runs"));
+                let known = worst.entry((it.name.as_str(), "")).or_insert(vacant);
+                if known.0 < vacant.0 {
+                    *known = vacant;
+                }
+            }
+            let mut worst = Vec::from_iter(worst);
+            worst.sort_by_key(|(_, ranked)| std::cmp::Reverse(*ranked));
+            links.extend(worst.into_iter().map(|((object, parent), (_, it))| link(part, object, parent, it)));
+        }
+        links
+    }
+
+    /// The state of a use, after its urgency. A use that matches a stale key of the Secret is stale too.
+    fn rank(&self, consumer: &Consumer) -> (u8, Status) {
+        let mut differing = self.sources().flat_map(|source| &source.differing_keys);
+        let holds_nothing = consumer.evidence == Evidence::Pod;
+        let urgency = match (consumer.verdict, consumer.certain) {
+            (Verdict::Current, _) if !holds_nothing && differing.any(|key| consumer.keys.contains(key)) => {
+                return (3, (Verdict::Stale, "awaits the sync"));
+            }
+            (Verdict::Current, true) => 0,
+            (Verdict::Current, false) => 1,
+            (Verdict::Unknown, _) => 2,
+            (Verdict::Stale, _) if consumer.state == State::Missing => 6,
+            (Verdict::Stale, false) => 4,
+            (Verdict::Stale, true) => 5,
+        };
+        (urgency, (consumer.verdict, self.label_of(consumer)))
+    }
+
+    /// [`Consumer::label`], or "in progress" for a use that a restart or the kubelet is about to update.
+    pub fn label_of(&self, consumer: &Consumer) -> &'static str {
+        let is_in_progress = match consumer.state {
+            State::Stale => self.workloads.iter().any(|it| it.restarting && it.name == consumer.workload),
+            state => state == State::Unknown && consumer.evidence == Evidence::SyncPeriod,
+        };
+        if is_in_progress { Standing::InProgress.label() } else { consumer.label() }
+    }
+
+    fn has(&self, part: Part, severity: Severity) -> bool {
+        self.findings_of(severity).any(|finding| finding.part == part)
+    }
+
+    fn secret_status(&self) -> Status {
+        let source = self.sources().map(|source| source.verdict).max();
+        match (&self.secret, source) {
+            (None, _) if self.has(Part::Secret, Severity::Warning) => (Verdict::Current, "optional"),
+            (None, _) if self.at_rest == AtRest::default() => (Verdict::Stale, "missing"),
+            (None, _) => (Verdict::Stale, "unreadable"),
+            (Some(secret), _) if secret.deleting => (Verdict::Stale, "being deleted"),
+            _ if self.has(Part::Secret, Severity::Problem) => (Verdict::Stale, "certificate expired"),
+            (_, Some(verdict)) => (verdict, verdict.label(true)),
+            _ if self.has(Part::Sync, Severity::Undetermined) => (Verdict::Unknown, "unknown"),
+            (_, None) => (Verdict::Current, "exists"),
+        }
+    }
+}
+
+fn workload(consumer: &Consumer) -> (&str, &str) {
+    (&consumer.workload, "")
+}
+
+fn pod(consumer: &Consumer) -> (&str, &str) {
+    (&consumer.pod, &consumer.workload)
+}
+
+fn store(source: &Source, name: &str) -> Status {
+    let entries = || source.entries.iter().filter(|entry| entry.store == name);
+    if entries().all(|entry| entry.generated) {
+        (Verdict::Unknown, "not checked")
+    } else if !source.not_asked.is_empty() {
+        (Verdict::Unknown, "no value read")
+    } else if entries().any(|entry| entry.gone) {
+        (Verdict::Stale, "value deleted")
+    } else {
+        (Verdict::Current, "readable")
+    }
+}
+
+fn sync(source: &Source) -> Status {
+    let problems = [
+        (!source.ready, "failed"),
+        (source.overdue, "overdue"),
+        (source.outdated, "outdated"),
+        (source.edited, "Secret edited"),
+        (source.verdict == Verdict::Stale, "not refreshed"),
+    ];
+    match problems.into_iter().find(|(applies, _)| *applies) {
+        Some((_, label)) => (Verdict::Stale, label),
+        None if source.verdict == Verdict::Unknown => (Verdict::Unknown, "not compared"),
+        None => (Verdict::Current, "synced"),
+    }
+}
+
+fn at_rest(copy: &AtRest) -> Status {
+    match copy {
+        AtRest::Encrypted { readable: false, .. } => (Verdict::Stale, "undecryptable"),
+        AtRest::Encrypted { only_in_memory: true, .. } => (Verdict::Stale, "key only in memory"),
+        AtRest::Encrypted { stale: true, .. } => (Verdict::Stale, "old key"),
+        AtRest::Encrypted { .. } => (Verdict::Current, "encrypted"),
+        AtRest::Plaintext => (Verdict::Stale, "plaintext"),
+        AtRest::Unverified { .. } => (Verdict::Unknown, "not decrypted"),
+        AtRest::Unknown { .. } => (Verdict::Unknown, "not checked"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::{Finding, SecretFacts, Workload};
+    use coffer_inventory::external::Entry;
+
+    fn labels(life: &Life) -> Vec<String> {
+        life.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
+    }
+
+    #[test]
+    fn workloads_and_pods_have_their_worst_use_and_come_worst_first() {
+        let uses = [
+            ("a", "a-1", Verdict::Current, true),
+            ("a", "a-1", Verdict::Current, false),
+            ("b", "b-1", Verdict::Unknown, false),
+            ("b", "b-2", Verdict::Current, true),
+            ("b", "b-2", Verdict::Stale, false),
+        ];
+        let consumers = uses.map(|(workload, pod, verdict, certain)| Consumer {
+            workload: workload.to_owned(),
+            pod: pod.to_owned(),
+            verdict,
+            certain,
+            ..Consumer::default()
+        });
+        let expected = [
+            "Secret/: missing",
+            ": not checked",
+            "b: possibly stale",
+            "a: presumed current",
+            "b-2: possibly stale",
+            "b-1: unknown",
+            "a-1: presumed current",
+        ];
+        assert_eq!(labels(&Life { consumers: consumers.to_vec(), ..Life::default() }), expected);
+    }
+
+    #[test]
+    fn unhealthy_pods_and_workloads_without_pods_are_not_current() {
+        let consumers = [("a-1", Verdict::Stale), ("a-2", Verdict::Unknown)].map(|(pod, verdict)| Consumer {
+            workload: "a".to_owned(),
+            pod: pod.to_owned(),
+            state: State::Current,
+            evidence: Evidence::Pod,
+            verdict,
+            ..Consumer::default()
+        });
+        let workloads =
+            vec![Workload { name: "b".to_owned(), verdict: Verdict::Unknown, ..Workload::default() }];
+        let life = Life { consumers: consumers.to_vec(), workloads, ..Life::default() };
+        assert_eq!(labels(&life)[2..], ["a: failing", "b: no pod runs", "a-1: failing", "a-2: not ready"]);
+    }
+
+    #[test]
+    fn an_owner_whose_source_is_undetermined_is_not_called_unreadable() {
+        let finding = Finding {
+            severity: Severity::Undetermined,
+            part: Part::Sync,
+            message: String::new(),
+            action: "",
+            fix: String::new(),
+        };
+        let life = Life { owner: "SealedSecret/db".to_owned(), findings: vec![finding], ..Life::default() };
+        assert_eq!(labels(&life)[0], "SealedSecret/db: source not checked");
+    }
+
+    #[test]
+    fn a_store_that_was_not_read_leaves_the_secret_unknown() {
+        let mut entry = Entry::default();
+        entry.store = "vault".to_owned();
+        let source = Source {
+            external_secret: "es".to_owned(),
+            entries: vec![entry; 2],
+            ready: true,
+            not_asked: "sealed".to_owned(),
+            ..Source::default()
+        };
+        let life = Life { secret: Some(SecretFacts::default()), source: Some(source), ..Life::default() };
+        assert_eq!(labels(&life)[..3], ["vault: no value read", "es: not compared", "Secret/: unknown"]);
+    }
+}

@@ -1,0 +1,381 @@
+//! The reports. `docs/reference/trace.md` documents their JSON form.
+//!
+//! These types cannot gain fields, and their strings are for display. `facts` has the typed evidence.
+
+pub(crate) mod links;
+pub(crate) mod standing;
+pub(crate) mod summary;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use coffer_inventory::consumers::Consumer;
+use coffer_inventory::external::Source;
+use coffer_inventory::list::Search;
+use coffer_inventory::references::Reference;
+use coffer_inventory::secret::{Secret, Timeline};
+use coffer_inventory::text;
+use coffer_inventory::verdict::Verdict;
+use coffer_restart::Action;
+use coffer_restart::advice::Decision;
+use serde::Serialize;
+
+/// Everything that is known of one Secret. No value, and no digest of one.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Life {
+    /// The Secret's namespace.
+    pub namespace: String,
+    /// The Secret's name.
+    pub name: String,
+    /// `None` when it does not exist.
+    pub secret: Option<SecretFacts>,
+    /// The ExternalSecret that writes it, if one was found.
+    pub source: Option<Source>,
+    /// Further ExternalSecrets that write it.
+    pub other_sources: Vec<Source>,
+    /// `KIND/NAME` of the object that manages it, or "".
+    pub owner: String,
+    /// Encryption of the stored copy.
+    pub at_rest: AtRest,
+    /// Each use by a pod.
+    pub consumers: Vec<Consumer>,
+    /// What is broken, first link first.
+    #[deprecated(note = "use `findings_of(Severity::Problem)`")]
+    pub broken: Vec<String>,
+    /// The sources and consumers whose state could not be determined.
+    #[deprecated(note = "use `findings_of(Severity::Undetermined)`")]
+    pub undetermined: Vec<String>,
+    /// Findings that do not affect the verdict.
+    #[deprecated(note = "use `findings_of(Severity::Warning)`")]
+    pub warnings: Vec<String>,
+    /// Everything that needs attention, from source to consumer.
+    pub findings: Vec<Finding>,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The consuming pods, by controller.
+    pub workloads: Vec<Workload>,
+    /// The other objects that name it.
+    pub references: Vec<Reference>,
+    /// Other locations of its values.
+    pub copies: Vec<ValueCopy>,
+    /// The list requests.
+    pub searched: Vec<Search>,
+    /// Stale if a finding is a problem, otherwise unknown if one is undetermined.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
+}
+
+impl Life {
+    /// Every ExternalSecret that writes the Secret.
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        self.source.iter().chain(&self.other_sources)
+    }
+
+    /// The findings of one severity, from source to consumer.
+    pub fn findings_of(&self, severity: Severity) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.severity == severity)
+    }
+
+    /// The first problem, or else the first undetermined check.
+    pub(crate) fn obstacle(&self) -> Option<&Finding> {
+        self.findings_of(Severity::Problem).chain(self.findings_of(Severity::Undetermined)).next()
+    }
+}
+
+/// Something that needs attention.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct Finding {
+    /// Its effect on the verdict.
+    pub severity: Severity,
+    /// The part that it concerns.
+    pub part: Part,
+    /// The description, without the command.
+    pub message: String,
+    /// The purpose of `fix`, such as "restart it", or "".
+    pub action: &'static str,
+    /// The command that fixes or examines it, or "".
+    pub fix: String,
+}
+
+/// One line, with the command if there is one.
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { message, action, fix, .. } = self;
+        match self.part {
+            _ if fix.is_empty() => formatter.write_str(message),
+            Part::Workload => write!(formatter, "{message}: {action}: {fix}"),
+            _ => write!(formatter, "{message}; {action}: {fix}"),
+        }
+    }
+}
+
+/// The effect of a [`Finding`] on the verdict.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Severity {
+    /// The verdict is stale.
+    Problem,
+    /// The verdict is at best unknown.
+    #[default]
+    Undetermined,
+    /// None.
+    Warning,
+}
+
+/// A position on a value's way from the store to the pods.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Part {
+    /// An external store or a generator.
+    Store,
+    /// The ExternalSecret or other object that writes the Secret.
+    Sync,
+    /// The Secret.
+    #[default]
+    Secret,
+    /// Its stored copy.
+    AtRest,
+    /// A controller of consuming pods, or a pod without one.
+    Workload,
+    /// A consuming pod.
+    Pod,
+    /// References and copies.
+    Elsewhere,
+}
+
+/// The Secret's metadata.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretFacts {
+    /// Its `type`.
+    pub secret_type: String,
+    /// Its current resource version.
+    pub resource_version: String,
+    /// The names of its data keys.
+    pub keys: Vec<String>,
+    /// Whether it is immutable.
+    pub immutable: bool,
+    /// Whether it has a deletion timestamp.
+    pub deleting: bool,
+    /// The latest time at which each key can have changed, where there is evidence.
+    pub changed: BTreeMap<String, String>,
+    /// The expiry of the certificate in `tls.crt`, or "".
+    pub certificate_expires: String,
+}
+
+impl SecretFacts {
+    pub(crate) fn of(secret: &Secret, timeline: &Timeline) -> Self {
+        let changed =
+            |key: &String| Some((key.clone(), text::time(timeline.periods.get(key)?.first()?.since?)));
+        Self {
+            secret_type: secret.secret_type.clone(),
+            resource_version: secret.version().to_owned(),
+            keys: secret.data.keys().cloned().collect(),
+            immutable: timeline.immutable,
+            deleting: secret.metadata.deletion_timestamp.is_some(),
+            changed: secret.data.keys().filter_map(changed).collect(),
+            certificate_expires: secret.certificate_expiry().map(text::time).unwrap_or_default(),
+        }
+    }
+}
+
+/// How the stored copy is encrypted.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase", tag = "state")]
+pub enum AtRest {
+    /// By a provider with a key.
+    Encrypted {
+        /// The encryption provider.
+        provider: String,
+        /// The key's name.
+        key: String,
+        /// Whether a write would use another one now.
+        stale: bool,
+        /// Whether the server holds a key that opens it.
+        readable: bool,
+        /// Whether that key is no longer in the server's configuration file.
+        #[serde(rename = "onlyInMemory")]
+        only_in_memory: bool,
+    },
+    /// It has a provider's prefix, but there were no keys to decrypt it with.
+    Unverified {
+        /// The encryption provider.
+        provider: String,
+        /// The key's name.
+        key: String,
+    },
+    /// Not at all.
+    Plaintext,
+    /// The server does not say; why.
+    Unknown {
+        /// The reason.
+        why: String,
+    },
+}
+
+impl Default for AtRest {
+    fn default() -> Self {
+        Self::Unknown { why: "there is no stored copy".to_owned() }
+    }
+}
+
+/// The consuming pods of one controller, or a pod without one.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct Workload {
+    /// `KIND/NAME`.
+    pub name: String,
+    /// The names of its consuming pods.
+    pub pods: Vec<String>,
+    /// The worst verdict of their uses. At best unknown if it should have pods and none runs.
+    pub verdict: Verdict,
+    /// The command that replaces its stale pods, or "".
+    pub fix: String,
+    /// Whether its stale pods are being replaced already, or wait for their turn in a restart.
+    pub restarting: bool,
+}
+
+impl From<Decision<'_>> for Workload {
+    fn from(decision: Decision<'_>) -> Self {
+        Self {
+            name: decision.workload.to_string(),
+            pods: decision.pods.into_keys().map(str::to_owned).collect(),
+            verdict: decision.verdict,
+            fix: decision.fix.unwrap_or_default(),
+            restarting: decision.action == Action::InProgress && decision.obstacle.is_none(),
+        }
+    }
+}
+
+/// Another location of the value, or of an earlier value.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct ValueCopy {
+    /// `KIND/NAME`.
+    pub object: String,
+    /// That object's namespace.
+    pub namespace: String,
+    /// How it was found, such as `sameRemoteKey`, `mirror` or `oldValue`.
+    pub kind: &'static str,
+    /// The keys that differ.
+    pub keys: Vec<String>,
+    /// Whether the copy is current.
+    pub verdict: Verdict,
+    /// The evidence.
+    pub message: String,
+    /// The command that removes or examines it, or "".
+    pub fix: String,
+}
+
+/// Every Secret of a cluster or namespace.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Overview {
+    /// The worst verdict.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The list requests.
+    pub searched: Vec<Search>,
+    /// The Secrets that exist or are referenced, by namespace and name.
+    pub secrets: Vec<Row>,
+}
+
+/// One Secret in an [`Overview`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Row {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its `type`, or "".
+    pub secret_type: String,
+    /// Whether it exists.
+    pub exists: bool,
+    /// The verdict on its consumers, references, sync and certificate.
+    pub verdict: Verdict,
+    /// False for "possibly stale" and unknown.
+    pub certain: bool,
+    /// The number of pods that use it.
+    pub pods: usize,
+    /// The number of those that are stale, possibly stale or failing, or lack a key.
+    pub stale_pods: usize,
+    /// The number of those that are undetermined or not ready.
+    pub unknown_pods: usize,
+    /// The number of references by other objects.
+    pub references: usize,
+    /// `synced`, `failed`, `overdue`, `outdated` or `edited`; "" without an ExternalSecret.
+    pub sync: &'static str,
+    /// The expiry of the certificate in `tls.crt`, or "".
+    pub certificate_expires: String,
+    /// Short descriptions of what needs attention.
+    pub findings: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use coffer_inventory::external::Entry;
+    use coffer_restart::{Action, Report, Step};
+
+    fn paths(prefix: &str, value: &Value, into: &mut BTreeSet<String>) {
+        for (key, member) in value.as_object().into_iter().flatten() {
+            into.insert(format!("{prefix}{key}"));
+            paths(&format!("{prefix}{key}."), member, into);
+            paths(&format!("{prefix}{key}[]."), &member[0], into);
+        }
+    }
+
+    #[test]
+    fn every_field_of_the_json_output_is_documented() {
+        let text = || "text".to_owned();
+        let life = Life {
+            secret: Some(SecretFacts::default()),
+            source: Some(Source { entries: vec![Entry::default()], ..Source::default() }),
+            at_rest: AtRest::Encrypted {
+                provider: text(),
+                key: text(),
+                stale: false,
+                readable: true,
+                only_in_memory: false,
+            },
+            consumers: vec![Consumer { path: text(), ..Consumer::default() }],
+            findings: vec![Finding::default()],
+            workloads: vec![Workload::default()],
+            references: vec![Reference::default()],
+            copies: vec![ValueCopy::default()],
+            searched: vec![Search::default()],
+            ..Life::default()
+        };
+        let overview = crate::report::row::Listing::from(Overview {
+            secrets: vec![Row::default()],
+            ..Overview::default()
+        });
+        let step = Step { name: text(), action: Action::Manual, message: text(), fix: text() };
+        let restart =
+            Report { namespace: text(), verdict: Verdict::Stale, workloads: vec![step], problems: vec![] };
+        let mut found = BTreeSet::new();
+        for report in
+            [json!(life), json!(crate::evaluate::facts::Trace::default()), json!(overview), json!(restart)]
+        {
+            paths("", &report, &mut found);
+        }
+        let conditions = json!({"underWay": [crate::evaluate::under_way::UnderWay::default()], "ownerConditions": [crate::search::owner::OwnerCondition::default()], "uncheckedHolders": [crate::search::holders::unchecked::UncheckedHolder::default()]});
+        paths("", &conditions, &mut found);
+        paths(
+            "",
+            &json!({"kind": coffer_inventory::input::InputKind::Secret, "starts": [coffer_inventory::consumers::starts::PodStart::default()]}),
+            &mut found,
+        );
+        let page = include_str!("../../../../docs/reference/trace.md");
+        let documented = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        assert_eq!(found, documented.map(str::to_owned).collect());
+    }
+}

@@ -1,0 +1,86 @@
+//! Lets concurrent traces share their passes over the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_types::time::Clock;
+use futures::future::join_all;
+use kube::Client;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+use super::pass::{self, Case};
+use crate::evaluate::facts::Trace;
+use crate::search::options::Options;
+
+/// The traces of one pass. Each keeps its Secret and its earlier values in memory.
+const MAX_SHARED: usize = 256;
+/// The same in a limited search, where each can need the inventory of another namespace.
+const MAX_LIMITED: usize = 16;
+/// A pass waits for further traces as long as the last one has taken, within these limits.
+const GATHERING: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+
+type Request = ((ObjectKey, Options), oneshot::Sender<Result<Trace, ApiError>>);
+
+/// Makes one pass at a time, on a blocking thread, for all traces that are waiting.
+#[derive(Clone)]
+pub struct Passes(mpsc::UnboundedSender<Request>);
+
+impl Passes {
+    /// Starts a task that ends with the last clone.
+    pub fn start(client: Client, clock: Arc<dyn Clock>) -> Self {
+        let (sender, mut queue) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let mut taken = Duration::ZERO;
+            while let Some(first) = queue.recv().await {
+                clock.sleep(taken.clamp(GATHERING.0, GATHERING.1)).await;
+                let ((_, options), _): &Request = &first;
+                let limit = if options.searched_namespaces.is_empty() { MAX_SHARED } else { MAX_LIMITED };
+                let waiting = [first].into_iter().chain(std::iter::from_fn(|| queue.try_recv().ok()));
+                let requests = waiting.take(limit).collect();
+                let client = client.clone();
+                let begun = clock.monotonic();
+                _ = tokio::task::spawn_blocking(move || Handle::current().block_on(serve(&client, requests)))
+                    .await;
+                taken = clock.monotonic().saturating_sub(begun);
+            }
+        });
+        Self(sender)
+    }
+
+    /// Traces a Secret in a pass that begins after this call, so the result is as fresh as that of [`super::report`].
+    ///
+    /// The options of all calls must agree in what they search: in `follow_copies`, `verify`, `reference_table`,
+    /// `searched_namespaces`, and in whether they have a `value_search` and give it values.
+    ///
+    /// # Errors
+    /// If the request for this Secret fails.
+    pub async fn trace(&self, secret: ObjectKey, options: Options) -> Result<Trace, ApiError> {
+        let (reply, result) = oneshot::channel();
+        _ = self.0.send(((secret, options), reply));
+        result.await.unwrap_or_else(|_| Err(ApiError::unreachable("the search was interrupted")))
+    }
+}
+
+/// Ends early if no caller waits any more.
+async fn serve(client: &Client, requests: Vec<Request>) {
+    let (wanted, mut replies): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
+    let work = async {
+        let (mut cases, mut reads) = (Vec::new(), Vec::new());
+        for (key, options) in &wanted {
+            reads.push(Case::read(client, key.clone(), options).await.map(|it| cases.push(it)));
+        }
+        (reads, pass::run(client, cases).await.into_iter())
+    };
+    let (reads, mut traces) = tokio::select! {
+        biased;
+        _ = join_all(replies.iter_mut().map(oneshot::Sender::closed)) => return,
+        done = work => done,
+    };
+    for (reply, read) in replies.into_iter().zip(reads) {
+        if let Some(result) = read.map(|()| traces.next()).transpose() {
+            _ = reply.send(result.map_err(ApiError::from));
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! What the objects of the namespace `far` mean for a rotation of `ns/db`.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value as Json, json};
+
+use super::*;
+use crate::search::copies::isolation::Isolation;
+use crate::search::copies::values::ValueSearch;
+
+const OLD: &str = "old-value-001";
+const NEW: &str = "new-value-002";
+const OTHER: &str = "other-value-003";
+const CHANGE: i64 = 1000;
+const REFLECTS: &str = "reflector.v1.k8s.emberstack.com/reflects";
+const ALLOWED: &str = "reflector.v1.k8s.emberstack.com/reflection-allowed";
+const NAMESPACES: &str = "reflector.v1.k8s.emberstack.com/reflection-allowed-namespaces";
+
+/// An object with the plural of its kind.
+type Stored = (&'static str, Json);
+
+fn secret(namespace: &str, value: &str, written: i64, annotations: Json) -> Stored {
+    let fields = json!([{"time": text::time(written), "fieldsV1": {"f:data": {"f:token": {}}}}]);
+    let metadata = json!({"namespace": namespace, "name": "db", "resourceVersion": "1",
+        "annotations": annotations, "managedFields": fields});
+    ("secrets", json!({"metadata": metadata, "data": {"token": BASE64_STANDARD.encode(value)}}))
+}
+
+fn store(namespace: &str, remote: &str) -> Stored {
+    let spec = json!({"provider": {"kubernetes": {"remoteNamespace": remote}}});
+    ("secretstores", json!({"metadata": {"namespace": namespace, "name": "s"}, "spec": spec}))
+}
+
+/// It has generation 2, and its last sync before the change was of the generation `synced`.
+fn reader(namespace: &str, synced: u8) -> Stored {
+    let object = json!({"metadata": {"namespace": namespace, "name": "db", "generation": 2},
+        "spec": {"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]},
+        "status": {"refreshTime": text::time(1), "syncedResourceVersion": format!("{synced}-hash")}});
+    ("externalsecrets", object)
+}
+
+fn pusher() -> Stored {
+    let entry =
+        json!({"match": {"secretKey": "token", "remoteRef": {"remoteKey": "db", "property": "token"}}});
+    let object = json!({"metadata": {"namespace": "ns", "name": "p"},
+        "spec": {"secretStoreRefs": [{"name": "s"}], "selector": {"secret": {"name": "db"}}, "data": [entry]},
+        "status": {"syncedPushSecrets": {"SecretStore/s": {"db/token": entry}}}});
+    ("pushsecrets", object)
+}
+
+fn respond(objects: &[Stored], path: &str) -> Option<Json> {
+    let of = |plural: &str, namespace: &str| {
+        let is_in = |it: &Json| namespace.is_empty() || it["metadata"]["namespace"] == namespace;
+        Vec::from_iter(objects.iter().filter(|it| it.0 == plural && is_in(&it.1)).map(|it| it.1.clone()))
+    };
+    match Vec::from_iter(path.split('/'))[..] {
+        [.., "namespaces", namespace, plural, name] => {
+            of(plural, namespace).into_iter().find(|it| it["metadata"]["name"] == name)
+        }
+        [.., "namespaces", namespace, plural] => {
+            Some(json!({"metadata": {}, "items": of(plural, namespace)}))
+        }
+        [.., "v1" | "v1alpha1", plural] => Some(json!({"metadata": {}, "items": of(plural, "")})),
+        _ => None,
+    }
+}
+
+async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
+    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let absent = (404, json!({"status": "Failure", "code": 404, "reason": "NotFound"}));
+        let (code, body) = respond(&objects, request.uri().path()).map_or(absent, |it| (200, it));
+        let body = kube::client::Body::from(body.to_string().into_bytes());
+        std::future::ready(http::Response::builder().status(code).body(body))
+    });
+    let issued = vec![[("token".to_owned(), OLD.to_owned().into())].into()];
+    let options = Options {
+        follow_copies: true,
+        doubts_claims: true,
+        isolation,
+        rotation_start: jiff::Timestamp::from_second(CHANGE).ok(),
+        value_search: Some(Arc::new(ValueSearch::new(Vec::new()).with_issued(issued))),
+        ..Options::new(Arc::new(SystemClock::new()))
+    };
+    report(&Client::new(service, "ns"), "ns", &["db".to_owned()], &options).await.unwrap().items.remove(0)
+}
+
+fn is_held(trace: &Trace) -> bool {
+    trace.life.copies.iter().any(|it| it.namespace == "far" && it.verdict != Verdict::Current)
+}
+
+#[tokio::test]
+async fn a_claim_counts_only_with_permission_a_read_or_the_value() {
+    for isolation in [None, Some(Isolation::new("ns"))] {
+        for (source, value, holds) in [
+            (json!({}), OTHER, false),
+            (json!({}), OLD, true),
+            (json!({ALLOWED: "true"}), OTHER, true),
+            (json!({ALLOWED: "true"}), NEW, false),
+            (json!({ALLOWED: "true", NAMESPACES: "near, fa."}), OTHER, true),
+            (json!({ALLOWED: "true", NAMESPACES: "fa"}), OTHER, false),
+        ] {
+            let objects = vec![
+                secret("ns", NEW, CHANGE, source.clone()),
+                secret("far", value, 1, json!({REFLECTS: "ns/db"})),
+            ];
+            assert_eq!(is_held(&trace(objects, isolation.clone()).await), holds, "{source} {value}");
+        }
+        for (synced, value, holds) in [(1, OTHER, false), (1, OLD, true), (2, OTHER, true)] {
+            let mut objects = vec![secret("ns", NEW, CHANGE, json!({})), secret("far", value, 1, json!({}))];
+            objects.extend([store("far", "ns"), reader("far", synced)]);
+            assert_eq!(is_held(&trace(objects, isolation.clone()).await), holds, "{synced} {value}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_isolated_search_has_the_same_result_whatever_another_namespace_stores() {
+    let siblings = vec![store("ns", "source"), reader("ns", 2), store("far", "source"), reader("far", 2)];
+    for (claim, annotations, others, holds) in [
+        ("none", json!({}), vec![], false),
+        ("mirror", json!({REFLECTS: "far/db"}), vec![], false),
+        ("push", json!({}), vec![store("ns", "far"), pusher()], true),
+        ("sibling", json!({}), siblings, true),
+        ("record", json!({}), vec![], true),
+    ] {
+        let mut isolation = Isolation::new("ns");
+        isolation.known.extend((claim == "record").then(|| ObjectKey::new("far", "db")));
+        let objects = |value, written| {
+            let secrets =
+                [secret("ns", NEW, CHANGE, annotations.clone()), secret("far", value, written, json!({}))];
+            [&secrets[..], &others].concat()
+        };
+        let result = |it: &Trace| format!("{:?} {:?} {:?}", it.copies, it.life.copies, it.life.findings);
+        let miss = trace(objects(OTHER, 1), Some(isolation.clone())).await;
+        assert_eq!(is_held(&miss), holds, "{claim}");
+        for value in [OLD, NEW] {
+            assert_eq!(
+                result(&trace(objects(value, 1), Some(isolation.clone())).await),
+                result(&miss),
+                "{claim}"
+            );
+        }
+        assert_ne!(
+            result(&trace(objects(OLD, 1), None).await),
+            result(&trace(objects(OTHER, 1), None).await)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_hidden_mirror_holds_until_the_rotated_key_has_changed() {
+    for (namespaces, written, holds) in [("far", 1, true), ("far", CHANGE, false), ("near", 1, false)] {
+        let source = secret("ns", NEW, CHANGE, json!({"replicator.v1.mittwald.de/replicate-to": namespaces}));
+        let mut copy =
+            secret("far", OTHER, written, json!({"replicator.v1.mittwald.de/replicated-from-version": "1"}));
+        copy.1["data"]["other"] = BASE64_STANDARD.encode(OTHER).into();
+        let later = json!({"manager": "other", "time": text::time(CHANGE + 9), "fieldsV1": {"f:data": {"f:other": {}}}});
+        copy.1["metadata"]["managedFields"].as_array_mut().unwrap().push(later);
+        assert_eq!(
+            is_held(&trace(vec![source, copy], Some(Isolation::new("ns"))).await),
+            holds,
+            "{namespaces} {written}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_hidden_reader_holds_until_it_has_synced_after_the_push() {
+    let ready = |(plural, mut object): Stored, time: i64| {
+        object["status"]["refreshTime"] = text::time(time).into();
+        object["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+        (plural, object)
+    };
+    for (synced, written, version, holds) in
+        [(CHANGE + 10, CHANGE + 10, "", true), (CHANGE + 30, 1, "", false), (CHANGE + 30, 1, "1", true)]
+    {
+        let mut reader = ready(reader("far", 2), synced);
+        reader.1["spec"]["dataFrom"][0]["extract"]["version"] = version.into();
+        let mut objects =
+            vec![secret("ns", NEW, CHANGE, json!({})), secret("far", OTHER, written, json!({}))];
+        objects.extend([store("ns", "vault"), store("far", "vault"), ready(pusher(), CHANGE + 20), reader]);
+        let copies = trace(objects, Some(Isolation::new("ns"))).await.copies;
+        let copy = copies.iter().find(|it| it.object.namespace.as_deref() == Some("far")).unwrap();
+        assert_eq!(copy.lacks_value, holds, "{synced} {version}");
+    }
+}

@@ -1,0 +1,249 @@
+//! Keeps the verdicts of a [`listing`](crate::report::overview::listing) up to date from watches, and exports them as metrics.
+//!
+//! `index` finds the objects that concern a Secret, `status` evaluates them, `state` decides when, and `metrics`
+//! exports the results. Only this file and `births` do I/O. The monitor writes nothing, and reduces each Secret as it
+//! arrives to an outline with keyed fingerprints, which `history` compares.
+
+mod births;
+mod history;
+mod index;
+mod metrics;
+mod state;
+mod status;
+#[cfg(test)]
+mod tests;
+mod undated;
+mod watched;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use coffer_inventory::cluster::reduced::Reduced;
+use coffer_inventory::watch::{self, Phase, Watch, kept};
+use coffer_inventory::{kinds, list};
+use coffer_runtime::api::{NAMESPACES, Resource, SECRETS};
+use coffer_runtime::health::Health;
+use coffer_runtime::informer::{Change, Kept};
+use coffer_runtime::metrics::Registry;
+use coffer_runtime::outage::{Cause, Outages};
+use coffer_types::time::Timestamp;
+use futures::future::{BoxFuture, join_all};
+use kube::api::{DynamicObject, PartialObjectMeta};
+use kube::{Client, Error};
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use self::state::State;
+use self::watched::{Key, Watched};
+use crate::search::holders::table::ReferenceTable;
+use crate::search::options::Options;
+
+/// Changes are collected for this time.
+const TICK: Duration = Duration::from_secs(1);
+/// The pause between two requests for the API server's time, and the limit of each.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+/// The name under which those requests appear among the watches.
+const DISCOVERY: &str = "discovery";
+
+/// The monitor's scope and limits.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The namespace, or "" for all. Nothing outside a namespace is watched.
+    pub namespace: String,
+    /// Whether only the metadata of Secrets is requested.
+    pub metadata_only: bool,
+    /// The number of Secrets that can have series of their own.
+    pub max_secrets: usize,
+    /// The number of namespaces that can have series of their own.
+    pub max_namespaces: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { namespace: String::new(), metadata_only: false, max_secrets: 1000, max_namespaces: 1000 }
+    }
+}
+
+/// The watches and their verdicts.
+pub struct Monitor {
+    client: Client,
+    options: Options,
+    settings: Settings,
+    /// Those besides Secrets.
+    resources: Vec<Resource>,
+    state: Arc<Mutex<State>>,
+    /// The milliseconds by which the API server's clock is ahead.
+    skew: AtomicI64,
+    key: Key,
+    outages: Outages,
+}
+
+impl Monitor {
+    /// A monitor that has seen nothing yet.
+    pub fn new(client: Client, options: Options, settings: Settings) -> Self {
+        let mut resources = kinds::all();
+        resources.retain(|resource| resource.namespaced || settings.namespace.is_empty());
+        let watches = resources.iter().map(|resource| resource.plural).chain([SECRETS.plural, DISCOVERY]);
+        let state = Arc::new(Mutex::new(State::new(&settings.namespace, watches)));
+        let outages = Outages::grouped("watch", options.clock.clone());
+        Self {
+            outages,
+            client,
+            options,
+            settings,
+            resources,
+            state,
+            skew: AtomicI64::new(0),
+            key: Key::default(),
+        }
+    }
+
+    /// Whether the API server reports that the namespace does not exist. Its watches would succeed and be empty.
+    pub async fn lacks_namespace(&self) -> bool {
+        let path = NAMESPACES.path("", &self.settings.namespace, "");
+        !self.settings.namespace.is_empty()
+            && matches!(list::get::<IgnoredAny>(&self.client, &path).await, Err(Error::Api(status)) if status.code == 404)
+    }
+
+    /// Adds the metrics to `registry`, and to `health` a readiness check that fails unless all watches are current.
+    pub fn export(&self, registry: &Registry, health: &Health) {
+        let (state, settings) = (self.state.clone(), self.settings.clone());
+        self.outages.export(registry);
+        let families = metrics::Families::new(registry);
+        registry.on_render(move || families.set(&state.lock(), &settings));
+        let state = self.state.clone();
+        health.add("watches", move || state.lock().is_complete());
+    }
+
+    /// Runs until it is dropped.
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let objects = join_all(self.resources.iter().map(|resource| self.watch_objects(*resource)));
+            tokio::join!(
+                self.watch_secrets(),
+                objects,
+                self.heartbeat(),
+                self.compare_revisions(),
+                self.evaluate()
+            );
+        })
+    }
+
+    fn watch(&self, resource: Resource) -> Watch<'_> {
+        Watch {
+            client: &self.client,
+            clock: &*self.options.clock,
+            namespace: &self.settings.namespace,
+            resource,
+            outages: &self.outages,
+            may_poll: false,
+        }
+    }
+
+    fn watch_objects(&self, resource: Resource) -> BoxFuture<'_, ()> {
+        let keep = move |object| reduce(&resource, object, self.now());
+        let changed = |change: Change<'_, Reduced>, is_event| {
+            self.state.lock().replace_object(change.old, change.new, is_event)
+        };
+        let report = move |phase| self.report(resource.plural, phase);
+        Box::pin(self.watch(resource).run_with_origin(keep, changed, report))
+    }
+
+    fn watch_secrets(&self) -> BoxFuture<'_, ()> {
+        let changed = |change: Change<'_, Watched>| {
+            self.state.lock().replace_secret(change.key, change.new, self.now().as_second())
+        };
+        let report = |phase| self.report(SECRETS.plural, phase);
+        let (table, watch) = (&*self.options.reference_table, self.watch(SECRETS));
+        match self.settings.metadata_only {
+            true => Box::pin(watch.run(|it| outline_metadata(it, &self.key, table), changed, report)),
+            false => Box::pin(watch.run(|it| outline(it, &self.key, table), changed, report)),
+        }
+    }
+
+    fn report(&self, resource: &'static str, phase: Phase) {
+        if self.state.lock().set_phase(resource, phase) {
+            tracing::debug!(resource, state = phase.name(), "a watch has changed its state");
+        }
+    }
+
+    /// Follows the clock that dates the objects, and notices a silent server long before a watch times out.
+    async fn heartbeat(&self) {
+        let clock = &self.options.clock;
+        loop {
+            let response = tokio::select! {
+                biased;
+                response = watch::server_time(&self.client) => response,
+                () = clock.sleep(HEARTBEAT) => None,
+            };
+            if let Some(Some(time)) = response {
+                self.skew.store(time.as_millisecond() - clock.now().as_millisecond(), Ordering::Relaxed);
+            }
+            match response {
+                Some(_) => self.outages.succeeded(DISCOVERY),
+                None => {
+                    self.outages.failed_with(DISCOVERY, Cause::Unreachable, "the API server does not respond")
+                }
+            }
+            self.report(DISCOVERY, if response.is_some() { Phase::Watching } else { Phase::Failed });
+            clock.sleep(HEARTBEAT).await;
+        }
+    }
+
+    /// Finds out after each list of pods or Secrets whether their revisions can be compared.
+    async fn compare_revisions(&self) {
+        let clock = &self.options.clock;
+        loop {
+            clock.sleep(TICK).await;
+            if !self.state.lock().needs_comparison() {
+                continue;
+            }
+            let result = tokio::select! {
+                biased;
+                result = births::are_comparable(&self.client, &self.settings.namespace) => result,
+                () = clock.sleep(HEARTBEAT) => None,
+            };
+            match result {
+                Some(result) => self.state.lock().set_comparable(result),
+                None => clock.sleep(HEARTBEAT).await,
+            }
+        }
+    }
+
+    async fn evaluate(&self) {
+        loop {
+            self.options.clock.sleep(TICK).await;
+            let now = self.now().as_second();
+            // Probes and scrapes get the lock between two Secrets.
+            while self.state.lock().evaluate_next(&self.options, now) {}
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        let local = self.options.clock.now();
+        Timestamp::from_millisecond(local.as_millisecond() + self.skew.load(Ordering::Relaxed))
+            .unwrap_or(local)
+    }
+}
+
+fn reduce(resource: &Resource, object: DynamicObject, now: Timestamp) -> Option<Kept<Reduced>> {
+    kept(object, |object| Reduced::new(resource, &object.into(), now))
+}
+
+fn outline(object: DynamicObject, key: &Key, table: &ReferenceTable) -> Option<Kept<Watched>> {
+    kept(object, |DynamicObject { metadata, mut data, .. }| {
+        data["metadata"] = json!({});
+        Watched::new(metadata, serde_json::from_value(data).ok(), key, table)
+    })
+}
+
+fn outline_metadata(
+    secret: PartialObjectMeta<DynamicObject>,
+    key: &Key,
+    table: &ReferenceTable,
+) -> Option<Kept<Watched>> {
+    kept(secret, |secret| Watched::new(secret.metadata, None, key, table))
+}

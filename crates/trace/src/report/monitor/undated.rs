@@ -1,0 +1,34 @@
+//! Finds the keys that may have been removed before the monitor started. Pure. Times are Unix seconds.
+//!
+//! A write that only removes fields leaves no time, but gives the Secret a later revision than its pods have.
+
+use coffer_inventory::pod::Pod;
+use coffer_inventory::secret::Outline;
+
+/// Stands for the removed keys, whose names are unknown. No key has this name.
+pub(super) const KEY: &str = "?";
+
+/// A Secret as the first list had it.
+#[derive(Clone, Copy)]
+pub(super) struct Listed {
+    pub(super) revision: u64,
+    written: i64,
+}
+
+impl Listed {
+    pub(super) fn new(secret: &Outline) -> Option<Self> {
+        Some(Self { revision: secret.timeline.version.parse().ok()?, written: secret.written? })
+    }
+
+    /// A time after the start of each of its `users` that an undated write has followed.
+    ///
+    /// A migration to another encryption key is such a write, but to every Secret. So a pod counts only if it is
+    /// newer than the `oldest` revision of any Secret.
+    pub(super) fn removal(self, users: &[&Pod], oldest: u64) -> Option<i64> {
+        let started = |pod: &Pod| pod.steady_since().unwrap_or_default().max(pod.created);
+        let precedes = |pod: &&&Pod| {
+            self.written <= started(pod) && pod.revision.is_some_and(|it| oldest < it && it < self.revision)
+        };
+        users.iter().filter(precedes).map(|pod| started(pod) + 1).max()
+    }
+}

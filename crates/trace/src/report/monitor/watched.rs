@@ -1,0 +1,67 @@
+//! What the monitor keeps of one version of a Secret. Pure.
+
+use std::hash::{BuildHasher as _, RandomState};
+
+use coffer_inventory::secret::lifetimes::Companion;
+use coffer_inventory::secret::{Outline, Secret};
+use coffer_restart::content::Content;
+use coffer_restart::record::Record;
+use kube::api::ObjectMeta;
+
+use crate::search::copies::lag::Mirroring;
+use crate::search::holders::table::ReferenceTable;
+
+/// The key of the fingerprints. It is random, and neither it nor a fingerprint leaves the process.
+#[derive(Default)]
+pub(super) struct Key(RandomState);
+
+/// The identity of a value under a [`Key`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fingerprint(u64);
+
+#[derive(Clone)]
+pub(super) struct Watched {
+    pub(super) outline: Outline,
+    /// One for each key in order, or none if only the metadata was read.
+    fingerprints: Box<[Fingerprint]>,
+    /// For the comparison with a restart record, which has its own key and can arrive later.
+    pub(super) content: Option<Content>,
+    /// If it is a restart record.
+    pub(super) record: Option<Box<Record>>,
+    pub(super) mirroring: Option<Box<Mirroring>>,
+    pub(super) companion: Option<Box<Companion>>,
+    /// Whether it is Coffer's own, and so has no status.
+    pub(super) is_hidden: bool,
+}
+
+impl Watched {
+    /// `content` has no metadata.
+    pub(super) fn new(
+        metadata: ObjectMeta,
+        content: Option<Secret>,
+        key: &Key,
+        table: &ReferenceTable,
+    ) -> Self {
+        let has_content = content.is_some();
+        let secret = Secret { metadata, ..content.unwrap_or_default() };
+        // The type is no part of the metadata.
+        let companion = Companion::of(&secret).filter(|_| secret.is_companion() || !has_content);
+        Self {
+            fingerprints: secret.data.values().map(|it| Fingerprint(key.0.hash_one(it.expose()))).collect(),
+            content: has_content.then(|| Content::new(&secret)),
+            record: Record::parse(&secret).map(Box::new),
+            mirroring: Mirroring::of(&secret, table),
+            is_hidden: secret.is_internal() || secret.is_companion() || companion.is_some(),
+            companion: companion.map(Box::new),
+            outline: if has_content { secret.outline() } else { Outline::from_metadata(secret.metadata) },
+        }
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = (&String, Fingerprint)> {
+        self.outline.timeline.keys.iter().zip(self.fingerprints.iter().copied())
+    }
+
+    pub(super) fn has_same_values(&self, other: &Self) -> bool {
+        !self.outline.timeline.metadata_only && self.values().eq(other.values())
+    }
+}

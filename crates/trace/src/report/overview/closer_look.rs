@@ -1,0 +1,132 @@
+//! The rows of a listing that need requests of their own: to doubtful containers, or to stores for an age.
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::consumers::Evaluator;
+use coffer_inventory::secret::{Outline, Secret};
+use coffer_inventory::verdict::{Evidence, State};
+use coffer_runtime::api::ObjectKey;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use kube::Client;
+
+use crate::report::age::KeyDates;
+use crate::report::row::{ListedSecret, Records, row};
+use crate::search::comparison;
+use crate::search::options::Options;
+
+/// The Secrets that are examined at once.
+const CONCURRENT: usize = 8;
+
+/// An existing Secret, before its row is made.
+pub(super) struct Draft {
+    key: ObjectKey,
+    outline: Outline,
+    records: Records,
+    dates: KeyDates,
+    /// The indexes of the uses to verify.
+    doubtful: Vec<usize>,
+    /// It is kept only for those.
+    secret: Option<Secret>,
+    asks_stores: bool,
+}
+
+impl Draft {
+    pub(super) fn new(
+        secret: Secret,
+        outline: Outline,
+        records: Records,
+        inventory: &Inventory,
+        options: &Options,
+    ) -> Self {
+        let key = secret.key();
+        let mut doubtful = Vec::new();
+        if options.verify {
+            let evaluator = Evaluator::new(inventory, options.for_consumers(), &key, Some(&outline.timeline));
+            for (index, (pod, usage)) in evaluator.uses.iter().enumerate() {
+                let consumer = evaluator.infer(pod, usage).with_mark(inventory).consumer;
+                if !consumer.certain && matches!(consumer.state, State::Stale | State::Unknown) {
+                    doubtful.push(index);
+                }
+            }
+        }
+        Self {
+            asks_stores: options.dates_versions && !inventory.writers(&key).is_empty(),
+            dates: KeyDates::new(&outline.timeline, records.rotated),
+            secret: Some(secret).filter(|_| !doubtful.is_empty()),
+            key,
+            outline,
+            records,
+            doubtful,
+        }
+    }
+
+    pub(super) fn needs_requests(&self) -> bool {
+        self.asks_stores || !self.doubtful.is_empty()
+    }
+
+    pub(super) fn row(&self, inventory: &Inventory, options: &Options) -> ListedSecret {
+        let mut listed = row(inventory, options, &self.key, Some(&self.outline), &self.records);
+        listed.age = self.dates.age();
+        listed
+    }
+
+    async fn verify(&mut self, client: &Client, inventory: &Inventory, options: &Options) {
+        let evaluator =
+            Evaluator::new(inventory, options.for_consumers(), &self.key, Some(&self.outline.timeline));
+        for &index in &self.doubtful {
+            let (pod, usage) = evaluator.uses[index];
+            let awaits_kubelet = evaluator.infer(pod, usage).consumer.evidence == Evidence::SyncPeriod;
+            let verified = evaluator.verified(client, self.secret.as_ref(), index).await.consumer;
+            if verified.state == State::Current || !awaits_kubelet {
+                self.records.verified.insert(index, verified);
+            }
+        }
+    }
+
+    /// Returns whether all were read.
+    async fn ask_stores(&mut self, client: &Client, inventory: &Inventory, options: &Options) -> bool {
+        let mut is_complete = true;
+        for external in inventory.writers(&self.key) {
+            // The Secret then has other values than its spec describes.
+            if external.source.outdated || external.was_edited(Some(&self.outline)) {
+                continue;
+            }
+            let Some(versions) = comparison::version_dates(client, options, external).await else {
+                is_complete = false;
+                continue;
+            };
+            let has_arrived = |created: &i64| Some(*created) <= external.refreshed();
+            self.dates.add_versions(|key| versions.of(key).map(|it| it.as_second()).filter(has_arrived));
+        }
+        is_complete
+    }
+}
+
+/// The rows of `drafts`, and the number of those whose stores were not read.
+pub(super) async fn rows(
+    drafts: Vec<Draft>,
+    client: &Client,
+    inventory: &Inventory,
+    options: &Options,
+) -> (Vec<ListedSecret>, usize) {
+    let total = drafts.len();
+    let examine = |mut draft: Draft| {
+        async move {
+            draft.verify(client, inventory, options).await;
+            let is_unread = draft.asks_stores && !draft.ask_stores(client, inventory, options).await;
+            (draft.row(inventory, options), is_unread)
+        }
+        .boxed()
+    };
+    let mut results = stream::iter(drafts).map(examine).buffer_unordered(CONCURRENT);
+
+    let mut rows = Vec::new();
+    let mut unread = 0;
+    while let Some((row, is_unread)) = results.next().await {
+        rows.push(row);
+        unread += usize::from(is_unread);
+        if let Some(listener) = &options.on_progress {
+            listener(rows.len() as u64, total as u64);
+        }
+    }
+    (rows, unread)
+}

@@ -1,0 +1,267 @@
+//! One row for each Secret of a cluster. Only `closer_look` makes requests for single objects.
+
+mod closer_look;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::input::InputKind;
+use coffer_inventory::kinds;
+use coffer_inventory::list::{self, Scope, Search};
+use coffer_inventory::secret::Secret;
+use coffer_inventory::secret::lifetimes::Companion;
+use coffer_inventory::verdict::Verdict;
+use coffer_model::annotations::rotation::COMPANION_TYPE;
+use coffer_restart::record::Record;
+use coffer_restart::store::RECORD;
+use coffer_runtime::api::{NAMESPACES, ObjectKey, SECRETS, percent_encode};
+use futures::future::BoxFuture;
+use kube::{Client, Error};
+use serde::de::IgnoredAny;
+
+use self::closer_look::Draft;
+use super::row::{ListedSecret, Listing, Records, row};
+use crate::evaluate::judge;
+use crate::evaluate::under_way::{self, UnderWay};
+use crate::output::Overview;
+use crate::search::copies::lag::{Mirroring, Mirrors};
+use crate::search::holders::unchecked::{self, Acknowledged, Gap};
+use crate::search::holders::{self, Matches};
+use crate::search::options::Options;
+
+/// [`listing`], reduced to the fields of an [`Overview`].
+///
+/// # Errors
+/// As for [`listing`].
+pub fn overview<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    options: &'a Options,
+) -> BoxFuture<'a, Result<Overview, Error>> {
+    Box::pin(async move { Ok(listing(client, namespace, options).await?.into()) })
+}
+
+/// Reports on every Secret in `namespace`, or in all namespaces if it is empty.
+///
+/// # Errors
+/// If Secrets cannot be listed, or the namespace does not exist. All other failures are part of the report.
+pub fn listing<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    options: &'a Options,
+) -> BoxFuture<'a, Result<Listing, Error>> {
+    Box::pin(async move {
+        let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
+        let (mut rows, mut absent, mut own) = (Vec::new(), inventory.expected(), BTreeMap::new());
+        let mut drafts = Vec::new();
+        let mut mirrors = Mirrors::default();
+        let OwnSecrets { mut records, restarts, is_partial } =
+            OwnSecrets::read(client, namespace, options).await?;
+        let mut visit = |secret: Secret| {
+            absent.remove(&secret.key());
+            if secret.is_internal() || secret.is_companion() {
+                return;
+            }
+            let (key, mut outline) = (secret.key(), secret.outline());
+            if options.mode().waits() {
+                options.copies.date(&key, &mut outline.timeline);
+            }
+            if let Some(record) = restarts.get(&key.namespace) {
+                record.date(&secret, &mut outline.timeline);
+                outline.timeline.merge_earlier_values();
+            }
+            let part = Mirroring::of(&secret, &options.reference_table);
+            mirrors.replace(&key, part.as_deref(), Some(&outline.timeline));
+            let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
+            let records = records.remove(&key).unwrap_or_default();
+            own.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
+            let draft = Draft::new(secret, outline, records, &inventory, options);
+            match draft.needs_requests() {
+                true => drafts.push(draft),
+                false => rows.push(draft.row(&inventory, options)),
+            }
+        };
+        let mut path = format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED);
+        if let Some(selector) = &options.selector {
+            path.push_str("&labelSelector=");
+            percent_encode(selector, &mut path);
+        }
+        list::each(client, &path, &mut visit).await?;
+        let (examined, unread) = closer_look::rows(drafts, client, &inventory, options).await;
+        rows.extend(examined);
+        // A list in a misspelt namespace is empty rather than an error.
+        if rows.is_empty()
+            && !namespace.is_empty()
+            && let Err(Error::Api(status)) =
+                list::get::<IgnoredAny>(client, &NAMESPACES.path("", namespace, "")).await
+            && status.code == 404
+        {
+            return Err(Error::Api(status));
+        }
+        absent
+            .retain(|key| options.selector.is_none() && (namespace.is_empty() || key.namespace == namespace));
+        rows.extend(absent.iter().map(|key| row(&inventory, options, key, None, &Records::default())));
+        rows.sort_by(|one, other| {
+            (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))
+        });
+        let mut matches = holders::search(
+            client,
+            &Scope::new([namespace], &options.searched_namespaces),
+            options,
+            &own.keys().cloned().collect(),
+            &[],
+        )
+        .await;
+        matches.gaps.extend(is_partial.then(|| under_way::UNREAD.to_owned()));
+        for listed in &mut rows {
+            let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
+            let Some((implied, acknowledged)) = own.remove(&key) else { continue };
+            let whole = options.selector.is_none().then_some(namespace);
+            mirrors.lag(&key, whole).iter().for_each(|lag| listed.note_lag(lag));
+            let found = matches.of(&key, implied, inventory.has_consumer(&key));
+            listed.row.references += found.len();
+            listed.unchecked_holders =
+                acknowledged.holders(unchecked::among(&inventory.references(&key, None)).chain(found));
+            listed.note_holders(&inventory, options);
+        }
+        rows.iter_mut().for_each(|listed| listed.advise(options));
+        Ok(Listing { unread_stores: unread, ..conclude(rows, inventory, matches, options, namespace) })
+    })
+}
+
+/// The companions and the restart records. They are listed first, so that no other Secret has to be kept.
+#[derive(Default)]
+struct OwnSecrets {
+    records: BTreeMap<ObjectKey, Records>,
+    /// By namespace.
+    restarts: BTreeMap<String, Record>,
+    /// Whether the status of some restarts could not be read.
+    is_partial: bool,
+}
+
+impl OwnSecrets {
+    async fn read(client: &Client, namespace: &str, options: &Options) -> Result<Self, Error> {
+        let mut own = Self::default();
+        let mut add_companion = |secret: Secret| {
+            if let Some(companion) = Companion::of(&secret) {
+                own.records.entry(companion.target.clone()).or_default().add(&companion, options);
+            }
+        };
+        list::each(client, &secrets_with(namespace, "type", COMPANION_TYPE), &mut add_companion).await?;
+        let mut add_record = |secret: Secret| {
+            own.restarts.extend(Record::parse(&secret).map(|it| (secret.key().namespace, it)))
+        };
+        list::each(client, &secrets_with(namespace, "metadata.name", RECORD), &mut add_record).await?;
+        for (namespace, record) in &own.restarts {
+            let changes = if record.is_active() {
+                coffer_restart::status(client, namespace, &options.for_restarts()).await
+            } else {
+                continue;
+            };
+            own.is_partial |= changes.is_err();
+            for change in changes.into_iter().flatten().filter(|it| it.input.kind == InputKind::Secret) {
+                let records = own.records.entry(ObjectKey::new(namespace, &change.input.name)).or_default();
+                records.under_way.push(UnderWay::restart(change, options));
+            }
+        }
+        Ok(own)
+    }
+}
+
+/// The list of the Secrets whose `field` has this value.
+fn secrets_with(namespace: &str, field: &str, value: &str) -> String {
+    let mut path = format!("{}?{}&fieldSelector={field}%3D", SECRETS.path(namespace, "", ""), list::PAGED);
+    percent_encode(value, &mut path);
+    path
+}
+
+fn conclude(
+    secrets: Vec<ListedSecret>,
+    inventory: Inventory,
+    matches: Matches,
+    options: &Options,
+    namespace: &str,
+) -> Listing {
+    let mut searched = inventory.searched;
+    searched.insert(0, Search::new(SECRETS.plural, namespace, Ok(())));
+    let mut not_checked =
+        ["the sources' values", judge::AT_REST, "the content of mounted files", "removed keys", "copies"]
+            .map(str::to_owned)
+            .to_vec();
+    let holders = secrets.iter().flat_map(|it| &it.unchecked_holders).map(|it| it.name(namespace));
+    not_checked.extend(unchecked::phrase(holders.collect::<BTreeSet<_>>()));
+    not_checked.extend(list::unsearched(&searched).into_iter().chain(matches.gaps));
+    let mut verdict = secrets.iter().map(|it| it.row.verdict).max().unwrap_or(Verdict::Current);
+    let mut summary = judge::tally(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)), &not_checked);
+    let acknowledged = Acknowledged::new(options, namespace, None);
+    let mut gaps = acknowledged.failures(&searched, options.mode().waits());
+    if options.mode().waits() {
+        gaps.extend(acknowledged.gaps(&searched, &matches.searched));
+    }
+    if let Some(Gap { message, flag }) = gaps.first() {
+        let remedy = if flag.is_empty() { "" } else { "; to pass without that, add " };
+        verdict = verdict.max(Verdict::Unknown);
+        summary = format!("Unknown: {message}{remedy}{flag}. {summary}");
+    }
+    searched.extend(matches.searched);
+    Listing { verdict, summary, not_checked, searched, secrets, unread_stores: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coffer_runtime::clock::SystemClock;
+
+    use super::*;
+    use crate::evaluate::facts::Facts;
+    use crate::fixtures::absent_secret;
+    use coffer_inventory::list::SearchResult;
+
+    #[test]
+    fn an_incomplete_list_counts_as_its_kind_and_the_acknowledgements_say() {
+        use SearchResult::{Failed, Forbidden};
+        use Verdict::{Current, Unknown};
+        for (resource, result, is_waiting, acknowledged, expected) in [
+            ("externalsecrets", Failed, false, "", Unknown),
+            ("externalsecrets", Failed, false, "List/*", Unknown),
+            ("externalsecrets", Failed, true, "List/forbidden", Unknown),
+            ("externalsecrets", Failed, true, "List/externalsecrets", Current),
+            ("externalsecrets", Forbidden, false, "", Current),
+            ("externalsecrets", Forbidden, true, "", Unknown),
+            ("externalsecrets", Forbidden, true, "List/forbidden", Current),
+            ("nodes", Forbidden, true, "", Current),
+            ("events", Forbidden, true, "", Current),
+            ("pods", Failed, true, "List/*", Unknown),
+            ("pods", Forbidden, true, "List/*", Unknown),
+        ] {
+            let mut options = Options::new(Arc::new(SystemClock::new()));
+            options.follow_copies = is_waiting;
+            options.acknowledged.extend(acknowledged.parse());
+            let searched = vec![Search { resource, result, ..Search::default() }];
+            let mut inventory = Inventory::default();
+            inventory.searched.clone_from(&searched);
+            let subject = absent_secret();
+            let facts = Facts {
+                secret: Some(Default::default()),
+                searched,
+                acknowledged: Acknowledged::new(&options, "ns", None),
+                ..Facts::default()
+            };
+            let life =
+                judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(&facts);
+            let rows = vec![row(
+                &inventory,
+                &options,
+                &subject.key,
+                Some(&Secret::default().outline()),
+                &Records::default(),
+            )];
+            let overview = conclude(rows, inventory, Matches::default(), &options, "");
+            assert_eq!((life.verdict, overview.verdict), (expected, expected), "{resource} {acknowledged}");
+            assert!(
+                [life.summary, overview.summary].iter().all(|line| line.ends_with(&format!("{resource}.")))
+            );
+        }
+    }
+}

@@ -1,0 +1,491 @@
+//! The verdict on one Secret from the lists alone, as a row of a [`Listing`]. Pure.
+
+mod pods;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::consumers::{Consumer, Evaluator};
+use coffer_inventory::input::InputKind;
+use coffer_inventory::list::Search;
+use coffer_inventory::references::{Referrer, Usage};
+use coffer_inventory::secret::lifetimes::{self, Basis, Companion};
+use coffer_inventory::secret::{self, Outline, Timeline};
+use coffer_inventory::verdict::Verdict;
+use coffer_inventory::{kinds, text};
+use coffer_model::ObjectRef;
+use coffer_model::annotations::login;
+use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_runtime::api::ObjectKey;
+use serde::Serialize;
+
+use super::age::Age;
+use crate::evaluate::judge;
+use crate::evaluate::problem::{Problem, ProblemKind};
+use crate::evaluate::under_way::UnderWay;
+use crate::output::standing::Standing;
+use crate::output::{Overview, Row};
+use crate::search::copies::lag::Lag;
+use crate::search::holders::unchecked::{self, UncheckedHolder};
+use crate::search::options::Options;
+use crate::search::vacancy;
+
+/// The types of Secrets that are used without being named by an object.
+const SELF_CONTAINED: [&str; 3] =
+    ["helm.sh/release.v1", "kubernetes.io/service-account-token", "bootstrap.kubernetes.io/token"];
+
+/// Every Secret of a cluster or namespace: an [`Overview`] whose rows have more fields.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Listing {
+    /// The worst verdict.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The list requests.
+    pub searched: Vec<Search>,
+    /// The Secrets that exist or are referenced, by namespace and name.
+    pub secrets: Vec<ListedSecret>,
+    /// With [`Options::dates_versions`], the number of Secrets whose stores were not read.
+    #[serde(skip)]
+    pub unread_stores: usize,
+}
+
+/// One Secret in a [`Listing`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ListedSecret {
+    /// The fields that an [`Overview`] has too.
+    #[serde(flatten)]
+    pub row: Row,
+    /// The time of its creation in RFC 3339, or "".
+    pub created: String,
+    /// The latest time at which a key can have changed, in RFC 3339, or "".
+    pub changed: String,
+    /// `KIND/NAME` of the object that manages it, or "".
+    pub owner: String,
+    /// Whether an object requires the Secret or a key, and it does not exist.
+    pub missing: bool,
+    /// The number of the stale pods that fail, whatever the value that they hold.
+    pub failing_pods: usize,
+    /// The number of the unknown pods that are not ready.
+    pub unready_pods: usize,
+    /// The objects that may hold its value, and that trace cannot evaluate.
+    pub unchecked_holders: Vec<UncheckedHolder>,
+    /// When its first credential expires, in RFC 3339, or "".
+    pub credential_expires: String,
+    /// Its unfinished rotations and restarts.
+    pub under_way: Vec<UnderWay>,
+    /// Its latest rotation, also a finished one.
+    pub rotation: Option<Box<ListedRotation>>,
+    /// The number of the stale pods that are only possibly stale.
+    pub possibly_stale_pods: usize,
+    /// The number of the stale pods that a restart is about to replace.
+    pub restarting_pods: usize,
+    /// The number of the unknown pods whose files the kubelet is about to update.
+    pub updating_pods: usize,
+    /// What a person has to look at, with the causes first.
+    pub problems: Vec<Problem>,
+    /// `None` if no key has a date.
+    pub age: Option<Age>,
+    /// `None` unless this crate has built the row.
+    standing: Option<Standing>,
+}
+
+/// The rotation of a [`ListedSecret`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[non_exhaustive]
+pub struct ListedRotation {
+    /// The first stage that has not ended.
+    pub stage: Stage,
+    /// Whether it needs a person.
+    pub stuck: bool,
+    /// The number of the current generation. The first has replaced nothing.
+    pub generation: u64,
+    /// When the Secret got that generation, in RFC 3339.
+    pub delivered: String,
+}
+
+impl ListedRotation {
+    fn of(rotation @ &Rotation { stage, stuck, .. }: &Rotation) -> Option<Self> {
+        let current = rotation.current()?;
+        Some(Self {
+            stage,
+            stuck: stuck || !rotation.stalled.is_empty(),
+            generation: current.number,
+            delivered: text::time(current.delivered.as_second()),
+        })
+    }
+}
+
+/// What Coffer's own Secrets say about a listed one.
+#[derive(Default)]
+pub(crate) struct Records {
+    pub(crate) under_way: Vec<UnderWay>,
+    rotation: Option<ListedRotation>,
+    /// For a caller that makes no requests, where the last round of a restart has left each workload.
+    pub(crate) queued: BTreeMap<ObjectRef, Standing>,
+    /// The first expiry of a lease that is renewed.
+    pub(crate) expires: Option<i64>,
+    /// When a rotation has created its current values.
+    pub(crate) rotated: Option<(i64, Basis)>,
+    /// What the containers have shown, by the index of the use.
+    pub(crate) verified: BTreeMap<usize, Consumer>,
+}
+
+impl Records {
+    pub(crate) fn add(&mut self, companion: &Companion, options: &Options) {
+        self.under_way.extend(UnderWay::rotation(companion, options));
+        let rotations = self.rotation.take().into_iter().chain(ListedRotation::of(&companion.rotation));
+        self.rotation = rotations.min_by_key(|it| (!it.stuck, it.stage));
+        self.expires = self.expires.into_iter().chain(companion.expires).min();
+        self.rotated = self.rotated.into_iter().chain(companion.created).min_by_key(|(time, _)| *time);
+    }
+}
+
+impl From<Listing> for Overview {
+    fn from(Listing { verdict, summary, not_checked, searched, secrets, .. }: Listing) -> Self {
+        Self {
+            verdict,
+            summary,
+            not_checked,
+            searched,
+            secrets: secrets.into_iter().map(|it| it.row).collect(),
+        }
+    }
+}
+
+impl From<Overview> for Listing {
+    fn from(Overview { verdict, summary, not_checked, searched, secrets }: Overview) -> Self {
+        let secrets =
+            secrets.into_iter().map(|row| ListedSecret { row, ..ListedSecret::default() }).collect();
+        Self { verdict, summary, not_checked, searched, secrets, unread_stores: 0 }
+    }
+}
+
+pub(crate) fn row(
+    inventory: &Inventory,
+    options: &Options,
+    key: &ObjectKey,
+    secret: Option<&Outline>,
+    records: &Records,
+) -> ListedSecret {
+    let timeline = secret.map(|secret| &secret.timeline);
+    let references = inventory.references(key, timeline);
+    let row = Row {
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        secret_type: secret.map(|secret| secret.secret_type.clone()).unwrap_or_default(),
+        exists: secret.is_some(),
+        verdict: Verdict::Current,
+        certain: true,
+        references: references.len(),
+        ..Row::default()
+    };
+    let mut listed = ListedSecret {
+        row,
+        created: timeline.map(|it| text::time(it.created)).unwrap_or_default(),
+        changed: timeline.and_then(|it| it.last_change()).map(text::time).unwrap_or_default(),
+        owner: secret.map(|secret| secret.owner.clone()).unwrap_or_default(),
+        under_way: records.under_way.clone(),
+        rotation: records.rotation.clone().map(Box::new),
+        standing: Some(Standing::Current),
+        ..ListedSecret::default()
+    };
+    for change in &records.under_way {
+        listed.problems.extend(change.problem.clone());
+        let counts = change.standing == Standing::Stale && !options.mode().waits();
+        listed.note_as(
+            if counts { Verdict::Stale } else { Verdict::Current },
+            true,
+            change.standing,
+            change.title,
+        );
+    }
+    let sync = listed.check_sync(inventory, key, secret);
+    listed.row.sync = sync.map_or("", SyncState::name);
+    for referrer in references.iter().filter(|_| secret.is_some()) {
+        let (state, problem) = match referrer.usage {
+            _ if referrer.is_former => continue,
+            Usage::Pushed(push) if push.failed => (SyncState::Failed, "failed to push it"),
+            Usage::Pushed(push) if push.is_overdue(inventory.now) => (SyncState::Overdue, "is overdue"),
+            Usage::Pushed(push) if timeline.is_some_and(|it| push.may_be_behind(it)) => {
+                listed.row.sync = if ["", SyncState::Synced.name()].contains(&listed.row.sync) {
+                    SyncState::Outdated.name()
+                } else {
+                    listed.row.sync
+                };
+                listed.note(
+                    Verdict::Unknown,
+                    format!("{} has no interval, and may not have pushed the last change", referrer.object),
+                );
+                continue;
+            }
+            _ => continue,
+        };
+        listed.row.sync =
+            if listed.row.sync == SyncState::Failed.name() { listed.row.sync } else { state.name() };
+        listed.note(Verdict::Stale, format!("{} {problem}", referrer.object));
+        listed.report(state.problem(), Some(referrer.object), None);
+    }
+    let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
+    let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
+    listed.check_missing(references, &evaluator, timeline, sync.is_some());
+    let behind = BTreeSet::from_iter(vacancies.iter().flat_map(|it| &it.behind).map(|pod| pod.name.as_str()));
+    listed.check_pods(&evaluator, behind, records, inventory, options);
+    for vacancy in &vacancies {
+        if crate::evaluate::under_way::restart_of(&records.under_way, vacancy.workload)
+            == Some(Standing::InProgress)
+        {
+            listed.note_as(Verdict::Unknown, false, Standing::InProgress, vacancy.to_string());
+        } else {
+            listed.note(Verdict::Unknown, vacancy.to_string());
+            listed.report(ProblemKind::Unverified, Some(vacancy.workload), None);
+        }
+    }
+    if let Some(expiry) = secret.and_then(|secret| secret.certificate_expiry) {
+        listed.row.certificate_expires = text::time(expiry);
+        if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
+            listed.note(verdict, finding);
+            match verdict {
+                Verdict::Stale => listed.report(ProblemKind::Expired, None, Some(expiry)),
+                _ if secret.is_some_and(|it| it.awaits_renewal(inventory.now, options.expiry_warning)) => {}
+                _ => listed.report(ProblemKind::Expiring, None, None),
+            }
+        }
+    }
+    let credential_expiry =
+        secret.and_then(|secret| secret.credential_expiry).into_iter().chain(records.expires).min();
+    if let Some(finding) = credential_expiry.and_then(|it| lifetimes::finding(it, inventory.now)) {
+        listed.note(Verdict::Stale, finding);
+        listed.report(ProblemKind::Expired, None, credential_expiry);
+    }
+    if secret.is_some_and(|secret| secret.deleting) {
+        listed.note(Verdict::Stale, "being deleted");
+        listed.report(ProblemKind::Deleting, None, None);
+    }
+    if inventory.failure(&kinds::PODS).is_some() {
+        listed.note(Verdict::Unknown, "pods cannot be listed");
+    }
+    listed.credential_expires = credential_expiry.map(text::time).unwrap_or_default();
+    listed
+}
+
+impl ListedSecret {
+    /// Whether a person has to act.
+    pub fn standing(&self) -> Standing {
+        self.standing.unwrap_or(Standing::of(self.row.verdict, self.row.certain))
+    }
+
+    /// Completes the row of an existing Secret after the search for references.
+    pub(crate) fn note_holders(&mut self, inventory: &Inventory, options: &Options) {
+        let open = self
+            .unchecked_holders
+            .iter()
+            .filter(|it| !it.acknowledged)
+            .map(|it| it.name(&self.row.namespace));
+        if let Some(phrase) = unchecked::phrase(open) {
+            self.note(
+                if options.mode().waits() { Verdict::Unknown } else { Verdict::Current },
+                format!("not checked: {phrase}"),
+            );
+        }
+        if inventory.failure(&kinds::PODS).is_none()
+            && self.row.pods + self.row.references == 0
+            && !SELF_CONTAINED.contains(&self.row.secret_type.as_str())
+        {
+            self.note(Verdict::Current, "no reference found");
+        }
+    }
+}
+
+/// The state of the ExternalSecrets that write a Secret.
+#[derive(Clone, Copy)]
+enum SyncState {
+    Synced,
+    Failed,
+    Overdue,
+    Outdated,
+    Edited,
+}
+
+impl SyncState {
+    fn problem(self) -> ProblemKind {
+        match self {
+            Self::Failed => ProblemKind::SyncFailed,
+            Self::Edited => ProblemKind::Edited,
+            _ => ProblemKind::SyncOverdue,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Synced => "synced",
+            Self::Failed => "failed",
+            Self::Overdue => "overdue",
+            Self::Outdated => "outdated",
+            Self::Edited => "edited",
+        }
+    }
+}
+
+impl ListedSecret {
+    fn note(&mut self, verdict: Verdict, finding: impl Into<String>) {
+        self.note_as(verdict, verdict != Verdict::Unknown, Standing::of(verdict, true), finding);
+    }
+
+    fn note_as(&mut self, verdict: Verdict, certain: bool, standing: Standing, finding: impl Into<String>) {
+        let row = &mut self.row;
+        (row.verdict, row.certain) = (row.verdict, row.certain).max((verdict, certain));
+        row.findings.push(finding.into());
+        self.standing = self.standing.max(Some(standing));
+    }
+
+    fn report(&mut self, kind: ProblemKind, subject: Option<&ObjectRef>, since: Option<i64>) {
+        self.problems.push(Problem::new(kind, subject, since));
+    }
+
+    /// Keeps the first problem of each object, and gives each its command. Call it last.
+    pub(crate) fn advise(&mut self, options: &Options) {
+        let standing = self.standing();
+        if Standing::Unknown <= standing && self.problems.is_empty() {
+            let is_possible = standing == Standing::PossiblyStale;
+            self.report(
+                if is_possible { ProblemKind::PossiblyStale } else { ProblemKind::Unverified },
+                None,
+                None,
+            );
+        }
+        self.problems.sort_by(|a, b| (a.kind, &a.object).cmp(&(b.kind, &b.object)));
+        let mut named = BTreeSet::new();
+        self.problems.retain(|it| it.object.is_empty() || named.insert(it.object.clone()));
+
+        let may_restart =
+            self.under_way.is_empty() && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
+        for problem in &mut self.problems {
+            problem.advise(&self.row, may_restart, options);
+        }
+    }
+
+    /// Notes the objects that lack the Secret or a key. Only those that need it now affect the verdict.
+    fn check_missing(
+        &mut self,
+        references: Vec<Referrer<'_>>,
+        evaluator: &Evaluator<'_, '_>,
+        timeline: Option<&Timeline>,
+        has_writer: bool,
+    ) {
+        let mut needed = BTreeSet::new();
+        let mut unneeded = BTreeSet::new();
+        for (pod, usage) in
+            evaluator.uses.iter().filter(|(pod, usage)| !pod.finished && pods::needs(pod, usage))
+        {
+            let Some(what) = usage.required().and_then(|keys| secret::missing(usage.from, timeline, &keys))
+            else {
+                continue;
+            };
+            needed.insert((&pod.workload, what));
+            let since = pod.readiness_changed.filter(|_| pod.health.is_down());
+            self.report(ProblemKind::Missing, Some(&pod.workload), since);
+        }
+        for referrer in references {
+            let Some(what) = referrer.missing.clone() else { continue };
+            if referrer.can_do_without() {
+                unneeded.insert((referrer.object, what));
+            } else {
+                needed.insert((referrer.object, what));
+                self.report(ProblemKind::Missing, Some(referrer.object), None);
+            }
+        }
+
+        self.missing = !needed.is_empty() || timeline.is_none() && has_writer;
+        if let Some((object, what)) = needed.pop_first() {
+            let more =
+                if needed.is_empty() { String::new() } else { format!(" (and {} more)", needed.len()) };
+            self.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
+        } else if self.missing {
+            self.note(Verdict::Stale, "does not exist");
+            if self.problems.is_empty() {
+                self.report(ProblemKind::Missing, None, None);
+            }
+        } else if let Some((object, what)) = unneeded.first() {
+            self.note(Verdict::Current, format!("{object} is missing {what}, which no pod needs now"));
+        } else if timeline.is_none() {
+            self.note(Verdict::Current, "does not exist");
+        }
+    }
+
+    /// Returns `None` without an ExternalSecret.
+    fn check_sync(
+        &mut self,
+        inventory: &Inventory,
+        key: &ObjectKey,
+        secret: Option<&Outline>,
+    ) -> Option<SyncState> {
+        let mut sync = None;
+        for external in inventory.writers(key) {
+            let source = &external.source;
+            let problems = [
+                (!source.ready, SyncState::Failed, "failed to sync"),
+                (external.is_overdue(inventory.now), SyncState::Overdue, "is overdue"),
+                (source.outdated, SyncState::Outdated, "was changed after its last sync"),
+                (external.is_frozen(), SyncState::Outdated, "has other values than its immutable Secret"),
+                (external.was_edited(secret), SyncState::Edited, "wrote other data"),
+            ];
+            match problems.into_iter().find(|(applies, ..)| *applies) {
+                Some(_) if [login::WAITING, login::DELAYED].contains(&source.reason.as_str()) => {
+                    sync = Some(SyncState::Outdated);
+                    let finding = format!("{} waits to deliver", external.object);
+                    self.note_as(Verdict::Stale, true, Standing::InProgress, finding);
+                }
+                Some((_, state, problem)) => {
+                    sync = Some(state);
+                    self.note(Verdict::Stale, format!("{} {problem}", external.object));
+                    let since = match state {
+                        SyncState::Failed => external.failing_since(),
+                        SyncState::Edited => secret.and_then(|it| it.written),
+                        _ => external.refreshed(),
+                    };
+                    self.report(state.problem(), Some(&external.object), since);
+                }
+                None => {
+                    sync = sync.or(Some(SyncState::Synced));
+                    if external.may_hide_edit(secret) {
+                        let finding = format!(
+                            "changed since {} merged into it; its values were not checked",
+                            external.object
+                        );
+                        self.note(Verdict::Current, finding);
+                    }
+                }
+            }
+        }
+        if sync.is_none() && secret.is_some_and(|secret| secret.edited.is_some()) {
+            self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
+        }
+        sync
+    }
+
+    pub(crate) fn note_lag(&mut self, lag: &Lag) {
+        if ["", SyncState::Synced.name()].contains(&self.row.sync) {
+            self.row.sync = SyncState::Outdated.name();
+        }
+        match lag {
+            Lag::Older(source) => {
+                self.note_as(
+                    Verdict::Stale,
+                    false,
+                    Standing::PossiblyStale,
+                    format!("it mirrors {source}, which may have changed since"),
+                );
+            }
+            Lag::Orphaned(source) => {
+                self.note(Verdict::Unknown, format!("it mirrors {source}, which does not exist"))
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What the pods of a Secret add to its row. Pure.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::consumers::{Consumer, Evaluator, Holder};
+use coffer_inventory::pod::Pod;
+use coffer_inventory::pod::uses::{Use, UseKind};
+use coffer_inventory::text::count;
+use coffer_inventory::verdict::{State, Verdict};
+
+use super::{ListedSecret, Records};
+use crate::evaluate::problem::ProblemKind;
+use crate::evaluate::under_way;
+use crate::output::standing::Standing;
+use crate::search::options::Options;
+
+/// Whether the pod would miss the Secret. The kubelet ignores a missing pull credential until a registry wants one.
+pub(super) fn needs(pod: &Pod, usage: &Use) -> bool {
+    usage.kind != UseKind::PullCredential || pod.health.lacks_image()
+}
+
+/// One for each use, with what its container has shown.
+fn holders<'a>(evaluator: &Evaluator<'a, '_>, records: &Records) -> impl Iterator<Item = Holder<'a>> {
+    evaluator.uses.iter().enumerate().map(|(index, (pod, usage))| {
+        let mut holder = evaluator.infer(pod, usage);
+        if let Some(verified) = records.verified.get(&index) {
+            holder.consumer = verified.clone();
+        } else if holder.consumer.state == State::Missing && !needs(pod, usage) {
+            holder.consumer =
+                Consumer { state: State::Current, verdict: Verdict::Current, ..holder.consumer };
+        }
+        holder
+    })
+}
+
+impl ListedSecret {
+    /// The pods that are `behind` their template count as unknown, unless they have a verdict of their own.
+    pub(super) fn check_pods(
+        &mut self,
+        evaluator: &Evaluator<'_, '_>,
+        mut behind: BTreeSet<&str>,
+        records: &Records,
+        inventory: &Inventory,
+        options: &Options,
+    ) {
+        // The number of pods and whether all are certain, by standing, verdict and the label of their health.
+        let mut groups = BTreeMap::new();
+        let mut all = holders(evaluator, records);
+        for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
+            let holders = Vec::from_iter(all.by_ref().take(uses.len()));
+            let is_failing = holders.iter().any(|it| it.is_failing(inventory, options.probation));
+            let pod = uses[0].0;
+            let workload = &pod.workload;
+            let restart = under_way::restart_of(&records.under_way, workload)
+                .max(records.queued.get(workload).copied());
+            let holders = holders
+                .into_iter()
+                .map(|it| it.with_mark(inventory).with_health(inventory, options.probation));
+            let rated = holders.map(|it| (under_way::standing_of_use(&it, restart), it.consumer));
+            let Some((standing, worst)) =
+                rated.max_by_key(|(standing, it)| (it.verdict, *standing, it.certain))
+            else {
+                continue;
+            };
+            if worst.verdict == Verdict::Current && behind.contains(worst.pod.as_str()) {
+                continue;
+            }
+            behind.remove(worst.pod.as_str());
+            self.row.pods += 1;
+            self.row.stale_pods += usize::from(worst.verdict == Verdict::Stale);
+            self.row.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
+            match (worst.verdict, standing) {
+                _ if is_failing => self.failing_pods += 1,
+                (Verdict::Unknown, _) if worst.is_unhealthy() => self.unready_pods += 1,
+                (Verdict::Unknown, Standing::InProgress) => self.updating_pods += 1,
+                (_, Standing::InProgress) => self.restarting_pods += 1,
+                (_, Standing::PossiblyStale) => self.possibly_stale_pods += 1,
+                _ => {}
+            }
+            let standing = if is_failing { Standing::Stale } else { standing };
+            let is_noted = worst.state == State::Missing && self.row.verdict == Verdict::Stale;
+            if worst.verdict != Verdict::Current && !is_noted {
+                match is_failing {
+                    true => self.report(ProblemKind::Failing, Some(workload), pod.readiness_changed),
+                    false => self.report_pod(pod, &worst, standing, evaluator),
+                }
+                let health = is_failing.then_some("failing").or(worst.is_unhealthy().then(|| worst.label()));
+                let group = groups.entry((Reverse(standing), worst.verdict, health)).or_insert((0, true));
+                *group = (group.0 + 1, group.1 && worst.certain);
+            }
+        }
+        self.row.pods += behind.len();
+        self.row.unknown_pods += behind.len();
+        for ((Reverse(standing), verdict, health), (number, certain)) in groups {
+            let certain = certain && verdict == Verdict::Stale;
+            let label = health.unwrap_or(standing.label());
+            self.note_as(verdict, certain, standing, format!("{} {label}", count(number, "pod")));
+        }
+    }
+
+    fn report_pod(&mut self, pod: &Pod, worst: &Consumer, standing: Standing, evaluator: &Evaluator<'_, '_>) {
+        let (kind, since) = match (standing, worst.state) {
+            (Standing::Current | Standing::InProgress, _) => return,
+            (Standing::Stale, State::Stale) => (ProblemKind::Stale, evaluator.last_change(&worst.keys)),
+            (Standing::Stale, State::Missing) => (ProblemKind::Missing, None),
+            (Standing::PossiblyStale, _) => (ProblemKind::PossiblyStale, evaluator.last_change(&worst.keys)),
+            _ => (ProblemKind::Unverified, None),
+        };
+        self.report(kind, Some(&pod.workload), since);
+    }
+}

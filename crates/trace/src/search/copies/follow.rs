@@ -1,0 +1,493 @@
+//! Joins the evidence about copies into one item for each object, and follows copies of copies.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::external::External;
+use coffer_inventory::references::{Push, Usage};
+use coffer_inventory::secret::{Secret, Subject, Timeline};
+use coffer_inventory::text;
+use coffer_inventory::verdict::Verdict;
+use coffer_model::ObjectRef;
+use coffer_providers::contract::SecretMap;
+use coffer_resolver::stores::WINDOW;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use futures::{FutureExt as _, StreamExt as _};
+use kube::Client;
+
+use super::isolation::{self, Arrival};
+use super::remote::{self, Reader};
+use super::scan::Scan;
+use super::views::Views;
+use super::{CopyKind, OtherCopy, values};
+use crate::search::holders::table::CONTROLLER;
+use crate::search::options::Options;
+
+/// The other Secrets that are read, unless copies are followed.
+const MAX_READ: usize = 20;
+/// Those that are read at once.
+const CONCURRENT: usize = 4;
+
+/// A copy, with its Secret if that was read.
+pub(crate) struct Followed {
+    pub(crate) copy: OtherCopy,
+    pub(crate) subject: Option<Subject>,
+}
+
+impl Followed {
+    fn unread(object: &ObjectRef) -> Self {
+        let copy =
+            OtherCopy { verdict: Verdict::Current, ..OtherCopy::new(CopyKind::SameValue, object.clone()) };
+        Self { copy, subject: None }
+    }
+
+    fn look_for(&mut self, new_values: &SecretMap) {
+        let secret = self.subject.as_ref().and_then(|it| it.secret.as_ref());
+        self.copy.has_new_value = secret.is_some_and(|it| values::has_any(&it.data, new_values));
+    }
+
+    /// Explains a copy from an earlier attempt, which had the values `declared` when it last was a declared one.
+    fn recall(&mut self, source: &SecretMap, declared: Option<&SecretMap>) {
+        let secret = self.subject.as_ref().and_then(|it| it.secret.as_ref());
+        if self.copy.message.is_empty() {
+            self.copy.add(Verdict::Current, "it was a copy earlier in this wait");
+        }
+        if let Some(secret) = secret.filter(|it| !self.copy.kind.is_declared() && Some(&it.data) == declared)
+        {
+            let keys = source.keys().cloned().collect();
+            let link = Link::new(CopyKind::SameValue, secret.key(), String::new());
+            self.compare(source, &[&Link { keys, otherwise: Verdict::Unknown, ..link }]);
+        }
+    }
+
+    /// Applies the `links` from a Secret with the values `source` to this copy.
+    fn compare(&mut self, source: &SecretMap, links: &[&Link]) {
+        let copy = &mut self.copy;
+        if copy.kind == CopyKind::SameValue && links[0].kind != CopyKind::SameValue {
+            copy.kind = links[0].kind;
+            copy.explain(links[0].through.clone());
+        }
+        let Some(subject) = &self.subject else { return };
+        if links.iter().any(|link| link.is_blind) {
+            let is_behind =
+                |link: &&&Link| subject.timeline.as_ref().is_some_and(|it| !link.arrival.is_shown_by(it));
+            let behind = Vec::from_iter(links.iter().filter(is_behind));
+            copy.keys.extend(BTreeSet::from_iter(behind.iter().flat_map(|it| &it.keys)).into_iter().cloned());
+            if !behind.is_empty() {
+                copy.add(
+                    Verdict::Unknown,
+                    "nothing shows that it has received the change, and isolation hides its values",
+                );
+            }
+            return;
+        }
+        let lacked = links.iter().map(|link| (link.otherwise, link.lacking(source, subject.secret.as_ref())));
+        let (verdicts, keys): (Vec<_>, Vec<_>) = lacked.filter(|(_, keys)| !keys.is_empty()).unzip();
+        if let Some(verdict) = verdicts.into_iter().max() {
+            copy.keys = keys.concat().into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+            let caveat = if verdict == Verdict::Unknown { ", unless in another form" } else { "" };
+            copy.add(verdict, &format!("it lacks the current value of {}{caveat}", text::keys(&copy.keys)));
+        }
+    }
+}
+
+/// A reason to expect values of one Secret in another.
+struct Link {
+    kind: CopyKind,
+    target: ObjectKey,
+    /// The reason in words.
+    through: String,
+    /// The keys of the source whose values it should have.
+    keys: Vec<String>,
+    /// The verdict if it lacks one. A copy that was refreshed since the change may have it in another form.
+    otherwise: Verdict,
+    /// Whether the target may be in another cluster.
+    may_be_elsewhere: bool,
+    support: Support,
+    /// Whether isolation forbids a comparison of the values.
+    is_blind: bool,
+    /// For such a link, what shows that the target is current.
+    arrival: Arrival,
+}
+
+/// What speaks for a [`Link`] besides the target's own claim, from least to most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Support {
+    Nothing,
+    /// Its ExternalSecret has synced with an earlier spec, which may have named the source too.
+    Unclear,
+    /// The source allows it, or its ExternalSecret has read what it names.
+    Confirmed,
+}
+
+impl Support {
+    fn of(reader: &External) -> Self {
+        match reader.refreshed() {
+            None => Self::Nothing,
+            Some(_) if reader.source.outdated => Self::Unclear,
+            Some(_) => Self::Confirmed,
+        }
+    }
+}
+
+impl Link {
+    fn new(kind: CopyKind, target: ObjectKey, through: String) -> Self {
+        Self {
+            kind,
+            target,
+            through,
+            keys: Vec::new(),
+            otherwise: Verdict::Stale,
+            may_be_elsewhere: false,
+            support: Support::Confirmed,
+            is_blind: false,
+            arrival: Arrival::Reported(true),
+        }
+    }
+
+    /// Those of its keys whose values in `source` the `copy` does not have.
+    fn lacking(&self, source: &SecretMap, copy: Option<&Secret>) -> Vec<String> {
+        /// The values that are searched for under other keys. The rest have to be under the same key.
+        const MAX_MOVED: usize = 100;
+        let data = copy.map(|copy| &copy.data);
+        let views = LazyCell::new(|| data.map(Views::of).unwrap_or_default());
+        // Only a refresh since the change shows that the copy is meant to have another key's value there.
+        let is_swapped = |key: &String| {
+            let own = data
+                .and_then(|data| data.get(key))
+                .filter(|_| self.otherwise == Verdict::Stale || self.kind == CopyKind::SameValue);
+            own.is_some_and(|own| source.values().any(|it| it == own))
+        };
+        let may_move = |at: usize| self.kind != CopyKind::Mirror && at < MAX_MOVED;
+        // Any other empty key would stand for an emptied value.
+        let is_kept =
+            |key: &String| source[key].is_empty() && data.is_some_and(|data| data.contains_key(key));
+        let lacked = differing(source, &self.keys, data).enumerate();
+        let lacked = lacked.filter(|(at, key)| {
+            !may_move(*at) || is_swapped(key) || is_kept(key) || !values::has(&views, &source[*key])
+        });
+        lacked.map(|(_, key)| key.clone()).collect()
+    }
+}
+
+pub(crate) struct Follower<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) options: &'a Options,
+    pub(crate) inventory: &'a Inventory,
+    pub(crate) scan: &'a Scan,
+}
+
+impl Follower<'_> {
+    /// The copies of `root`, whose values are item `index` of the scan.
+    pub(crate) async fn copies(&self, root: &Subject, index: usize) -> Vec<Followed> {
+        let mut found = BTreeMap::new();
+        let mut links = self.links(root, true, &mut found);
+        for (target, remote) in remote::siblings(self.inventory, &root.key) {
+            // Without its store, only a later refresh shows that it has a value which its template hides.
+            let timeline = root
+                .timeline
+                .as_ref()
+                .filter(|_| self.options.mode().waits() && self.options.source.is_none());
+            let keys = timeline
+                .map(|it| remote::newer_keys(self.inventory, (&root.key, it), &target))
+                .unwrap_or_default();
+            let lag = if keys.is_empty() { "" } else { ", and was last refreshed before the change" };
+            let support =
+                self.inventory.writers(&target).iter().map(Support::of).max().unwrap_or(Support::Nothing);
+            let follows_store = self.inventory.writers(&target).iter().all(isolation::follows_store);
+            let arrival = Arrival::Reported(keys.is_empty() && follows_store);
+            let link = Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}{lag}"));
+            links.push(Link { keys, otherwise: Verdict::Unknown, support, arrival, ..link });
+        }
+        let mut links = self.weigh(root, index, links);
+        links.extend(self.known_links(root, &links));
+        let contained = || self.scan.contained.get(index).into_iter().flatten();
+        let earlier = self.options.copies.recall(&root.key);
+        let objects = contained().map(|(it, _)| it).chain(earlier.keys());
+        let secrets = objects.filter(|it| self.options.mode().waits() && it.kind == SECRETS.kind);
+        let equal = secrets.map(|it| ObjectKey::new(it.namespace.clone().unwrap_or_default(), &it.name));
+        links.extend(equal.map(|target| Link::new(CopyKind::SameValue, target, String::new())));
+        let current = root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
+        let mut pending = vec![(current.clone(), links)];
+        while let Some((data, mut links)) = pending.pop() {
+            links.retain(|link| link.target != root.key);
+            let mut by_target = BTreeMap::<_, Vec<_>>::new();
+            links.iter().for_each(|link| by_target.entry(&link.target).or_default().push(link));
+            for (key, subject) in self.read(&links, &found).await {
+                let is_absent = subject.as_ref().is_ok_and(|it| it.secret.is_none());
+                if is_absent && by_target[&key].iter().all(|it| it.may_be_elsewhere) {
+                    continue;
+                }
+                let fix = Some(self.options.command(
+                    "coffer trace",
+                    &key.namespace,
+                    &[&format!("secret/{}", key.name)],
+                ));
+                let mut copy = OtherCopy {
+                    verdict: Verdict::Current,
+                    fix,
+                    ..OtherCopy::secret(CopyKind::SameValue, &key)
+                };
+                match &subject {
+                    Err(why) => copy.add(Verdict::Unknown, why),
+                    Ok(subject) => {
+                        let data = subject.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
+                        pending
+                            .push((data, self.weigh(subject, index, self.links(subject, false, &mut found))));
+                    }
+                }
+                found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
+            }
+            for (target, links) in by_target {
+                if let Some(followed) = found.get_mut(&OtherCopy::secret(CopyKind::SameValue, target).object)
+                {
+                    followed.compare(&data, &links);
+                }
+            }
+        }
+        let own = OtherCopy::secret(CopyKind::SameValue, &root.key).object;
+        for (object, keys) in contained().filter(|(object, keys)| **object != own || !keys.old.is_empty()) {
+            let copy = &mut found.entry(object.clone()).or_insert_with(|| Followed::unread(object)).copy;
+            if !keys.old.is_empty() {
+                copy.has_old_value = true;
+                copy.add(Verdict::Stale, &format!("an old value is in {}", text::keys(&keys.old)));
+                if copy.kind == CopyKind::SameValue {
+                    (copy.kind, copy.keys) = (CopyKind::OldValue, keys.old.clone());
+                }
+            } else if copy.kind == CopyKind::SameValue {
+                copy.add(Verdict::Current, &format!("a current value is in {}", text::keys(&keys.current)));
+            }
+        }
+        if let Some((controller, source)) =
+            root.secret.as_ref().and_then(|it| self.options.reference_table.mirrored_from(it))
+            && let Some(Followed { copy, .. }) =
+                found.get_mut(&OtherCopy::secret(CopyKind::Mirror, &source).object)
+        {
+            copy.explain(format!("it is the source that {controller} copies"));
+        }
+        for (object, values) in earlier.iter().filter(|(object, _)| **object != own) {
+            let followed = found.entry(object.clone()).or_insert_with(|| Followed::unread(object));
+            followed.recall(&current, values.as_ref().filter(|_| self.options.may_compare(object)));
+        }
+        let mut found = Vec::from_iter(found.into_values());
+        if let Some(secret) = root.secret.as_ref().filter(|_| self.options.rotation_start.is_some()) {
+            let new = secret.lifetimes.new_values(&current);
+            for followed in &mut found {
+                if self.options.may_compare(&followed.copy.object) {
+                    followed.look_for(&new);
+                } else {
+                    // A record alone must not have the pods of another namespace restarted.
+                    let copy = &mut followed.copy;
+                    copy.has_new_value = copy.kind.is_declared() && copy.verdict == Verdict::Current;
+                }
+            }
+        }
+        if self.options.mode().waits() {
+            self.options.copies.remember(&root.key, &found);
+        }
+        found
+    }
+
+    /// Drops the `links` from `source` that are mere claims of another namespace, and marks those that isolation blinds.
+    fn weigh(&self, source: &Subject, index: usize, mut links: Vec<Link>) -> Vec<Link> {
+        links.retain_mut(|link| {
+            link.is_blind = ![&source.key, &link.target].iter().all(|it| self.options.may_compare_secret(it));
+
+            let target = isolation::secret(&link.target);
+            let has_value = self.scan.contained.get(index).is_some_and(|it| it.contains_key(&target));
+            if !self.options.doubts_claims || has_value || link.target.namespace == source.key.namespace {
+                return true;
+            }
+            // Nothing shows that it is stale, so an acknowledgement passes it.
+            link.otherwise = Verdict::Unknown;
+            link.support == Support::Confirmed || link.is_blind && link.support == Support::Unclear
+        });
+        links
+    }
+
+    /// The copies that were seen earlier, that no longer have one of the `declared` links, and that isolation hides.
+    fn known_links(&self, root: &Subject, declared: &[Link]) -> Vec<Link> {
+        let known = self.options.isolation.iter().flat_map(|it| &it.known);
+        let hidden = known.filter(|key| {
+            !self.options.may_compare_secret(key) && declared.iter().all(|it| it.target != **key)
+        });
+        let arrival = match &root.timeline {
+            None => Arrival::Changed {
+                since: self.options.rotation_start.map(jiff::Timestamp::as_second),
+                keys: Vec::new(),
+            },
+            timeline => Arrival::of_change(timeline.as_ref()),
+        };
+        hidden
+            .map(|key| Link {
+                is_blind: true,
+                arrival: arrival.clone(),
+                ..Link::new(CopyKind::SameValue, key.clone(), String::new())
+            })
+            .collect()
+    }
+
+    /// Reads the targets that are new.
+    async fn read(
+        &self,
+        links: &[Link],
+        found: &BTreeMap<ObjectRef, Followed>,
+    ) -> Vec<(ObjectKey, Result<Subject, String>)> {
+        let is_new = |link: &&Link| !found.contains_key(&OtherCopy::secret(link.kind, &link.target).object);
+        let targets: BTreeSet<ObjectKey> =
+            links.iter().filter(is_new).map(|link| link.target.clone()).collect();
+        let reads = targets.into_iter().enumerate().map(|(at, key)| {
+            let is_beyond = !self.options.mode().waits() && MAX_READ <= found.len() + at;
+            async move {
+                if is_beyond {
+                    return (key, Err(format!("only the first {MAX_READ} copies are compared")));
+                }
+                let subject =
+                    Subject::read_again(self.client, key.clone(), self.options.recent_reads.as_deref()).await;
+                (key, subject.map_err(|error| ApiError::from(error).message))
+            }
+            .boxed()
+        });
+        futures::stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT).collect().await
+    }
+
+    /// The Secrets that are declared to be copies of `source`. Other objects on their way are added to `found`.
+    fn links(&self, source: &Subject, is_root: bool, found: &mut BTreeMap<ObjectRef, Followed>) -> Vec<Link> {
+        let Some(secret) = &source.secret else { return Vec::new() };
+        let changed = source.timeline.as_ref().and_then(Timeline::last_change);
+        let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
+        let keys = |key: &str| match secret.data.contains_key(key) {
+            true => vec![key.to_owned()],
+            false => secret.data.keys().cloned().collect(),
+        };
+        let reading = |kind, reader: &Reader<'_>, key: &str, through: String| {
+            let synced = reader.external.source.last_sync.parse().ok().map(jiff::Timestamp::as_second);
+            let otherwise = if changed < synced { Verdict::Unknown } else { Verdict::Stale };
+            // Its template may leave keys out. A rotation still finds an old value in it, and its stale pods.
+            let has_read_change = kind == CopyKind::KubernetesProvider
+                && self.options.rotation_start.is_some()
+                && reader.external.source.ready
+                && changed.is_some_and(|it| Some(it.saturating_add_unsigned(WINDOW.as_secs())) < synced);
+            let keys = if has_read_change { Vec::new() } else { keys(key) };
+            Link {
+                keys,
+                otherwise,
+                support: Support::of(reader.external),
+                arrival: Arrival::of_reader(reader.external, changed),
+                ..Link::new(kind, reader.target.clone(), through)
+            }
+        };
+        let mut note = |copy: OtherCopy, replaces: bool| {
+            if replaces || !found.contains_key(&copy.object) {
+                found.insert(copy.object.clone(), Followed { copy, subject: None });
+            }
+        };
+        let mut links = Vec::new();
+        let table = &self.options.reference_table;
+        let unstated = table.mirrors_of(secret).next().map(|_| ObjectKey::new("", &source.key.name));
+        for (target, controller) in
+            [&source.key].into_iter().chain(&unstated).filter_map(|it| self.scan.mirrors.get(it)).flatten()
+        {
+            let through = format!("{controller} copies {} into it", source.key);
+            let support = match table.allows_mirror(secret, controller, &target.namespace) {
+                true => Support::Confirmed,
+                false => Support::Nothing,
+            };
+            links.push(Link {
+                keys: keys(""),
+                arrival: Arrival::of_change(source.timeline.as_ref()),
+                support,
+                ..Link::new(CopyKind::Mirror, target.clone(), through)
+            });
+        }
+        for controller in table.mirrors_of(secret).filter(|_| !self.scan.has_all_secrets()) {
+            let message =
+                format!("it may copy {}, and the Secrets of other namespaces were not read", source.key);
+            let copy = OtherCopy::new(CopyKind::Mirror, ObjectRef::new(CONTROLLER, "", controller));
+            note(OtherCopy { message, ..copy }, true);
+        }
+        for reader in remote::through_api(self.inventory, &source.key) {
+            let through =
+                format!("{} reads {} through the kubernetes provider", reader.external.object, source.key);
+            links.push(reading(CopyKind::KubernetesProvider, &reader, reader.property, through));
+        }
+        for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
+            let Usage::Pushed(push) = referrer.usage else { continue };
+            let (verdict, message) = match referrer.is_former {
+                true => {
+                    (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
+                }
+                false => pushed(push, changed, push.has_left_earlier(&source.key.name, version)),
+            };
+            let copy = OtherCopy::new(CopyKind::Pushed, referrer.object.clone());
+            // One that has left a copy may be pushing the traced Secret now.
+            note(OtherCopy { verdict, message: message.to_owned(), ..copy }, is_root || !referrer.is_former);
+            let times = changed.zip(push.refreshed).filter(|_| verdict == Verdict::Current);
+            let first_push = times.map(|(changed, latest)| {
+                self.options.copies.first_push(&source.key, changed, referrer.object, latest)
+            });
+            // Those of a former source may belong to another by now.
+            for destination in push.destinations.iter().filter(|_| !referrer.is_former) {
+                let through = format!("{} pushes {}", referrer.object, source.key);
+                for reader in remote::after_push(self.inventory, destination) {
+                    let key = if destination.source_key.is_empty() {
+                        reader.property
+                    } else {
+                        &destination.source_key
+                    };
+                    let link = reading(
+                        CopyKind::Pushed,
+                        &reader,
+                        key,
+                        format!("{through}, and {} reads it", reader.external.object),
+                    );
+                    links.push(Link { arrival: Arrival::of_reader(reader.external, first_push), ..link });
+                }
+                if let Some(namespace) = remote::secrets_of(self.inventory, &destination.store) {
+                    let link = Link::new(
+                        CopyKind::Pushed,
+                        ObjectKey::new(namespace, &destination.key),
+                        format!("{through} into it"),
+                    );
+                    links.push(Link {
+                        keys: keys(&destination.source_key),
+                        otherwise: Verdict::Unknown,
+                        may_be_elsewhere: true,
+                        arrival: Arrival::Reported(first_push.is_some()),
+                        ..link
+                    });
+                }
+            }
+        }
+        links
+    }
+}
+
+/// Whether the stores of a PushSecret have received the last change, as far as its status shows.
+fn pushed(push: &Push, changed: Option<i64>, has_left_earlier: bool) -> (Verdict, &'static str) {
+    match push {
+        Push { failed: true, .. } => (Verdict::Stale, "its last push has failed"),
+        Push { ready: false, .. } => (Verdict::Unknown, "it is not ready"),
+        Push { replaces: false, .. } => (Verdict::Unknown, "it does not replace a value that exists"),
+        Push { refreshed, .. } if *refreshed < changed || changed.is_none() => {
+            (Verdict::Unknown, "it has not pushed since the Secret was last written")
+        }
+        _ if has_left_earlier => {
+            (Verdict::Unknown, "it no longer writes to an address, which keeps an earlier push")
+        }
+        _ => (Verdict::Current, "it has pushed since the Secret was last written"),
+    }
+}
+
+/// Those `keys` under which `copy` does not have the value of `source`.
+pub(crate) fn differing<'a>(
+    source: &'a SecretMap,
+    keys: impl IntoIterator<Item = &'a String>,
+    copy: Option<&'a SecretMap>,
+) -> impl Iterator<Item = &'a String> {
+    let differs = move |key: &&String| {
+        source.get(*key).is_some_and(|it| copy.and_then(|copy| copy.get(*key)) != Some(it))
+    };
+    keys.into_iter().filter(differs)
+}

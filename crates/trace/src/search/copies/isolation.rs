@@ -1,0 +1,126 @@
+//! The objects whose values a search may compare on behalf of an isolated namespace. Pure.
+//!
+//! The namespace chooses the values that are searched for, so each comparison tests a guess. It can also make any Secret
+//! look like its copy, with a PushSecret, a store or a record. So an object elsewhere is compared only if that object
+//! itself names its source. Any other copy is evaluated by the times of its changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::external::External;
+use coffer_inventory::secret::Timeline;
+use coffer_model::ObjectRef;
+use coffer_resolver::stores::WINDOW;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+
+use super::remote;
+use super::scan::Scan;
+use crate::search::options::Options;
+
+/// The settings of a search for an isolated namespace.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Isolation {
+    pub(crate) namespace: String,
+    /// The Secrets that the namespace's records name as copies.
+    pub known: Vec<ObjectKey>,
+}
+
+impl Isolation {
+    /// For the Secrets of `namespace`.
+    pub fn new(namespace: &str) -> Self {
+        Self { namespace: namespace.to_owned(), known: Vec::new() }
+    }
+}
+
+/// What shows that a copy has received a change, if its values may not be compared. Times are Unix seconds.
+#[derive(Clone)]
+pub(super) enum Arrival {
+    /// The status of the object that writes it shows this.
+    Reported(bool),
+    /// It has changed since then: in these keys, or in any if it has none of them.
+    Changed { since: Option<i64>, keys: Vec<String> },
+    /// Its ExternalSecret has read the store after the push.
+    Read { pushed: i64, synced: i64 },
+}
+
+impl Arrival {
+    /// For a copy of the latest change of `source`.
+    pub(super) fn of_change(source: Option<&Timeline>) -> Self {
+        let since = source.and_then(Timeline::last_change);
+        let latest = source.into_iter().flat_map(Timeline::changes).filter(|it| Some(it.1) == since);
+        Self::Changed { since, keys: latest.map(|it| it.0.clone()).collect() }
+    }
+
+    /// For a `reader` of a store that has had the change since `pushed`.
+    pub(super) fn of_reader(reader: &External, pushed: Option<i64>) -> Self {
+        match pushed.zip(reader.refreshed()) {
+            Some((pushed, synced)) if follows_store(reader) => Self::Read { pushed, synced },
+            _ => Self::Reported(false),
+        }
+    }
+
+    pub(super) fn is_shown_by(&self, copy: &Timeline) -> bool {
+        match self {
+            Self::Reported(has_arrived) => *has_arrived,
+            Self::Changed { since, keys } => {
+                let times = BTreeMap::from_iter(copy.changes());
+                let common = keys.iter().filter(|key| copy.keys.contains(*key));
+                let oldest = common.map(|key| times.get(key).copied()).min();
+                since.is_some() && *since <= oldest.unwrap_or(copy.last_change())
+            }
+            // An earlier sync can have shared a read from before the push, and an immutable Secret ignores any.
+            Self::Read { pushed, synced } => {
+                pushed.saturating_add_unsigned(WINDOW.as_secs()) < *synced
+                    && (!copy.immutable || Some(*pushed) <= copy.last_change())
+            }
+        }
+    }
+}
+
+/// Whether its last sync has delivered what its store had then.
+pub(super) fn follows_store(reader: &External) -> bool {
+    reader.source.ready && reader.source.entries.iter().all(|it| !it.pinned)
+}
+
+impl Options {
+    /// Whether the result may depend on the values of `object`.
+    pub(crate) fn may_compare(&self, object: &ObjectRef) -> bool {
+        self.isolation.as_ref().is_none_or(|isolation| {
+            object.namespace.as_ref() == Some(&isolation.namespace)
+                || self.copies.subscribers.lock().contains(object)
+        })
+    }
+
+    pub(crate) fn may_compare_secret(&self, key: &ObjectKey) -> bool {
+        self.may_compare(&secret(key))
+    }
+}
+
+pub(super) fn secret(key: &ObjectKey) -> ObjectRef {
+    ObjectRef::new(SECRETS.kind, &key.namespace, &key.name)
+}
+
+/// Removes from `scan` what the search for `root`, its item `index`, may not know.
+pub(crate) fn restrict(
+    scan: &mut Scan,
+    index: usize,
+    root: &ObjectKey,
+    inventory: &Inventory,
+    options: &Options,
+) {
+    let Some(found) = scan.contained.get(index).filter(|_| options.isolation.is_some()) else { return };
+    let own =
+        found.keys().filter(|it| it.kind == SECRETS.kind && it.namespace.as_ref() == Some(&root.namespace));
+    let mut pending = Vec::from_iter(own.map(|it| ObjectKey::new(&root.namespace, &it.name)));
+    pending.push(root.clone());
+
+    let mut subscribers = BTreeSet::new();
+    while let Some(source) = pending.pop() {
+        let mirrors = scan.mirrors.get(&source).into_iter().flatten().map(|(target, _)| target);
+        let readers = remote::through_api(inventory, &source).into_iter().map(|it| it.target);
+        pending.extend(mirrors.chain(readers).filter(|it| subscribers.insert(secret(it))).cloned());
+    }
+    options.copies.subscribers.lock().extend(subscribers);
+    scan.retain(index, |object| options.may_compare(object));
+}

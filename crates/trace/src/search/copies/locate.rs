@@ -1,0 +1,181 @@
+//! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps, pod specs and custom resources that the caller may list.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::kinds;
+use coffer_inventory::list::{self, Scope, Search};
+use coffer_inventory::object::{members, string};
+use coffer_inventory::secret::Secret;
+use coffer_inventory::text::count;
+use coffer_inventory::verdict::Verdict;
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+use futures::future::BoxFuture;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Client;
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use super::manifests::{self, LAST_APPLIED};
+use super::scan::{self, HELM_RELEASE, Objects, Rest};
+use super::values::{HIDDEN, Value};
+use super::views::{self, Views};
+use crate::output::summary;
+use crate::search::holders;
+use crate::search::holders::literals::{self, Parts};
+use crate::search::options::Options;
+
+/// The places of one value.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Locations {
+    /// Stale if it was found, unknown if something could not be read, and otherwise current.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The list requests.
+    pub searched: Vec<Search>,
+    /// The objects that contain it.
+    pub locations: Vec<Location>,
+}
+
+/// An object that contains a value.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[non_exhaustive]
+pub struct Location {
+    /// The object's namespace.
+    pub namespace: String,
+    /// `KIND/NAME`.
+    pub object: String,
+    /// The keys or top-level fields that contain it, and the name of kubectl's annotation if that does.
+    pub keys: Vec<String>,
+    /// For a Secret, the workloads whose pods use it.
+    pub workloads: Vec<String>,
+}
+
+/// Searches all namespaces for the forms of one value, or `namespace` if that is forbidden. Failures are part of the report.
+pub fn locate<'a>(
+    client: &'a Client,
+    namespace: &'a str,
+    values: &'a [Value],
+    options: &'a Options,
+) -> BoxFuture<'a, Locations> {
+    Box::pin(async move {
+        let (mut found, mut unread) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
+            let key = object.key();
+            let Some((mut keys, is_cut)) = keys_with(values, object) else {
+                return unread.push(format!("the Helm revision {key}"));
+            };
+            unread.extend(
+                is_cut.then(|| format!("the gzipped values of {kind} {key} beyond {}", views::limits())),
+            );
+            if keys.is_empty() {
+                let Parts { settings, records } = rest();
+                let parts = [&settings, &records].into_iter().flat_map(Views::of);
+                let found = parts.filter(|(_, views)| values.iter().any(|it| it.is_in(views)));
+                keys.extend(found.map(|(part, _)| part.to_owned()));
+            }
+            if !keys.is_empty() {
+                found.entry((kind.to_owned(), key)).or_default().extend(keys);
+            }
+        };
+        let scope = Scope::new([namespace], &options.searched_namespaces);
+        let mut searched = scan::each(client, &scope, Objects::All, &mut visit, &mut |_, _| ()).await;
+        let mut custom = |reference: ObjectRef, object: &Json| {
+            visit(&reference.kind, &as_secret(&reference, object), &|| {
+                Parts::new(&object["metadata"]["labels"], &Json::Null, [])
+            })
+        };
+        let custom = holders::each_custom(client, &scope, &options.reference_table, &mut custom).await;
+        unread.extend(list::unsearched(&searched));
+        unread.extend(custom.iter().any(Search::is_incomplete).then(|| "some custom resources".to_owned()));
+        searched.extend(custom);
+        let found =
+            Vec::from_iter(found.into_iter().map(|((kind, key), keys)| (kind, key, Vec::from_iter(keys))));
+        let mut locations = Vec::new();
+        let mut not_checked = BTreeSet::new();
+        for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {
+            let resources: &[_] =
+                if group[0].0 == SECRETS.kind { &[kinds::PODS, kinds::REPLICA_SETS] } else { &[] };
+            let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, resources).await;
+            not_checked
+                .extend(inventory.failure(&kinds::PODS).map(|_| "the users of some Secrets".to_owned()));
+            locations.extend(group.iter().map(|(kind, key, keys)| location(&inventory, kind, key, keys)));
+        }
+        locations.sort();
+        let is_unclear = values.iter().any(Value::has_unnamed_fields);
+        let (verdict, result) = match locations.len() {
+            0 if unread.is_empty() && is_unclear => (
+                Verdict::Unknown,
+                "Unknown: the text is nowhere, but the value may be a part of it".to_owned(),
+            ),
+            0 if unread.is_empty() => (
+                Verdict::Current,
+                format!(
+                    "No Secret, ConfigMap, pod spec or custom resource contains the value. {}",
+                    summary::CHECK_FILE
+                ),
+            ),
+            0 => (Verdict::Unknown, "Unknown: the value is not in what could be read".to_owned()),
+            number => (Verdict::Stale, format!("Found the value in {}", count(number, "object"))),
+        };
+        not_checked.extend(is_unclear.then(|| "single fields of the file".to_owned()));
+        let always = ["other built-in kinds", "running processes", "external stores", summary::UNRECOGNIZED]
+            .map(str::to_owned);
+        let not_checked: Vec<String> = unread.into_iter().chain(not_checked).chain(always).collect();
+        Locations {
+            verdict,
+            summary: summary::with_gaps(&result, &not_checked),
+            not_checked,
+            searched,
+            locations,
+        }
+    })
+}
+
+/// A custom resource with a key for each top-level field and each annotation.
+fn as_secret(ObjectRef { namespace, name, .. }: &ObjectRef, object: &Json) -> Secret {
+    let metadata =
+        ObjectMeta { namespace: namespace.clone(), name: Some(name.clone()), ..ObjectMeta::default() };
+    let fields = members(object).filter(|(field, _)| *field != "metadata");
+    let entries = fields.chain(members(&object["metadata"]["annotations"])).map(|(key, content)| {
+        let applied = serde_json::from_str(string(content)).ok().filter(|_: &Json| key == LAST_APPLIED);
+        (key.clone(), literals::text(applied.as_ref().unwrap_or(content)))
+    });
+    Secret::of(metadata, entries.collect())
+}
+
+/// Also whether a gzipped value was cut. `None` for a Helm revision that cannot be unpacked.
+fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
+    let release = match object.data.get("release").filter(|_| object.secret_type == HELM_RELEASE) {
+        Some(packed) => Some(manifests::unpack_release(packed)?),
+        None => None,
+    };
+    let mut entries = match &release {
+        Some(release) => vec![("release", Views::new(release.expose()))],
+        None => Views::of(&object.data),
+    };
+    entries.extend(object.annotation(LAST_APPLIED).map(|text| (LAST_APPLIED, Views::new(text.as_bytes()))));
+    let has = |views: &Views<'_>| values.iter().any(|it| it.is_in(views));
+    let found = entries.iter().filter_map(|(key, views)| match has(&Views::new(key.as_bytes())) {
+        true => Some(HIDDEN),
+        false => has(views).then_some(*key),
+    });
+    Some((found.map(str::to_owned).collect(), entries.iter().any(|(_, views)| views.is_cut)))
+}
+
+fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {
+    let workloads: BTreeSet<&ObjectRef> =
+        inventory.users(key).into_iter().filter(|pod| !pod.finished).map(|pod| &pod.workload).collect();
+    Location {
+        namespace: key.namespace.clone(),
+        object: format!("{kind}/{}", key.name),
+        keys: keys.to_vec(),
+        workloads: workloads.into_iter().map(ToString::to_string).collect(),
+    }
+}

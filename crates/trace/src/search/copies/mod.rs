@@ -1,0 +1,181 @@
+//! Other locations of a Secret's values.
+//!
+//! A wait is held only by evidence about this credential:
+//!
+//! 1. An object or container with the old value is stale. `scan` compares the `values` with the decoded `views` of
+//!    the objects, and `containers` reads the containers. `predecessors` and `manifests` supply old values.
+//! 2. Every copy that is declared, or that the wait has seen, stays tracked, and its consumers must be current and
+//!    healthy. `remote` and `follow` find the copies, and `memory` keeps them. `caches` and `forced` cover the
+//!    consumers that the list of pods misrepresents.
+//! 3. An object that names the Secret, and that cannot be evaluated, needs an acknowledgement. [`crate::search::holders`]
+//!    finds those, and `readers` the pods that name its remote key.
+//!
+//! An edit of another object, which might once have had the value, is no evidence.
+//! Outside waits, `locate` finds one value, and `lag` compares mirrors with their sources.
+
+pub(crate) mod containers;
+mod fields;
+pub(crate) mod follow;
+mod forced;
+pub(crate) mod isolation;
+pub(crate) mod lag;
+pub(crate) mod locate;
+pub(crate) mod manifests;
+pub(crate) mod memory;
+mod predecessors;
+pub(crate) mod readers;
+pub(crate) mod remote;
+pub(crate) mod scan;
+pub(crate) mod values;
+mod views;
+
+use coffer_inventory::verdict::Verdict;
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, SECRETS};
+
+use crate::output::ValueCopy;
+
+/// Another location of the value, or of an earlier value.
+pub(crate) struct OtherCopy {
+    pub(crate) kind: CopyKind,
+    /// The object that contains it, or pushes it.
+    pub(crate) object: ObjectRef,
+    /// The keys that differ.
+    pub(crate) keys: Vec<String>,
+    pub(crate) verdict: Verdict,
+    pub(crate) message: String,
+    /// The command that removes or examines it.
+    pub(crate) fix: Option<String>,
+    /// Whether this rotation has raised a doubt about it.
+    pub(crate) is_flawed: bool,
+    has_old_value: bool,
+    /// See [`TracedCopy::has_new_value`].
+    has_new_value: bool,
+    /// See [`TracedCopy::last_change`].
+    pub(crate) last_change: Option<i64>,
+}
+
+/// The typed facts about a [`ValueCopy`].
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct TracedCopy {
+    /// The object that contains it, or pushes it.
+    pub object: ObjectRef,
+    /// Whether it and its consumers are current.
+    pub verdict: Verdict,
+    /// Whether the object itself lacks a current value, or has an old one.
+    pub lacks_value: bool,
+    /// In a rotation, whether it is a Secret with a value that has changed.
+    pub has_new_value: bool,
+    /// The latest Unix time at which it can have received a value, if that is known.
+    pub last_change: Option<i64>,
+    /// The index of its finding in the report.
+    pub finding: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CopyKind {
+    SameRemoteKey,
+    LastApplied,
+    HelmRelease,
+    SameValue,
+    OldValue,
+    Mirror,
+    KubernetesProvider,
+    Pushed,
+}
+
+impl CopyKind {
+    /// Whether more than its values connects it with the traced Secret.
+    fn is_declared(self) -> bool {
+        !matches!(self, Self::SameValue | Self::OldValue)
+    }
+
+    /// Whether it is a tool's record, from which no program takes the value.
+    pub(crate) fn is_record(self) -> bool {
+        matches!(self, Self::LastApplied | Self::HelmRelease)
+    }
+}
+
+impl OtherCopy {
+    /// A copy with an unknown verdict.
+    fn new(kind: CopyKind, object: ObjectRef) -> Self {
+        Self {
+            kind,
+            object,
+            keys: Vec::new(),
+            verdict: Verdict::Unknown,
+            message: String::new(),
+            fix: None,
+            is_flawed: false,
+            has_old_value: false,
+            has_new_value: false,
+            last_change: None,
+        }
+    }
+
+    pub(crate) fn traced(&self, finding: Option<usize>) -> TracedCopy {
+        TracedCopy {
+            object: self.object.clone(),
+            verdict: self.verdict,
+            lacks_value: self.has_old_value || !self.keys.is_empty(),
+            has_new_value: self.has_new_value,
+            last_change: self.last_change,
+            finding,
+        }
+    }
+
+    /// A workload in one of whose containers an old value was read.
+    pub(crate) fn in_container(workload: ObjectRef, message: String) -> Self {
+        Self { verdict: Verdict::Stale, message, ..Self::new(CopyKind::OldValue, workload) }
+    }
+
+    /// A workload about which this rotation has raised a doubt.
+    fn flawed((object, message): (ObjectRef, String)) -> Self {
+        Self { message, is_flawed: true, ..Self::new(CopyKind::SameValue, object) }
+    }
+
+    fn secret(kind: CopyKind, key: &ObjectKey) -> Self {
+        Self::new(kind, ObjectRef::new(SECRETS.kind, &key.namespace, &key.name))
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.object.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// Puts its connection with the traced Secret before the evidence.
+    fn explain(&mut self, connection: String) {
+        let known = std::mem::replace(&mut self.message, connection);
+        self.add(Verdict::Current, &known);
+    }
+
+    /// Adds a piece of evidence, which cannot improve the verdict.
+    pub(crate) fn add(&mut self, verdict: Verdict, evidence: &str) {
+        self.verdict = self.verdict.max(verdict);
+        self.message += if self.message.is_empty() || evidence.is_empty() { "" } else { "; " };
+        self.message += evidence;
+    }
+}
+
+impl From<OtherCopy> for ValueCopy {
+    fn from(copy: OtherCopy) -> Self {
+        Self {
+            object: copy.object.to_string(),
+            namespace: copy.namespace().to_owned(),
+            kind: match copy.kind {
+                CopyKind::SameRemoteKey => "sameRemoteKey",
+                CopyKind::LastApplied => "lastApplied",
+                CopyKind::HelmRelease => "helmRelease",
+                CopyKind::SameValue => "sameValue",
+                CopyKind::OldValue => "oldValue",
+                CopyKind::Mirror => "mirror",
+                CopyKind::KubernetesProvider => "kubernetesProvider",
+                CopyKind::Pushed => "pushed",
+            },
+            keys: copy.keys,
+            verdict: copy.verdict,
+            message: copy.message,
+            fix: copy.fix.unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! Reads every Secret, ConfigMap, pod spec and kind with settings, one object at a time, and keeps the names of those
+//! that contain a value.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use coffer_inventory::input::InputKind;
+use coffer_inventory::kinds;
+use coffer_inventory::list::{self, Scope, Search, SearchResult};
+use coffer_inventory::object::{Object, items, members, string};
+use coffer_inventory::pod::Pod;
+use coffer_inventory::secret::{Secret, Subject};
+use coffer_inventory::words::Confidence;
+use coffer_model::ObjectRef;
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Client;
+use serde_json::{Value as Json, json};
+
+use super::OtherCopy;
+use super::containers::LastWrite;
+use super::manifests::unpack_release;
+use super::readers::Readers;
+use super::values::sieve::Sieve;
+use super::values::{Contained, Needles};
+use super::views::{self, Views};
+use crate::search::holders::literals::{self, Parts};
+use crate::search::holders::{Holds, Match};
+use crate::search::mode::Mode;
+use crate::search::options::Options;
+
+const REVISION: &str = "deployment.kubernetes.io/revision";
+pub(super) const HELM_RELEASE: &str = "helm.sh/release.v1";
+
+/// Whether finished pods and Jobs, the earlier revisions that want no pods, and Coffer's internal Secrets are searched.
+/// Others can read their values, but nothing runs with them and nobody can edit them.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Objects {
+    Active,
+    All,
+}
+
+/// Returns the parts of an object that its data may lack. They have names and addresses, which a current value can
+/// equal by chance.
+pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
+
+/// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
+/// under the name of its workload, which can therefore occur more than once. `visit_pod` then gets the pod itself,
+/// with that workload.
+pub(super) async fn each(
+    client: &Client,
+    scope: &Scope<'_>,
+    wanted: Objects,
+    visit: &mut (dyn FnMut(&str, &Secret, Rest<'_>) + Send),
+    visit_pod: &mut (dyn FnMut(&Object, &ObjectRef) + Send),
+) -> Vec<Search> {
+    let mut secret = |secret: Secret| {
+        if wanted == Objects::All || !secret.is_internal() {
+            visit(SECRETS.kind, &secret, &|| metadata(&secret));
+        }
+    };
+    let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, scope, "", &mut secret).await;
+    let mut config_map = |object: ConfigMap| {
+        let texts = object.data.into_iter().flatten().map(|(key, text)| (key, SecretBytes::from(text)));
+        let bytes = object.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0.into()));
+        let data: SecretMap = texts.chain(bytes).collect();
+        let object = Secret { immutable: object.immutable, ..Secret::of(object.metadata, data) };
+        visit(CONFIG_MAPS.kind, &object, &|| metadata(&object));
+    };
+    searched
+        .extend(list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, scope, "", &mut config_map).await);
+    // Deployments are listed before their ReplicaSets, and Jobs before their pods.
+    let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
+    for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS]) {
+        let mut program = |object: Object| {
+            let (own, revision) = (object.reference(resource.kind), &object.metadata.annotations[REVISION]);
+            let template = object.template();
+            let (mut spec, mut annotations) = (&template["spec"], &template["metadata"]["annotations"]);
+            let has_finished =
+                object.has_finished() || matches!(string(&object.status["phase"]), "Succeeded" | "Failed");
+            let workload = match (resource.kind, object.controller()) {
+                _ if has_finished && wanted == Objects::Active => return,
+                // Its owner's template may no longer have the value.
+                ("Pod" | "Job", _) if has_finished => {
+                    if resource == kinds::PODS {
+                        (spec, annotations) = (&object.spec, &object.metadata.annotations);
+                    }
+                    own
+                }
+                ("Pod", _) => {
+                    (spec, annotations) = (&object.spec, &object.metadata.annotations);
+                    let Pod { deployment, workload: controller, .. } = Pod::new(&object, &[]);
+                    deployment.or_else(|| cron_jobs.get(&controller).cloned()).unwrap_or(controller)
+                }
+                ("Job", Some(owner)) if owner.kind == kinds::CRON_JOBS.kind => {
+                    cron_jobs.entry(own).or_insert(owner).clone()
+                }
+                // A paused Deployment starts pods from the template of its last revision.
+                ("ReplicaSet", Some(owner)) if paused.get(&owner) == Some(revision) => owner,
+                // An earlier revision still wants pods while a rollout is stuck.
+                ("ReplicaSet", owner) if object.spec["replicas"] != 0 => owner.unwrap_or(own),
+                ("ReplicaSet" | "ReplicationController", Some(_))
+                    if object.spec["replicas"] == 0 && wanted == Objects::Active =>
+                {
+                    return;
+                }
+                _ => {
+                    paused.extend((object.spec["paused"] == true).then(|| (own.clone(), revision.clone())));
+                    own
+                }
+            };
+            visit(&workload.kind, &named(&workload, literals(spec, annotations)), &|| whole(&object));
+            if resource == kinds::PODS {
+                visit_pod(&object, &workload);
+            }
+        };
+        searched.extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut program).await);
+    }
+    for resource in kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE) {
+        let mut annotated = |object: Object| {
+            let data = literals(&Json::Null, &object.metadata.annotations);
+            visit(resource.kind, &named(&object.reference(resource.kind), data), &|| whole(&object));
+        };
+        searched
+            .extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut annotated).await);
+    }
+    searched
+}
+
+/// An object that may hold any value, because a part of it was not searched.
+pub(crate) fn unsearched(object: ObjectRef) -> Match {
+    let usage = format!("its gzipped values exceed {}", views::limits());
+    Match { object, usage, confidence: Confidence::Possible, holds: Holds::Possibly }
+}
+
+fn metadata(Secret { metadata, .. }: &Secret) -> Parts {
+    Parts::new(&json!(metadata.labels), &json!(metadata.annotations), [])
+}
+
+fn whole(Object { metadata, spec, status, parameters, mount_options, .. }: &Object) -> Parts {
+    let fields =
+        [("spec", spec), ("status", status), ("parameters", parameters), ("mountOptions", mount_options)];
+    Parts::new(&metadata.labels, &metadata.annotations, fields.into_iter().filter(|it| !it.1.is_null()))
+}
+
+fn named(ObjectRef { namespace, name, .. }: &ObjectRef, data: SecretMap) -> Secret {
+    Secret::of(
+        ObjectMeta { namespace: namespace.clone(), name: Some(name.clone()), ..ObjectMeta::default() },
+        data,
+    )
+}
+
+/// The text that a pod states literally, under `CONTAINER/VARIABLE`, `CONTAINER/FIELD` and `annotations`.
+pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
+    const ACTIONS: [&str; 4] = ["livenessProbe", "readinessProbe", "startupProbe", "lifecycle"];
+    let texts = Vec::from_iter(members(annotations).map(|(_, text)| string(text)));
+    let mut data = SecretMap::from_iter(
+        (!texts.is_empty()).then(|| ("annotations".to_owned(), texts.join("\n").into())),
+    );
+    let lists = ["initContainers", "containers", "ephemeralContainers"];
+    for container in lists.into_iter().flat_map(|list| items(&pod_spec[list])) {
+        let variables =
+            items(&container["env"]).iter().map(|it| (string(&it["name"]), string(&it["value"]).to_owned()));
+        let actions =
+            ACTIONS.into_iter().filter_map(|field| Some((field, container.get(field)?.to_string())));
+        let words = items(&container["command"]).iter().chain(items(&container["args"])).map(string);
+        // All arguments share one key, because the name of one can be a part of a value.
+        let filled = variables
+            .chain([("args", Vec::from_iter(words).join(" "))])
+            .chain(actions)
+            .filter(|(_, text)| !text.is_empty());
+        data.extend(
+            filled.map(|(name, text)| (format!("{}/{name}", string(&container["name"])), text.into())),
+        );
+    }
+    data
+}
+
+/// What one pass over the cluster found.
+#[derive(Default)]
+pub(crate) struct Scan {
+    /// The objects that contain a value, for each of the searched [`Needles`].
+    pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
+    /// The objects with an old value in a record, each with the index of the [`Needles`] that found it.
+    records: BTreeSet<(usize, Match)>,
+    /// The other readers of the store.
+    pub(crate) readers: Readers,
+    /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
+    pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
+    /// The objects whose gzipped values are too large to search in full.
+    cut: BTreeSet<ObjectRef>,
+    /// The Helm revisions with an old value that are not superseded.
+    releases: Vec<Revision>,
+    /// The number of the newest revision of each release.
+    newest: HashMap<ObjectKey, u64>,
+    /// The pods that have not ended. Only before a revocation, and for a wait that reads containers.
+    pub(super) pods: Vec<Pod>,
+    /// Of each Secret and ConfigMap. Only for a wait that reads containers.
+    pub(super) writes: HashMap<ObjectRef, LastWrite>,
+    pub(super) companions: BTreeSet<ObjectRef>,
+    pub(crate) searched: Vec<Search>,
+}
+
+struct Revision {
+    /// That of the [`Needles`] that found the value.
+    index: usize,
+    secret: ObjectKey,
+    release: ObjectKey,
+    number: u64,
+    is_deployed: bool,
+    holds: Holds,
+}
+
+impl Scan {
+    pub(crate) async fn read(
+        client: &Client,
+        scope: &Scope<'_>,
+        options: &Options,
+        needles: &[Needles],
+        mut readers: Readers,
+    ) -> Self {
+        let classes = readers.read_classes(client, scope).await;
+        let (table, mode) = (&*options.reference_table, options.mode());
+        let reads_containers = mode.waits() && options.verify;
+        let mut scan =
+            Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
+        let sieve = Sieve::new(needles.iter().collect());
+        let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
+            let key = object.key();
+            let is_input = InputKind::ALL.iter().any(|it| it.resource().kind == kind);
+            let reference = || ObjectRef::new(kind, &key.namespace, &key.name);
+            scan.writes.extend((is_input && reads_containers).then(|| (reference(), LastWrite::of(object))));
+            // It has the earlier values on purpose, and so do the programs that accept them.
+            if object.is_companion() {
+                scan.companions.insert(reference());
+                return;
+            }
+            if object.secret_type == HELM_RELEASE {
+                // Releases are large, so they are searched only for a given value.
+                if mode.has_given_value() {
+                    scan.note_release(object, needles);
+                }
+                return;
+            }
+            let entries = Views::of(&object.data);
+            scan.cut.extend(entries.iter().any(|(_, views)| views.is_cut).then(reference));
+            let rest = LazyCell::new(rest);
+            let candidates = sieve.candidates_with(&entries, || &rest);
+            let rest = LazyCell::new(|| (Views::of(&rest.settings), Views::of(&rest.records)));
+            for index in candidates {
+                let needles = &needles[index];
+                let (mut found, mut names) = (needles.search(&entries), needles.search_names(&object.data));
+                names.retain(|it| is_input && !found.old.contains(it));
+                found.old.extend(names);
+                if found.old.is_empty() && needles.knows_old_value() {
+                    let (settings, records) = &*rest;
+                    if settings.iter().any(|(_, views)| views.is_cut) {
+                        scan.cut.insert(reference());
+                    }
+                    found.old = needles.search(settings).old;
+                    for part in needles.search(records).old {
+                        scan.records.insert((index, literals::find(reference(), &part, Holds::Record)));
+                    }
+                }
+                if !(found.current.is_empty() && found.old.is_empty()) {
+                    let known = scan.contained[index].entry(reference()).or_default();
+                    if known.old.is_empty() {
+                        *known = found;
+                    }
+                }
+            }
+            if let Some((controller, source)) = table.mirrored_from(object).filter(|_| kind == SECRETS.kind) {
+                scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
+            }
+        };
+        let mut pods = Vec::new();
+        let mut visit_pod = |object: &Object, workload: &ObjectRef| {
+            if reads_containers || mode == Mode::Revoke {
+                let mut pod = Pod::new(object, &InputKind::ALL);
+                pod.workload = workload.clone();
+                readers.add_pod(&pod, object);
+                pods.push(pod);
+            }
+        };
+        let mut searched = each(client, scope, Objects::Active, &mut visit, &mut visit_pod).await;
+        searched.extend(classes);
+        Self { searched, readers, pods, ..scan }
+    }
+
+    /// Keeps only the finds of item `index` in the objects that are `wanted`.
+    pub(super) fn retain(&mut self, index: usize, wanted: impl Fn(&ObjectRef) -> bool) {
+        self.contained[index].retain(|object, _| wanted(object));
+        self.records.retain(|(item, found)| *item != index || wanted(&found.object));
+        self.releases.retain(|it| it.index != index || wanted(&super::isolation::secret(&it.secret)));
+    }
+
+    /// Looks for the pods that were deleted by force, at least since the last write of one of the `subjects`.
+    pub(crate) async fn read_deletions(
+        &mut self,
+        client: &Client,
+        namespace: &str,
+        options: &Options,
+        subjects: &[&Subject],
+        now: i64,
+    ) {
+        let written = subjects.iter().filter_map(|it| it.secret.as_ref()?.version().parse().ok()).min();
+        let read = options.copies.forced.read(client, namespace, written, now).await;
+        let name = if read.as_ref().is_err_and(|it| it.code == 403) { "deleted pods" } else { "deletions" };
+        let search = Search::after(name, "", read);
+        self.searched.extend(search.is_incomplete().then_some(search));
+    }
+
+    /// The workloads that are copies and have an unhealthy pod, and those with a consumer that was deleted by force.
+    pub(crate) fn troubled_workloads(
+        &self,
+        needles: &Needles,
+        is_tracked: impl Fn(&ObjectRef) -> bool,
+        options: &Options,
+        now: i64,
+    ) -> Vec<OtherCopy> {
+        let unhealthy = self.pods.iter().filter(|pod| is_tracked(&pod.workload)).filter_map(|pod| {
+            let (_, symptom) = pod.health.trouble(now, options.probation)?;
+            Some((pod.workload.clone(), format!("pod {}: {symptom}", pod.name)))
+        });
+        let forced = options.copies.forced.holders(needles, &is_tracked);
+        let all = BTreeMap::from_iter(unhealthy).into_iter().chain(BTreeMap::from_iter(forced));
+        all.map(OtherCopy::flawed).collect()
+    }
+
+    fn note_release(&mut self, stored: &Secret, needles: &[Needles]) {
+        let label = |name: &str| stored.metadata.labels.as_ref()?.get(name).map(String::as_str);
+        let release = ObjectKey::new(stored.key().namespace, label("name").unwrap_or_default());
+        let number: u64 = label("version").and_then(|it| it.parse().ok()).unwrap_or_default();
+        let newest = self.newest.entry(release.clone()).or_default();
+        *newest = number.max(*newest);
+        let counts = !matches!(label("status"), Some("superseded" | "uninstalled"));
+        let text = LazyCell::new(|| stored.data.get("release").and_then(unpack_release));
+        let may_have = |it: &Needles| {
+            counts && text.as_ref().is_none_or(|text| it.has_old(text.expose()) != Some(false))
+        };
+        for (index, _) in needles.iter().enumerate().filter(|(_, it)| may_have(it)) {
+            let (secret, is_deployed) = (stored.key(), label("status") == Some("deployed"));
+            let holds = if text.is_some() { Holds::OldValue } else { Holds::Possibly };
+            self.releases.push(Revision {
+                index,
+                secret,
+                release: release.clone(),
+                number,
+                is_deployed,
+                holds,
+            });
+        }
+    }
+
+    /// The Helm releases that can bring an old value of item `index` back. An upgrade starts from the deployed
+    /// revision, or without one from the newest.
+    pub(crate) fn releases(&self, index: usize) -> impl Iterator<Item = Match> {
+        let is_base = |it: &&Revision| it.is_deployed || self.newest.get(&it.release) == Some(&it.number);
+        self.releases.iter().filter(move |it| it.index == index).filter(is_base).map(|it| Match {
+            object: ObjectRef::new(SECRETS.kind, &it.secret.namespace, &it.secret.name),
+            usage: "this Helm revision has one or is unreadable, and an upgrade can bring it back; change the release's values"
+                .to_owned(),
+            confidence: Confidence::Certain,
+            holds: it.holds,
+        })
+    }
+
+    /// The objects that have an old value of item `index` in their status or in kubectl's annotation.
+    pub(crate) fn records(&self, index: usize) -> impl Iterator<Item = Match> {
+        self.records.iter().filter(move |it| it.0 == index).map(|it| it.1.clone())
+    }
+
+    /// The objects that may hold any value, because a part of them was not searched.
+    pub(crate) fn unsearched(&self) -> impl Iterator<Item = Match> {
+        self.cut.iter().cloned().map(unsearched)
+    }
+
+    /// Whether the Secrets of all namespaces were read.
+    pub(super) fn has_all_secrets(&self) -> bool {
+        self.searched.first().is_some_and(|it| it.result == SearchResult::Searched && it.namespace.is_empty())
+    }
+}

@@ -1,0 +1,781 @@
+//! The values that are searched for, and how they are recognized inside other values. Pure.
+
+pub(crate) mod sieve;
+
+use std::cell::LazyCell;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use coffer_inventory::consumers::settings::ContentObserver;
+use coffer_inventory::credentials::assignment::{Assignment, SHELL_QUOTES, in_single_quotes};
+use coffer_inventory::credentials::escapes::unescaped;
+use coffer_inventory::credentials::{self, Clue};
+use coffer_inventory::secret::Subject;
+use coffer_inventory::words::names_credential;
+use coffer_providers::contract::SecretMap;
+use coffer_runtime::api::ObjectKey;
+use coffer_types::SecretBytes;
+use memchr::memmem;
+use parking_lot::Mutex;
+
+use super::views::{Views, unindented};
+use super::{fields, manifests};
+use crate::search::holders::table::ReferenceTable;
+
+/// A shorter value occurs by chance.
+pub(super) const MIN_BYTES: usize = 8;
+/// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
+const MIN_WORD_BYTES: usize = 16;
+/// Separates a key from the name of a credential inside its value. No key has it.
+const PART: char = ' ';
+/// How forms, YAML, SQL, ODBC, shells and variable expansions write a byte. Undoing these in a text would be ambiguous.
+const ESCAPES: [(u8, &[u8]); 8] = [
+    (b' ', b"+"),
+    (b'\'', b"''"),
+    (b'\'', SHELL_QUOTES[0]),
+    (b'\'', SHELL_QUOTES[1]),
+    (b'"', b"\"\""),
+    (b'$', b"$$"),
+    (b'%', b"%%"),
+    (b'}', b"}}"),
+];
+const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
+/// The members in which the commands of AWS and Azure print a secret.
+const WRAPPERS: [&str; 4] = ["SecretString", "SecretBinary", "Value", "value"];
+/// The values that one file can list.
+const MAX_LINES: usize = 256;
+/// The values that are remembered for one Secret.
+const MAX_REMEMBERED: usize = 1000;
+/// Stands for a name that contains a value.
+pub(super) const HIDDEN: &str = "<hidden>";
+
+/// A value that a person gave, in each form that its file can stand for.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Value(Vec<Needle>);
+
+/// Bytes to search for, without the white space around them and around their lines.
+#[derive(Clone, PartialEq)]
+struct Needle(SecretBytes);
+
+/// Why a value cannot be searched for.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidValue {
+    /// It has fewer than 8 bytes without its quotes.
+    #[error("the value is shorter than {MIN_BYTES} bytes, so it would be found by chance")]
+    TooShort,
+    /// Nothing says which of its values is meant.
+    #[error(
+        "the file is a manifest or the data of a Secret; give the one value instead, as it is or in base64"
+    )]
+    Manifest,
+    /// It lists too many.
+    #[error("the file lists more than {MAX_LINES} values")]
+    TooMany,
+}
+
+impl Value {
+    /// The values that a file lists, or its one value. That stands for the text with and without quotes and, if that
+    /// is base64 as in a manifest, for the decoded bytes.
+    ///
+    /// # Errors
+    /// If the text is too short, lists too many values, or is a whole Secret.
+    pub fn from_file(file: &[u8]) -> Result<Vec<Self>, InvalidValue> {
+        let (mut forms, mut lines) = Needle::from_file(file)?;
+        // The text of a list occurs only where each of its lines does.
+        forms.extend(lines.pop());
+        Ok(lines.into_iter().map(|line| Self(vec![line])).chain([Self(forms)]).collect())
+    }
+
+    pub(super) fn is_in(&self, views: &Views<'_>) -> bool {
+        self.0.iter().any(|form| form.is_in(views))
+    }
+
+    /// Those that `current` has replaced. A file can have its password under a name that is not recognized.
+    fn fields<'a>(&'a self, current: &'a SecretMap) -> impl Iterator<Item = Needle> + 'a {
+        let texts = Vec::from_iter(current.values().map(SecretBytes::expose));
+        let forms = self.0.iter().map(|form| form.0.expose());
+        let named = forms.clone().flat_map(move |form| fields::assigned(form, current));
+        let replaced = forms.flat_map(move |form| fields::replaced(form, &texts));
+        named.map(|it| Needle::new(it.expose())).chain(replaced.map(Needle::new)).filter_map(Result::ok)
+    }
+
+    /// Whether the value may stand anywhere in it.
+    pub(super) fn has_unnamed_fields(&self) -> bool {
+        self.0.iter().filter(|it| it.is_text()).any(|it| it.has_unnamed_fields() || it.omits_lines())
+    }
+}
+
+impl Needle {
+    /// The forms of the whole text, and the values that it lists.
+    fn from_file(file: &[u8]) -> Result<(Vec<Self>, Vec<Self>), InvalidValue> {
+        let text = match file {
+            [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
+            [0xff, 0xfe, rest @ ..] => {
+                Self::from_utf16(rest, u16::from_le_bytes).map_or_else(|| Self::new(file), Ok)?
+            }
+            [0xfe, 0xff, rest @ ..] => {
+                Self::from_utf16(rest, u16::from_be_bytes).map_or_else(|| Self::new(file), Ok)?
+            }
+            _ => Self::new(file)?,
+        };
+        if is_manifest(file) || is_manifest(text.0.expose()) {
+            return Err(InvalidValue::Manifest);
+        }
+        let lines = text.lines();
+        if MAX_LINES < lines.len() {
+            return Err(InvalidValue::TooMany);
+        }
+        // Beside values on a line each, a comment is no part of any.
+        let entries = Vec::from_iter(text.entries());
+        let text = match entries.len() == 1 || !lines.is_empty() {
+            true => Self::new(SecretBytes::new(entries.join(&b'\n')).expose())?,
+            false => text,
+        };
+        let mut forms = vec![text.clone()];
+        if let Some(inner) = text.unquoted() {
+            forms.push(Self::new(inner)?);
+            forms.extend(Self::new(unescaped(inner).expose()));
+            forms.extend(in_single_quotes(text.0.expose()).and_then(|it| Self::new(it.expose()).ok()));
+        }
+        forms.extend(text.pasted());
+        forms.extend(Vec::from_iter(forms.iter().flat_map(Self::unwrapped)));
+        forms.extend(Vec::from_iter(forms.iter().filter_map(Self::without_percents)));
+        forms.dedup();
+        let decoded = Vec::from_iter(forms.iter().filter_map(Self::decoded));
+        let fields = Vec::from_iter(
+            decoded.iter().filter(|it| it.is_text()).chain([&text]).filter_map(Self::last_field),
+        );
+        forms.extend(decoded);
+        // Whoever gives a file has no use for a guess that its password is too plain to search for.
+        let inner = forms.iter().flat_map(Self::inner).filter_map(|(_, it)| Self::new(it.expose()).ok());
+        let inner =
+            inner.flat_map(|it| [Self::distinctive(&it.0).and_then(|it| it.decoded()), Some(it)]).flatten();
+        Ok((inner.chain(fields).chain(forms.iter().cloned()).collect(), lines))
+    }
+
+    fn unquoted(&self) -> Option<&[u8]> {
+        match self.0.expose() {
+            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => Some(inner),
+            _ => None,
+        }
+    }
+
+    /// Its lines that are neither empty nor comments. A password can start with `#` too.
+    fn entries(&self) -> impl Iterator<Item = &[u8]> {
+        let lines = self.0.expose().split(|byte| *byte == b'\n');
+        lines.filter(|line| !matches!(line, [] | [b'#'] | [b'#', b' ', ..]))
+    }
+
+    /// Its only entry, without the name that it is assigned to, and without the `%` with which zsh marks a missing
+    /// line end. The same goes for backticks around it, and for a separator after its quotes.
+    fn pasted(&self) -> Vec<Self> {
+        let mut lines = self.entries();
+        let (Some(line), None) = (lines.next(), lines.next()) else { return Vec::new() };
+        let unmarked = match line.strip_suffix(b"%").unwrap_or(line) {
+            [b'`', inner @ .., b'`'] => inner,
+            [quoted @ .., b',' | b';'] if matches!(quoted, [b'"', .., b'"'] | [b'\'', .., b'\'']) => quoted,
+            other => other,
+        };
+        let statement = Assignment::first(unmarked).filter(|it| it.is_statement());
+        let texts = [unmarked].into_iter().chain(statement.map(|it| it.after));
+        let values = texts.filter(|it| *it != self.0.expose()).filter_map(|it| Self::new(it).ok());
+        values.filter_map(|it| it.unquoted().map_or(Ok(it.clone()), Self::new).ok()).collect()
+    }
+
+    /// The secret in the JSON that a cloud's command prints.
+    fn unwrapped(&self) -> Vec<Self> {
+        let text = self.0.expose();
+        let members = Assignment::all(text).filter(|it| {
+            text.starts_with(b"{") && it.is_quoted() && it.name().is_some_and(|name| WRAPPERS.contains(&name))
+        });
+        members.take(MAX_LINES).filter_map(|it| Self::new(it.value(|rest| rest).1.expose()).ok()).collect()
+    }
+
+    /// A password that was cut out of a URL.
+    fn without_percents(&self) -> Option<Self> {
+        let text = self.0.expose();
+        let bytes = SecretBytes::new(percent_encoding::percent_decode(text).collect());
+        let is_part = !text.iter().any(|byte| byte.is_ascii_whitespace() || b"/@".contains(byte));
+        Self::new(bytes.expose()).ok().filter(|it| is_part && it != self)
+    }
+
+    /// Many passwords are base64 by chance, and their decoded bytes are no text.
+    fn is_text(&self) -> bool {
+        str::from_utf8(self.0.expose())
+            .is_ok_and(|it| it.chars().all(|it| it.is_whitespace() || !it.is_control()))
+    }
+
+    fn decoded(&self) -> Option<Self> {
+        let digits = self.0.expose().iter().copied().filter(|byte| !b"\n=".contains(byte));
+        let bytes = STANDARD_NO_PAD.decode(SecretBytes::new(digits.collect())).ok()?;
+        Self::new(SecretBytes::new(bytes).expose()).ok()
+    }
+
+    /// The credentials inside it, and itself without its quotes.
+    fn inner(&self) -> impl Iterator<Item = (Clue, SecretBytes)> {
+        let unquoted = self.unquoted().map(|inner| (Clue::Quotes, inner.to_vec().into()));
+        credentials::within(self.0.expose()).into_iter().chain(unquoted)
+    }
+
+    /// The distinctive ones of these. Each has a name that a later version of the text gives to its successor.
+    fn parts(&self) -> Vec<(String, Self)> {
+        let mut counts = BTreeMap::<_, usize>::new();
+        let numbered = self.inner().map(|(clue, bytes)| {
+            let number = counts.entry(clue.clone()).and_modify(|it| *it += 1).or_default();
+            (format!("{clue} {number}"), bytes)
+        });
+        numbered.filter_map(|(name, bytes)| Some((name, Self::distinctive(&bytes)?))).collect()
+    }
+
+    /// The end of a text with fields and no credential that has a name, such as `Bearer TOKEN` or a line of `.pgpass`.
+    fn last_field(&self) -> Option<Self> {
+        let field = self.0.expose().rsplit(|byte| FIELD_SEPARATORS.contains(byte)).next()?;
+        Self::distinctive(&field.to_vec().into()).filter(|_| self.has_unnamed_fields())
+    }
+
+    fn has_unnamed_fields(&self) -> bool {
+        let text = self.0.expose();
+        text.iter().any(|byte| FIELD_SEPARATORS.contains(byte))
+            && !text.ends_with(b"-----")
+            && self
+                .inner()
+                .all(|(clue, it)| matches!(clue, Clue::Directive(_)) || Self::distinctive(&it).is_none())
+    }
+
+    /// Its lines, if it is only a list of values.
+    fn lines(&self) -> Vec<Self> {
+        let lines = self.separate_lines();
+        // Without a bare value, the lines beside an assignment are names without values, sections or comments.
+        let assigns = lines.iter().any(|line| Assignment::first(line).is_some_and(|it| !it.may_be_padding()));
+        let is_list = !lines.iter().copied().flatten().any(|byte| b" :".contains(byte))
+            && (!assigns || lines.iter().copied().any(is_bare));
+        lines.into_iter().filter(|_| is_list).filter_map(|line| Self::new(line).ok()).collect()
+    }
+
+    /// Its entries, if it has several and they are not one wrapped value.
+    fn separate_lines(&self) -> Vec<&[u8]> {
+        let lines = Vec::from_iter(self.entries());
+        let [first, .., last] = lines[..] else { return Vec::new() };
+        // Only the last line of wrapped base64 is shorter, and hexadecimal tokens decode by chance.
+        let is_wrapped = [64, 76].contains(&first.len())
+            && last.len() < first.len()
+            && !first.iter().all(u8::is_ascii_hexdigit)
+            && self.decoded().is_some();
+        if is_wrapped || first.starts_with(b"-----") && last.ends_with(b"-----") { Vec::new() } else { lines }
+    }
+
+    /// Whether a line may be a value of its own, and is not searched for.
+    fn omits_lines(&self) -> bool {
+        let lines = self.separate_lines();
+        self.lines().len() < lines.len() && (lines.into_iter().any(is_bare) || self.inner().next().is_none())
+    }
+
+    /// PowerShell's redirection writes this encoding.
+    fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Self> {
+        let text: Result<String, _> =
+            char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)).collect();
+        Self::new(SecretBytes::from(text.ok()?).expose()).ok()
+    }
+
+    fn new(bytes: &[u8]) -> Result<Self, InvalidValue> {
+        let trimmed = unindented(bytes.trim_ascii());
+        if trimmed.len() < MIN_BYTES { Err(InvalidValue::TooShort) } else { Ok(Self(trimmed)) }
+    }
+
+    /// `None` for a value that is short or a word.
+    fn distinctive(bytes: &SecretBytes) -> Option<Self> {
+        Self::new(bytes.expose()).ok().filter(|Self(value)| {
+            let all = |class: fn(&u8) -> bool| value.expose().iter().all(class);
+            MIN_WORD_BYTES <= value.len() || !(all(u8::is_ascii_lowercase) || all(u8::is_ascii_uppercase))
+        })
+    }
+
+    /// Its forms under the [`ESCAPES`] that change it.
+    fn escaped(&self) -> impl Iterator<Item = Self> {
+        let bytes = self.0.expose();
+        ESCAPES
+            .iter()
+            .filter(|(byte, _)| bytes.contains(byte))
+            .map(|(byte, escape)| Self(Vec::from_iter(bytes.split(|it| it == byte)).join(*escape).into()))
+    }
+
+    fn is_in(&self, views: &Views<'_>) -> bool {
+        let escaped = Vec::from_iter(self.escaped());
+        views.all().any(|view| [self].into_iter().chain(&escaped).any(|it| it.is_in_bytes(view)))
+    }
+
+    /// Whether it is `other` with a few more bytes, which are too few to make it a URL or a file.
+    fn extends(&self, other: &Self) -> bool {
+        self.0.expose().strip_prefix(other.0.expose()).is_some_and(|rest| (1..=4).contains(&rest.len()))
+    }
+
+    fn is_in_bytes(&self, bytes: &[u8]) -> bool {
+        memmem::find(bytes, self.0.expose()).is_some()
+    }
+
+    /// Like [`Self::is_in`], but not as a part of `other`. A new password can be an extension of the old one.
+    fn is_outside(&self, other: Option<&Self>, views: &Views<'_>) -> bool {
+        let Some(Self(other)) = other.filter(|it| self.is_in_bytes(it.0.expose())) else {
+            return self.is_in(views);
+        };
+        let number = |bytes: &[u8]| memmem::find_iter(bytes, self.0.expose()).count();
+        // The text after the old value can complete such an extension, as the `@` of a URL does.
+        let is_ambiguous =
+            other.expose().strip_prefix(self.0.expose()).is_some_and(|rest| separates(rest.first()));
+        views.all().any(|view| {
+            let ends = |at: &usize| {
+                !(is_ambiguous && view.get(at + other.len()).is_some_and(u8::is_ascii_alphanumeric))
+            };
+            number(other.expose()) * memmem::find_iter(view, other.expose()).filter(ends).count()
+                < number(view)
+        })
+    }
+}
+
+/// Whether `whole` has `part` between separators, and so not as the start of a longer password.
+pub(super) fn is_word(part: &[u8], whole: &[u8]) -> bool {
+    part.len() <= whole.len()
+        && memmem::find_iter(whole, part)
+            .any(|at| separates(whole[..at].last()) && separates(whole.get(at + part.len())))
+}
+
+/// The value of an entry, if it is a credential that a template can have put into a longer value of a Secret.
+fn enclosable(name: &str, views: &Views<'_>) -> Option<Needle> {
+    names_credential(name).then(|| Needle::distinctive(&views.plain.to_vec().into())).flatten()
+}
+
+fn separates(byte: Option<&u8>) -> bool {
+    byte.is_none_or(|it| it.is_ascii_whitespace() || br#""'`:@=;,&/\<>()[]{}"#.contains(it))
+}
+
+/// Whether `line` can only be a value, and no assignment, section or comment.
+fn is_bare(line: &[u8]) -> bool {
+    MIN_BYTES <= line.len()
+        && !b"[#;".contains(&line[0])
+        && !line.contains(&b' ')
+        && Assignment::first(line).is_none_or(Assignment::is_base64)
+}
+
+/// Whether `text` is what kubectl prints for a Secret, or for its `data`.
+fn is_manifest(text: &[u8]) -> bool {
+    let has_kind = text.split(|byte| b"\n,{".contains(byte)).any(|line| {
+        let words = line.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        words.eq([&b"kind"[..], b"Secret"])
+    });
+    let is_encoded = |value: &&str| {
+        STANDARD.decode(value).map(SecretBytes::new).is_ok_and(|it| str::from_utf8(it.expose()).is_ok())
+    };
+    let data = serde_json::from_slice::<BTreeMap<&str, &str>>(text);
+    has_kind
+        || text.starts_with(b"map[")
+        || data.is_ok_and(|data| !data.is_empty() && data.values().all(is_encoded))
+}
+
+impl fmt::Debug for Needle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// Whether `new` has replaced a credential of `old`, the value of `key`, whose copies are not searched for.
+pub(crate) fn replaces_weak(key: &str, old: &SecretBytes, new: Option<&SecretBytes>) -> bool {
+    let all = |value: &SecretBytes| {
+        let accident = credentials::accidental_login(key, value.expose());
+        let inner = credentials::within(value.expose()).into_iter().map(|(_, it)| it);
+        let inner = inner.filter(|it| Some(it) != accident.as_ref());
+        Vec::from_iter(inner.chain(names_credential(key).then(|| value.clone())))
+    };
+    let kept = new.map(all).unwrap_or_default();
+    all(old).iter().any(|it| !it.is_empty() && !kept.contains(it) && Needle::distinctive(it).is_none())
+}
+
+/// Whether two versions of a value, such as a URL or a file, have credentials inside them, and the same ones.
+pub fn has_same_credentials(old: &SecretBytes, new: &SecretBytes) -> bool {
+    let [old, new] = [old, new].map(|it| credentials::within(it.expose()));
+    old.iter().any(|it| it.0 != Clue::User) && old == new
+}
+
+/// Whether `copy` has `value`: a distinctive one anywhere, and another as the whole of one of its values.
+pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
+    match Needle::new(value.expose()) {
+        Ok(value) => copy.iter().any(|(_, views)| value.is_in(views)),
+        Err(_) => copy.iter().any(|(_, views)| views.plain.trim_ascii() == value.expose().trim_ascii()),
+    }
+}
+
+/// Whether `copy` [`has`] a value of `source`.
+pub(crate) fn has_any(copy: &SecretMap, source: &SecretMap) -> bool {
+    let views = Views::of(copy);
+    source.values().any(|value| has(&views, value))
+}
+
+/// The settings and the memory of the search by value.
+///
+/// It keeps every value that it has seen of a traced Secret until it is dropped, so that a wait still knows the old
+/// value after the API server has compacted its history.
+#[derive(Default)]
+pub struct ValueSearch {
+    given: Arc<[Given]>,
+    /// See [`Self::with_issued`].
+    issued: Vec<SecretMap>,
+    /// See [`Self::ignoring`].
+    ignored: Vec<SecretBytes>,
+    seen: Mutex<BTreeMap<ObjectKey, Seen>>,
+    /// The names of keys that contain a value.
+    names: Arc<Mutex<BTreeSet<String>>>,
+}
+
+/// The values of one Secret, each with its name.
+#[derive(Default)]
+struct Seen {
+    all: Vec<(String, Needle)>,
+    /// Those of its last version.
+    last: Vec<(String, Needle)>,
+}
+
+/// An old value from a file.
+struct Given {
+    value: Value,
+    /// Those of its [`Value::fields`] that are searched for.
+    fields: Mutex<Vec<Needle>>,
+    /// Whether any object, container or version of a traced Secret has had it. Only that shows that the file is right.
+    was_found: AtomicBool,
+}
+
+impl Given {
+    fn is_unfound(&self) -> bool {
+        !self.was_found.load(Ordering::Relaxed)
+    }
+
+    fn note(&self, views: &Views<'_>) {
+        if self.is_unfound()
+            && (self.value.is_in(views) || self.fields.lock().iter().any(|it| it.is_in(views)))
+        {
+            self.was_found.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl ValueSearch {
+    /// `old` are values that the traced Secrets had earlier.
+    pub fn new(old: Vec<Value>) -> Self {
+        let given = old.into_iter().map(|value| Given {
+            value,
+            fields: Mutex::default(),
+            was_found: AtomicBool::new(false),
+        });
+        Self { given: given.collect(), ..Self::default() }
+    }
+
+    /// Also searches for what generators have `issued` for the traced Secret, or for a deleted one of its name.
+    #[must_use]
+    pub fn with_issued(self, issued: Vec<SecretMap>) -> Self {
+        Self { issued, ..self }
+    }
+
+    /// Takes nothing that contains one of these `secrets` for an old value, such as a URL with a revoked password.
+    #[must_use]
+    pub fn ignoring(self, secrets: Vec<SecretBytes>) -> Self {
+        Self { ignored: secrets, ..self }
+    }
+
+    /// The issued values that `subject` no longer has. A template can have put an unchanged one under any key.
+    fn replaced(&self, subject: &Subject) -> Vec<SecretMap> {
+        let mut issued = self.issued.clone();
+        if let Some(secret) = subject.secret.as_ref().filter(|_| !issued.is_empty()) {
+            let current = Views::of(&secret.data);
+            issued.iter_mut().for_each(|values| values.retain(|_, value| !has(&current, value)));
+        }
+        issued
+    }
+
+    pub(crate) fn has_given_value(&self) -> bool {
+        !self.given.is_empty()
+    }
+
+    /// Whether a person gave a value that has been found nowhere so far.
+    pub(crate) fn has_unfound_value(&self) -> bool {
+        self.given.iter().any(Given::is_unfound)
+    }
+
+    /// Whether `inputs` have a value that a person gave, and that the `output` of their template does not show.
+    pub(crate) fn is_hidden(&self, inputs: &SecretMap, output: &SecretMap) -> bool {
+        let hidden = self.given.iter().filter(|given| {
+            let is_in = |data| Views::of(data).iter().any(|(_, views)| given.value.is_in(views));
+            let is_hidden = is_in(inputs) && !is_in(output);
+            given.was_found.fetch_or(is_hidden, Ordering::Relaxed);
+            is_hidden
+        });
+        0 < hidden.count()
+    }
+
+    /// Replaces the names that contain a value, and the given values: a pod can still name a key that is gone.
+    pub(crate) fn conceal<'a>(&self, texts: impl IntoIterator<Item = &'a mut String>) {
+        let names = self.names.lock();
+        let forms = self.given.iter().flat_map(|it| &it.value.0);
+        let forms = forms.filter_map(|it| str::from_utf8(it.0.expose()).ok());
+        let mut hidden = Vec::from_iter(names.iter().map(String::as_str).chain(forms));
+        hidden.sort_by_key(|it| Reverse(it.len()));
+        for text in texts {
+            for name in &hidden {
+                *text = text.replace(name, HIDDEN);
+            }
+        }
+    }
+
+    /// Notes the given values that `text` has.
+    pub(crate) fn note(&self, text: &[u8]) {
+        if self.has_unfound_value() {
+            let views = Views::new(text);
+            self.given.iter().for_each(|it| it.note(&views));
+        }
+    }
+
+    /// The fields of the given files that `current` has replaced, and whether there are too many to return all.
+    fn fields(&self, current: &SecretMap) -> (Vec<Needle>, bool) {
+        let mut all =
+            self.given.iter().flat_map(|given| given.value.fields(current).map(move |it| (given, it)));
+        let mut taken = Vec::new();
+        for (given, field) in all.by_ref().take(MAX_LINES) {
+            let mut known = given.fields.lock();
+            if !known.contains(&field) {
+                known.push(field.clone());
+            }
+            taken.push(field);
+        }
+        (taken, all.next().is_some())
+    }
+
+    pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
+        let (fields, omits_fields) =
+            subject.secret.as_ref().map(|it| self.fields(&it.data)).unwrap_or_default();
+        let (given, names) = (self.given.clone(), self.names.clone());
+        let mut needles = Needles { given, names, omits_fields, ..Needles::default() };
+        let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
+        let mut seen = self.seen.lock();
+        let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
+        let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
+        let former =
+            subject.secret.iter().flat_map(|it| it.lifetimes.retained.iter().chain(&it.predecessors));
+        let replaced = self.replaced(subject);
+        let versions = versions.chain(former).chain(&replaced);
+        for (age, data) in versions.enumerate() {
+            if self.has_unfound_value() {
+                needles.note_given(&Views::of(data));
+            }
+            if age == 0 && !data.is_empty() {
+                last.clear();
+            }
+            for (key, bytes) in data.iter().filter(|(_, bytes)| !bytes.is_empty()) {
+                if table.is_public(key) {
+                    let has_changed =
+                        subject.secret.as_ref().is_some_and(|it| it.data.get(key) != Some(bytes));
+                    needles.ignored.extend(has_changed.then(|| key.clone()));
+                    continue;
+                }
+                let is_current = age == 0 && subject.secret.is_some();
+                let Some(value) = Needle::distinctive(bytes) else {
+                    needles.ignored.insert(key.clone());
+                    needles.weak.extend(is_current.then(|| bytes.clone()));
+                    continue;
+                };
+                let parts = value.parts().into_iter().map(|(name, it)| (format!("{key}{PART}{name}"), it));
+                for pair in parts.chain([(key.clone(), value)]) {
+                    needles.current.extend(is_current.then(|| pair.clone()));
+                    last.extend((age == 0).then(|| pair.clone()));
+                    if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
+                        seen.push(pair);
+                    }
+                }
+            }
+        }
+        let old = seen.iter().filter(|(key, value)| {
+            needles.current.get(key) != Some(value) && !needles.is_current(key, value)
+        });
+        let ignored = Vec::from_iter(self.ignored.iter().cloned().map(Needle));
+        let old = old.filter(|(_, value)| !ignored.iter().any(|it| it.is_in(&Views::new(value.0.expose()))));
+        let old = old.map(|(key, value)| (Some(key.clone()), value.clone()));
+        let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
+        needles.old = old.chain(given.map(|form| (None, form))).collect();
+        needles.last.clone_from(last);
+        let former = subject.secret.iter().flat_map(|it| &it.predecessors);
+        for data in subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain(former) {
+            needles.search_names(data);
+        }
+        needles
+    }
+}
+
+/// The name of a key, or of a credential inside it without the number.
+fn unnumbered(name: &str) -> &str {
+    name.rsplit_once(PART).map_or(name, |(name, _)| name)
+}
+
+/// The values of one Secret that are searched for.
+#[derive(Default, Clone)]
+pub(crate) struct Needles {
+    current: BTreeMap<String, Needle>,
+    /// The current values that are too short or plain to search for.
+    weak: Vec<SecretBytes>,
+    /// Those of its last version, also if it has been deleted.
+    last: Vec<(String, Needle)>,
+    /// With the key, unless a person gave the value.
+    old: Vec<(Option<String>, Needle)>,
+    given: Arc<[Given]>,
+    /// Those of the [`ValueSearch`].
+    names: Arc<Mutex<BTreeSet<String>>>,
+    /// Whether a given file has too many changed fields to search for all.
+    omits_fields: bool,
+    /// The keys with a value that is short or a word, and the public ones that have changed.
+    pub(crate) ignored: BTreeSet<String>,
+}
+
+/// The keys of another object that contain a Secret's values.
+#[derive(Default)]
+pub(crate) struct Contained {
+    pub(super) current: Vec<String>,
+    pub(super) old: Vec<String>,
+}
+
+impl ContentObserver for ValueSearch {
+    fn observe(&self, content: &[u8]) {
+        self.note(content);
+    }
+}
+
+impl Needles {
+    /// Those of a deleted Secret, without the values that were not rotated: it had them to the end, and all of its
+    /// `successors` that have their key have them there. A value that a person gave stays old.
+    pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
+        let is_kept = |name: &str, value: &Needle| {
+            let key = name.split(PART).next().unwrap_or(name);
+            let mut heirs = successors.iter().filter(|(data, _)| data.contains_key(key)).peekable();
+            self.last.iter().any(|(_, it)| it == value)
+                && heirs.peek().is_some()
+                && heirs.all(|(_, heir)| heir.is_current(name, value))
+        };
+        let mut needles = self.clone();
+        needles.old.retain(|(name, value)| name.as_ref().is_none_or(|name| !is_kept(name, value)));
+        needles
+    }
+
+    /// A credential can change its place among those with its name.
+    fn is_current(&self, name: &str, value: &Needle) -> bool {
+        self.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(name))
+    }
+
+    /// Without the old values that a key still has, and that an up-to-date consumer therefore has too.
+    pub(crate) fn retired(&self) -> Self {
+        let mut retired = self.clone();
+        retired.old.retain(|(key, value)| key.is_none() || !self.current.values().any(|it| it == value));
+        retired
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Needle> {
+        self.current.values().chain(self.old.iter().map(|(_, value)| value))
+    }
+
+    pub(crate) fn knows_old_value(&self) -> bool {
+        !self.old.is_empty()
+    }
+
+    fn note_given(&self, entries: &[(&str, Views<'_>)]) {
+        for (_, views) in entries {
+            self.given.iter().for_each(|it| it.note(views));
+        }
+    }
+
+    /// Whether a person gave a text in which the value may stand anywhere.
+    pub(crate) fn has_unclear_value(&self) -> bool {
+        self.omits_fields || self.given.iter().any(|it| it.value.has_unnamed_fields())
+    }
+
+    pub(crate) fn has_private_key(&self) -> bool {
+        self.all().any(|it| memmem::find(it.0.expose(), b"PRIVATE KEY-----").is_some())
+    }
+
+    /// The names in `data` that have a value that a person gave. Another old value can be a name on purpose, as that
+    /// of the active key in a key ring. It also notes the names to [`ValueSearch::conceal`].
+    pub(super) fn search_names(&self, data: &SecretMap) -> Vec<String> {
+        let mut found = Vec::new();
+        for name in data.keys().filter(|it| MIN_BYTES <= it.len()) {
+            let views = LazyCell::new(|| Views::new(name.as_bytes()));
+            let is_given = |(key, value): &(Option<String>, Needle)| {
+                key.is_none() && value.is_outside(self.current.values().find(|it| it.extends(value)), &views)
+            };
+            if self.old.iter().any(is_given) {
+                self.given.iter().for_each(|it| it.note(&views));
+                found.push(name.clone());
+            } else if !self.all().any(|it| it.is_in_bytes(name.as_bytes())) {
+                continue;
+            }
+            self.names.lock().insert(name.clone());
+        }
+        found
+    }
+
+    /// Whether `text`, the value of `key` in a known copy, has a current value.
+    pub(super) fn finds_current(&self, key: &str, text: &[u8]) -> bool {
+        !self.search(&[(key, Views::new(text))]).current.is_empty()
+            || self.weak.iter().any(|it| is_word(it.expose(), text))
+    }
+
+    /// Whether `text` has an old value.
+    pub(crate) fn finds_old(&self, text: &[u8]) -> bool {
+        self.knows_old_value() && self.has_old(text) == Some(true)
+    }
+
+    /// The same, or `None` if that depends on a part that is too large to unpack.
+    pub(crate) fn has_old(&self, text: &[u8]) -> Option<bool> {
+        let entries = [("", Views::new(text))];
+        let is_found = !self.search(&entries).old.is_empty();
+        (is_found || !entries[0].1.is_cut).then_some(is_found)
+    }
+
+    /// `entries` are those of one object.
+    pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
+        self.note_given(entries);
+        let has = |value: &Needle| entries.iter().any(|(_, views)| value.is_in(views));
+        let mut found = Contained::default();
+        for (name, views) in entries {
+            let is_old = |(key, value): &(Option<String>, Needle)| {
+                let successor = key.as_ref().map(|key| self.current.get(key));
+                // A value that moved to another key, such as `previous`, belongs into an up-to-date copy, but not
+                // under the key that it has left.
+                let has_new =
+                    |new: &Needle| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
+                // A whole value that is left inside another one has not moved there.
+                let is_part = key.as_ref().is_some_and(|key| key.contains(PART));
+                let has_moved = || {
+                    successor.is_some_and(|it| it.is_none_or(has_new))
+                        && self
+                            .current
+                            .iter()
+                            .any(|(other, it)| it == value && (is_part || !other.contains(PART)))
+                };
+                let extension = || self.current.values().find(|it| it.extends(value));
+                value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
+            };
+            let part = enclosable(name, views);
+            let encloses = |whole: &Needle| {
+                part.as_ref().is_some_and(|it| it != whole && is_word(it.0.expose(), whole.0.expose()))
+            };
+            let is_current = self.current.values().any(|value| value.is_in(views) || encloses(value));
+            if self.old.iter().any(|old| is_old(old) || (!is_current && encloses(&old.1))) {
+                found.old.push((*name).to_owned());
+            } else if is_current {
+                found.current.push((*name).to_owned());
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests;

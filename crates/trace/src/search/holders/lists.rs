@@ -1,0 +1,318 @@
+//! The requests of the search: discovery, one list for each kind, and the schemas of the kinds with a candidate.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_inventory::kinds;
+use coffer_inventory::list::{self, Scope, Search};
+use coffer_inventory::object::{Object, items, second, string};
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{ObjectKey, Resource};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResource, APIResourceList};
+use kube::Client;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::literals::{OldValues, Parts};
+use super::mentions::Texts;
+use super::rbac::Grants;
+use super::table::ReferenceTable;
+use super::{Holds, Match, Matches, Wanted, arguments, fields};
+use crate::search::copies::values::sieve::Sieve;
+use crate::search::options::Options;
+
+/// Requests that run at once.
+const CONCURRENT: usize = 8;
+const RBAC: &str = "rbac.authorization.k8s.io";
+const GRANTS: [Resource; 4] = [
+    Resource::namespaced(RBAC, "v1", "roles", "Role"),
+    Resource::namespaced(RBAC, "v1", "rolebindings", "RoleBinding"),
+    Resource::cluster(RBAC, "v1", "clusterroles", "ClusterRole"),
+    Resource::cluster(RBAC, "v1", "clusterrolebindings", "ClusterRoleBinding"),
+];
+/// Leaves out the pods of the built-in controllers, whose templates have their arguments.
+const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-revision-hash%2C%21job-name";
+const DEFINITIONS: Resource =
+    Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
+
+/// Searches for references to `wanted`, and custom resources for the old `values` of each Secret.
+pub(crate) fn search<'a>(
+    client: &'a Client,
+    scope: &'a Scope<'a>,
+    options: &'a Options,
+    wanted: &'a Wanted,
+    values: &'a [OldValues<'a>],
+) -> BoxFuture<'a, Matches> {
+    Box::pin(async move {
+        let table = &*options.reference_table;
+        let searcher = Searcher {
+            client,
+            scope,
+            table,
+            wanted,
+            values,
+            matches: Mutex::default(),
+            sieve: Sieve::new(values.iter().map(|it| it.needles).collect()),
+            grants: Mutex::default(),
+            revokes: !values.is_empty() && options.mode().has_given_value(),
+            mentions: Mutex::default(),
+        };
+        let (mut custom, undiscovered) = discover(client, table).await;
+        let outages = if undiscovered.is_empty() { BTreeMap::new() } else { outages(client).await };
+        let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
+        custom.retain(|it| knows_old_value || !has_known_references(it));
+        let annotated = kinds::ANNOTATED.into_iter().filter(|_| searcher.revokes);
+        let groups = [
+            (
+                "custom resources",
+                undiscovered,
+                Vec::from_iter(custom.into_iter().map(|it| searcher.custom(it).boxed())),
+            ),
+            (
+                "container arguments",
+                Vec::new(),
+                kinds::PROGRAMS.map(|it| searcher.programs(it).boxed()).into(),
+            ),
+            ("annotations", Vec::new(), annotated.map(|it| searcher.annotations(it).boxed()).collect()),
+            ("RBAC rules", Vec::new(), GRANTS.map(|it| searcher.grants(it).boxed()).into()),
+        ];
+        let (mut searched, mut gaps) = (Vec::new(), Vec::new());
+        for (group, mut results, lists) in groups {
+            results.extend(futures::stream::iter(lists).buffered(CONCURRENT).concat().await);
+            let (schemas, lists): (Vec<_>, Vec<_>) =
+                results.iter().partition(|it| it.resource == DEFINITIONS.plural);
+            if lists.iter().any(|it| it.is_incomplete()) {
+                let some = if lists.iter().all(|it| it.is_incomplete()) { "" } else { "some " };
+                gaps.push(format!("{some}{group}"));
+            }
+            gaps.extend(schemas.first().map(|_| format!("the schemas of {group}")));
+            searched.extend(results);
+        }
+        gaps.extend(options.searched_namespaces.first().map(|_| "other namespaces".to_owned()));
+        let mut matches = Matches { searched, gaps, outages, ..searcher.matches.into_inner() };
+        let grants = searcher.grants.into_inner();
+        grants.resolve(wanted, &mut matches);
+        matches.add_mentions(searcher.mentions.into_inner());
+        matches
+    })
+}
+
+/// Passes every custom resource to `visit`.
+pub(crate) async fn each_custom(
+    client: &Client,
+    scope: &Scope<'_>,
+    table: &ReferenceTable,
+    visit: &mut (dyn FnMut(ObjectRef, &Json) + Send),
+) -> Vec<Search> {
+    let (resources, mut searched) = discover(client, table).await;
+    for resource in resources {
+        let mut visit = |object: Json| visit(fields::reference(&resource, &object), &object);
+        searched
+            .extend(list::everywhere(client, full_name(&resource), &resource, scope, "", &mut visit).await);
+    }
+    searched
+}
+
+/// Whether the inventory has the references of this kind, or of the objects that it creates. Of a Rollout it has
+/// only the pod template.
+fn has_known_references(resource: &Resource) -> bool {
+    resource.group == kinds::ESO
+        || kinds::all()
+            .iter()
+            .filter(|it| **it != kinds::ROLLOUTS)
+            .any(|it| (it.group, it.plural) == (resource.group, resource.plural))
+}
+
+fn full_name(resource: &Resource) -> &'static str {
+    intern(&format!("{}.{}", resource.plural, resource.group))
+}
+
+/// [`Resource`] and [`Search`] have static names. A cluster has a bounded number of them, and each is kept once.
+fn intern(name: &str) -> &'static str {
+    static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+    let mut names = NAMES.lock();
+    names.get(name).copied().unwrap_or_else(|| {
+        let kept = &*name.to_owned().leak();
+        names.insert(kept);
+        kept
+    })
+}
+
+#[derive(Deserialize)]
+struct Groups {
+    groups: Vec<APIGroup>,
+}
+
+/// The custom kinds that `table` does not skip, each in its preferred version, and the failures of discovery.
+async fn discover(client: &Client, table: &ReferenceTable) -> (Vec<Resource>, Vec<Search>) {
+    let groups = match list::get::<Groups>(client, "/apis").await {
+        Ok(list) => list.groups,
+        Err(error) => return (Vec::new(), vec![Search::new("API groups", "", Err(error))]),
+    };
+    let mut requests = Vec::new();
+    // A server lists the preferred version first. A kind can exist in another version alone.
+    for group in groups.iter().filter(|it| it.name.contains('.') && !table.skips(&it.name, None)) {
+        requests.extend(
+            group.versions.iter().map(|version| {
+                kinds_of(client, table, intern(&group.name), intern(&version.version)).boxed()
+            }),
+        );
+    }
+    let mut known = BTreeSet::new();
+    let (mut resources, mut failures) = (Vec::new(), Vec::new());
+    for result in futures::stream::iter(requests).buffered(CONCURRENT).collect::<Vec<_>>().await {
+        match result {
+            Ok(found) => resources.extend(found.into_iter().filter(|it| known.insert((it.group, it.plural)))),
+            Err(search) => failures.push(search),
+        }
+    }
+    (resources, failures)
+}
+
+/// See [`Matches::outages`]. After a failed request, no group counts as one.
+async fn outages(client: &Client) -> BTreeMap<String, i64> {
+    let path = format!("/apis/apiregistration.k8s.io/v1/apiservices?{}", list::PAGED);
+    let mut all = BTreeMap::<String, i64>::new();
+    let mut visit = |service: Object| {
+        let available = service.condition("Available");
+        let since = second(&available["lastTransitionTime"]).filter(|_| available["status"] == "False");
+        let latest = all.entry(string(&service.spec["group"]).to_owned()).or_default();
+        *latest = since.unwrap_or(i64::MAX).max(*latest);
+    };
+    let is_complete = list::each(client, &path, &mut visit).await.is_ok();
+    all.retain(|_, since| is_complete && *since < i64::MAX);
+    all
+}
+
+async fn kinds_of(
+    client: &Client,
+    table: &ReferenceTable,
+    group: &'static str,
+    version: &'static str,
+) -> Result<Vec<Resource>, Search> {
+    let listed = list::get::<APIResourceList>(client, &format!("/apis/{group}/{version}")).await;
+    let resources = listed.map_err(|error| Search::new(group, "", Err(error)))?.resources.into_iter();
+    let searched = resources.filter(|it| is_stored(it) && !table.skips(group, Some(&it.kind)));
+    Ok(searched
+        .map(|it| Resource {
+            group,
+            version,
+            plural: intern(&it.name),
+            kind: intern(&it.kind),
+            namespaced: it.namespaced,
+        })
+        .collect())
+}
+
+/// Whether a kind has stored objects. A list whose items can be neither watched nor changed is computed for its caller,
+/// like OpenShift's `projectrequests`, and may have no items or deny what RBAC allows.
+fn is_stored(resource: &APIResource) -> bool {
+    let has = |verb: &str| resource.verbs.iter().any(|it| it == verb);
+    !resource.name.contains('/') && has("list") && ["watch", "update", "patch", "delete"].into_iter().any(has)
+}
+
+struct Searcher<'a> {
+    client: &'a Client,
+    scope: &'a Scope<'a>,
+    table: &'a ReferenceTable,
+    wanted: &'a Wanted,
+    values: &'a [OldValues<'a>],
+    sieve: Sieve<'a>,
+    matches: Mutex<Matches>,
+    grants: Mutex<Grants>,
+    /// Whether a person is about to revoke a value.
+    revokes: bool,
+    mentions: Mutex<BTreeSet<(ObjectKey, ObjectRef)>>,
+}
+
+impl Searcher<'_> {
+    async fn custom(&self, resource: Resource) -> Vec<Search> {
+        let (name, rules) = (full_name(&resource), self.table.fields_of(&resource));
+        let (mut found, is_known) = (Vec::new(), has_known_references(&resource));
+        let mut visit = |object: Json| {
+            if !is_known {
+                found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
+                let has_ended = matches!(string(&object["status"]["phase"]), "Succeeded" | "Completed");
+                if self.revokes && !has_ended {
+                    self.note_mentions(&fields::reference(&resource, &object), &Texts::of_custom(&object));
+                }
+            }
+            let parts = LazyCell::new(|| Parts::of(&object));
+            for index in self.sieve.candidates(|| &parts) {
+                let values @ OldValues { key, .. } = &self.values[index];
+                for holder in values.find(&resource, &object) {
+                    self.matches.lock().add(self.wanted, &key.namespace, &key.name, holder);
+                }
+            }
+        };
+        let mut searches = list::everywhere(self.client, name, &resource, self.scope, "", &mut visit).await;
+        let mut definition = Json::Null;
+        if found.iter().any(fields::Candidate::needs_schema) {
+            // The server's cache has the definition of a kind that it serves, and costs it a third of a read from etcd.
+            let path = DEFINITIONS.path("", name, "") + "?resourceVersion=0";
+            let read = list::get(self.client, &path).await.map(|it| definition = it);
+            // An aggregated API has no definition.
+            searches.extend(
+                Some(Search::new(DEFINITIONS.plural, "", read))
+                    .filter(|it| it.is_incomplete() && self.scope.covers(it)),
+            );
+        }
+        let version = items(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version);
+        let schema = version.map_or(&Json::Null, |it| &it["schema"]["openAPIV3Schema"]);
+        for candidate in found {
+            if let Some(rated) = candidate.rate(schema) {
+                self.matches.lock().add(self.wanted, &candidate.namespace, &candidate.name, rated);
+            }
+        }
+        searches
+    }
+
+    async fn programs(&self, resource: Resource) -> Vec<Search> {
+        let mut visit = |object: Object| {
+            let Some(spec) = object.live_pod_spec(&resource) else { return };
+            let workload = || {
+                let controller = object.controller().filter(|_| resource == kinds::PODS);
+                controller.unwrap_or_else(|| object.reference(resource.kind))
+            };
+            if self.revokes {
+                self.note_mentions(&workload(), &Texts::of_containers(spec));
+            }
+            for argument in arguments::of(spec, self.wanted) {
+                let arguments::Argument { namespace, name, usage, confidence } = argument;
+                let found = Match { object: workload(), usage, confidence, holds: Holds::Possibly };
+                self.matches.lock().add(
+                    self.wanted,
+                    namespace.unwrap_or(&object.metadata.namespace),
+                    name,
+                    found,
+                );
+            }
+        };
+        let (name, filter) = (
+            intern(&format!("arguments of {}", resource.plural)),
+            if resource == kinds::PODS { OTHER_PODS } else { "" },
+        );
+        list::everywhere(self.client, name, &resource, self.scope, filter, &mut visit).await
+    }
+
+    async fn annotations(&self, resource: Resource) -> Vec<Search> {
+        let mut visit = |object: Object| {
+            let texts = Texts::of_annotations(&object.metadata.annotations);
+            self.note_mentions(&object.reference(resource.kind), &texts);
+        };
+        list::everywhere(self.client, resource.plural, &resource, self.scope, "", &mut visit).await
+    }
+
+    fn note_mentions(&self, object: &ObjectRef, texts: &Texts<'_>) {
+        let keys = texts.mentioned(object.namespace.as_deref().unwrap_or_default(), self.wanted);
+        self.mentions.lock().extend(keys.into_iter().map(|key| (key, object.clone())));
+    }
+
+    async fn grants(&self, resource: Resource) -> Vec<Search> {
+        let mut visit = |object: Json| self.grants.lock().add(resource.kind, &object, self.wanted);
+        list::everywhere(self.client, resource.plural, &resource, self.scope, "", &mut visit).await
+    }
+}

@@ -1,0 +1,171 @@
+//! Finds the references that only an object's author can interpret: fields of custom resources, container
+//! arguments, RBAC rules and conventions. Only the names of wanted Secrets are kept.
+//!
+//! `lists` makes the requests. `fields`, `arguments` and `rbac` interpret the objects, with the special cases of
+//! `table`. `mentions` finds vaguer references, and `literals` values instead of names.
+//! `unchecked` reports the objects that may hold the value.
+
+mod arguments;
+mod fields;
+mod lists;
+pub(crate) mod literals;
+mod mentions;
+#[cfg(test)]
+mod platforms;
+mod rbac;
+pub(crate) mod table;
+pub(crate) mod unchecked;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use coffer_inventory::kinds::EXTERNAL_SECRETS;
+use coffer_inventory::list::Search;
+use coffer_inventory::references::Reference;
+use coffer_inventory::secret::{Owner, Secret};
+use coffer_inventory::words::Confidence;
+use coffer_model::ObjectRef;
+use coffer_runtime::api::{NAMESPACES, ObjectKey};
+
+pub(crate) use self::lists::{each_custom, search};
+use self::table::ReferenceTable;
+
+/// An object that seems to refer to a Secret.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Match {
+    pub(crate) object: ObjectRef,
+    pub(crate) usage: String,
+    pub(crate) confidence: Confidence,
+    pub(crate) holds: Holds,
+}
+
+/// Whether something other than a pod's variables and files has the value because of a [`Match`], from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holds {
+    Nothing,
+    /// A deployment tool passes the name on to the objects that it creates.
+    Passed,
+    /// An old value was found where normally nothing reads it.
+    Record,
+    Possibly,
+    /// A deployment tool reads it at each run, and writes the values into other objects of this cluster.
+    Rendered,
+    /// A running container may have one, because of something that happened since its start.
+    Doubted,
+    /// An old value was found.
+    OldValue,
+}
+
+impl From<&Match> for Reference {
+    fn from(found: &Match) -> Self {
+        Self {
+            object: found.object.to_string(),
+            namespace: found.object.namespace.clone().unwrap_or_default(),
+            usage: format!("{} ({})", found.usage, found.confidence),
+            missing: String::new(),
+        }
+    }
+}
+
+/// The Secrets whose references are searched for.
+#[derive(Default)]
+pub(crate) struct Wanted {
+    /// Their namespaces, by name.
+    named: HashMap<String, BTreeSet<String>>,
+}
+
+impl FromIterator<ObjectKey> for Wanted {
+    fn from_iter<T: IntoIterator<Item = ObjectKey>>(keys: T) -> Self {
+        let mut wanted = Self::default();
+        for key in keys {
+            wanted.named.entry(key.name).or_default().insert(key.namespace);
+        }
+        wanted
+    }
+}
+
+impl Wanted {
+    fn has(&self, name: &str) -> bool {
+        self.named.contains_key(name)
+    }
+
+    /// The wanted Secrets of this name. An empty `namespace` stands for all.
+    fn named(&self, namespace: &str, name: &str) -> Vec<ObjectKey> {
+        let Some(namespaces) = self.named.get(name) else { return Vec::new() };
+        match namespace {
+            "" => namespaces.iter().map(|it| ObjectKey::new(it, name)).collect(),
+            _ => namespaces.get(namespace).map(|it| ObjectKey::new(it, name)).into_iter().collect(),
+        }
+    }
+}
+
+/// The result of [`search`].
+#[derive(Default)]
+pub(crate) struct Matches {
+    by_secret: BTreeMap<ObjectKey, BTreeSet<Match>>,
+    pub(crate) searched: Vec<Search>,
+    /// The groups of objects that were not searched completely.
+    pub(crate) gaps: Vec<String>,
+    /// Since when each API group has been unavailable in all its versions, in Unix seconds.
+    pub(crate) outages: BTreeMap<String, i64>,
+}
+
+impl Matches {
+    /// An empty `namespace` matches a Secret of that name in any namespace, and so is only possible.
+    fn add(&mut self, wanted: &Wanted, namespace: &str, name: &str, mut found: Match) {
+        if namespace.is_empty() {
+            found.confidence = Confidence::Possible;
+        }
+        for key in wanted.named(namespace, name) {
+            self.by_secret.entry(key).or_default().insert(found.clone());
+        }
+    }
+
+    /// Adds the objects that only mention a Secret, unless a better match makes them holders.
+    fn add_mentions(&mut self, mentions: BTreeSet<(ObjectKey, ObjectRef)>) {
+        for (key, object) in mentions {
+            let known = self.by_secret.entry(key).or_default();
+            if !known.iter().any(|it| it.object == object && Holds::Possibly <= it.holds) {
+                let usage = mentions::USAGE.to_owned();
+                known.insert(Match {
+                    object,
+                    usage,
+                    confidence: Confidence::Possible,
+                    holds: Holds::Possibly,
+                });
+            }
+        }
+    }
+
+    /// The matches of a Secret, with the `implied` ones, in order.
+    ///
+    /// It `is_used` if the inventory has a consumer. Without any, a deployment tool has passed it to one that is not seen.
+    pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>, is_used: bool) -> Vec<Match> {
+        let found = self.by_secret.get(key).into_iter().flatten().cloned();
+        let mut all = Vec::from_iter(BTreeSet::from_iter(found.chain(implied)));
+        if !is_used && all.iter().all(|it| it.holds < Holds::Possibly) {
+            all.iter_mut().filter(|it| it.holds == Holds::Passed).for_each(|it| it.holds = Holds::Possibly);
+        }
+        all
+    }
+}
+
+/// The references that a Secret's own metadata shows: its owner, and the controllers that find it by a convention.
+pub(crate) fn implied(secret: &Secret, table: &ReferenceTable) -> Vec<Match> {
+    // An owner that is only named by an annotation may be gone. A namespace that owns a Secret does not use it.
+    let has_reference = secret.metadata.owner_references.as_ref().is_some_and(|it| !it.is_empty());
+    let is_user = |it: &Owner| ![EXTERNAL_SECRETS.kind, NAMESPACES.kind].contains(&it.object.kind.as_str());
+    let owner = secret.owner().filter(|it| has_reference && is_user(it)).map(
+        |Owner { mut object, custom_api, .. }| {
+            object.kind.extend(custom_api.map(|(group, _)| format!(".{group}")));
+            object
+        },
+    );
+    let owner = owner.or_else(|| table.labelled_owner(secret));
+    let owner = owner.map(|object| Match {
+        object,
+        usage: "owns it".to_owned(),
+        confidence: Confidence::Certain,
+        holds: Holds::Nothing,
+    });
+    table.conventions(secret).into_iter().chain(owner).collect()
+}

@@ -1,0 +1,147 @@
+//! The values that a change has lost instead of replacing them. Pure.
+//!
+//! A script with an unset variable writes an empty value, and `vault kv put` drops the keys that it does not name.
+//! Every pod can be current with that, and a revocation would then close the way back.
+
+use std::collections::BTreeMap;
+
+use coffer_inventory::credentials::{self, Clue};
+use coffer_inventory::secret::Subject;
+use coffer_inventory::words::names_credential;
+use coffer_types::SecretBytes;
+use memchr::memmem;
+
+use super::copies::memory::{Memory, Versions};
+
+/// What shells, jq, JavaScript and Go's templates print for a value that is missing.
+const BLANKS: [&[u8]; 4] = [b"", b"null", b"undefined", b"<no value>"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    Emptied,
+    Removed,
+    /// A URL or a file lacks a credential.
+    Inner,
+    /// It has gained a line end or a blank, as from `echo`.
+    Padded,
+    /// It has gained quotes, as from `jq` without `-r`.
+    Quoted,
+}
+
+impl Loss {
+    pub(crate) fn describe(self, key: &str) -> String {
+        match self {
+            Self::Emptied => format!("the new value of key {key} is empty or a placeholder"),
+            Self::Removed => format!("key {key} was removed, and a workload would take it"),
+            Self::Padded => format!("the new value of key {key} has gained white space around it"),
+            Self::Quoted => format!("the new value of key {key} has gained quotes around it"),
+            Self::Inner => format!("the new value of key {key} has lost a credential"),
+        }
+    }
+}
+
+/// What the present version of `subject` lacks, by key. If a person `revokes` a value, that includes the empty
+/// credentials that can have had one.
+pub(crate) fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, Loss> {
+    let Some(Versions { present, earlier }) = memory.versions(subject, revokes) else {
+        return BTreeMap::new();
+    };
+    let filled = earlier.iter().flatten().filter(|(_, old)| !is_blank(old));
+    let seen = filled.filter_map(|(key, old)| match present.get(key) {
+        None => Some((key, Loss::Removed)),
+        Some(new) if is_blank(new) => Some((key, Loss::Emptied)),
+        Some(new) if new == old || !revokes => None,
+        Some(new) if is_padded(new) && !is_padded(old) => Some((key, Loss::Padded)),
+        Some(new) if is_quoted(new) && !is_quoted(old) => Some((key, Loss::Quoted)),
+        Some(new) => has_fewer(key, old, new).then_some((key, Loss::Inner)),
+    });
+    // One that was never updated may have replaced another.
+    let is_known = subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !subject.earlier.is_empty();
+    let presumed =
+        present.iter().filter(|_| revokes && !is_known).filter_map(|(key, value)| match is_blank(value) {
+            true => names_credential(key).then_some((key, Loss::Emptied)),
+            false => has_empty_login(value.expose()).then_some((key, Loss::Inner)),
+        });
+    presumed.chain(seen).map(|(key, loss)| (key.clone(), loss)).collect()
+}
+
+/// Whether it is one word with white space around it.
+fn is_padded(value: &SecretBytes) -> bool {
+    let word = value.expose().trim_ascii();
+    word.len() < value.len() && word.iter().all(u8::is_ascii_graphic)
+}
+
+fn is_quoted(value: &SecretBytes) -> bool {
+    matches!(value.expose().trim_ascii(), [b'"', .., b'"'] | [b'\'', .., b'\''])
+}
+
+/// Whether it stands for no value, or is a variable that nothing has expanded.
+pub(crate) fn is_blank(value: &SecretBytes) -> bool {
+    let is_name = |name: &[u8]| name.iter().all(|it| it.is_ascii_alphanumeric() || b"_. ".contains(it));
+    match value.expose().trim_ascii() {
+        [b'$', b'{', name @ .., b'}'] | [b'{', b'{', name @ .., b'}', b'}'] => is_name(name),
+        text => BLANKS.contains(&text),
+    }
+}
+
+/// Whether `new` has fewer credentials inside it. A user that has lost its password can look like a token.
+fn has_fewer(key: &str, old: &SecretBytes, new: &SecretBytes) -> bool {
+    let [old, new] = [old, new].map(|it| inner(key, it));
+    let certain = |all: &[Clue]| all.iter().filter(|it| **it != Clue::User).count();
+    new.len() < old.len() || certain(&new) < certain(&old)
+}
+
+/// A random password can look like a login by chance.
+fn inner(key: &str, value: &SecretBytes) -> Vec<Clue> {
+    if names_credential(key) && memmem::find(value.expose(), b"://").is_none() {
+        return Vec::new();
+    }
+    credentials::within(value.expose()).into_iter().filter(|(_, it)| !is_blank(it)).map(|it| it.0).collect()
+}
+
+/// Whether it has a URL with `USER:@`.
+pub(crate) fn has_empty_login(text: &[u8]) -> bool {
+    memmem::find_iter(text, b"://").any(|at| {
+        let mut authorities = text[at + 3..].split(|it| *it == b'/' || it.is_ascii_whitespace());
+        authorities.next().is_some_and(|it| memmem::find(it, b":@").is_some())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::absent_secret;
+    use coffer_inventory::secret::Secret;
+
+    #[test]
+    fn a_loss_outlasts_the_history_until_it_is_repaired() {
+        let url = Some("postgres://app:first-001@db/app");
+        for (key, old, new, expected) in [
+            ("a", Some("1"), Some("2"), None),
+            ("a", Some(""), None, None),
+            ("a", Some("1"), None, Some(Loss::Removed)),
+            ("a", Some("1"), Some("null\n"), Some(Loss::Emptied)),
+            ("a", Some("1"), Some("2\n"), Some(Loss::Padded)),
+            ("a", Some("1\n"), Some("2\n"), None),
+            ("a", Some("1"), Some("\"2\""), Some(Loss::Quoted)),
+            ("a", Some("'1'"), Some("'2'"), None),
+            ("token", None, Some(""), Some(Loss::Emptied)),
+            ("url", url, Some("postgres://app:second-002@db/app"), None),
+            ("url", url, Some("postgres://app@db/app"), Some(Loss::Inner)),
+            ("url", url, Some("postgres://service-account-01@db/app"), Some(Loss::Inner)),
+            ("url", Some("https://ghp_0123456789abcdef@h"), Some("https://@h"), Some(Loss::Inner)),
+            ("url", None, Some("postgres://app:@db/app"), Some(Loss::Inner)),
+            ("db-secret", url, Some("postgres://app:@db/app"), Some(Loss::Inner)),
+            ("password", Some("ab:cdefghij@kl"), Some("abcdefghijkl"), None),
+        ] {
+            let memory = Memory::default();
+            let attempt = |value: Option<&str>| {
+                let mut secret = Secret::default();
+                secret.data.extend(value.map(|it| (key.to_owned(), it.to_owned().into())));
+                find(&Subject { secret: Some(secret), ..absent_secret() }, &memory, true).remove(key)
+            };
+            assert_eq!([attempt(old), attempt(new)], [None, expected], "{key} {new:?}");
+            assert!(old.is_none() || attempt(old).is_none(), "{key} {new:?}");
+        }
+    }
+}

@@ -29,30 +29,33 @@ pub(super) async fn of(socket: &Path, mount_point: &Path) -> Visibility {
 
 async fn inspect(socket: &Path, mount_point: &Path) -> io::Result<Visibility> {
     let path = mount_point.canonicalize()?;
-    let Some(runtime_root) = root_of_listener(socket).await? else {
-        // The node or the runtime is in a container, so only propagation can carry a mount across.
+    let listener = tokio::net::UnixStream::connect(socket).await?.peer_cred()?;
+
+    // The kernel reports 0 for a process in another PID namespace.
+    let Some(pid) = listener.pid().filter(|pid| *pid != 0) else {
+        // The node is in a container, so only propagation can carry a mount to the runtime.
         if !MountTable::own()?.is_shared(path.parent().unwrap_or(&path)) {
             return Ok(Visibility::Hidden);
         }
         return Ok(Visibility::Unknown("the runtime is in another PID namespace".to_owned()));
     };
 
-    let own = DirectoryId::of(&path)?;
-    match DirectoryId::of(&runtime_root.join(path.strip_prefix("/").unwrap_or(&path))) {
-        Ok(seen) if seen == own => Ok(Visibility::Visible),
-        Ok(_) => Ok(Visibility::Hidden),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Visibility::Hidden),
-        Err(error) => Err(error),
-    }
+    let is_visible = process_sees(&Path::new("/proc").join(pid.to_string()), &path)?;
+    Ok(if is_visible { Visibility::Visible } else { Visibility::Hidden })
 }
 
-/// The root directory of the process that listens on `socket`; `None` if that is in another PID namespace.
-async fn root_of_listener(socket: &Path) -> io::Result<Option<PathBuf>> {
-    let listener = tokio::net::UnixStream::connect(socket).await?.peer_cred()?;
-    let Some(pid) = listener.pid().filter(|pid| *pid != 0) else { return Ok(None) };
+/// Whether the process that has this directory in `/proc` finds the node's mount at the canonical `path`.
+fn process_sees(process: &Path, path: &Path) -> io::Result<bool> {
+    let root = process.join("root");
+    if root.metadata().is_err() {
+        // Without CAP_SYS_PTRACE only the table is readable, which does not show whether another mount hides ours.
+        return Ok(MountTable::of(process)?.points_below(path).iter().any(|point| point == path));
+    }
 
-    let root = PathBuf::from(format!("/proc/{pid}/root"));
-    // This fails if the process has ended, as one does that leaves its socket to a daemon.
-    root.metadata()?;
-    Ok(Some(root))
+    let own = DirectoryId::of(path)?;
+    match DirectoryId::of(&root.join(path.strip_prefix("/").unwrap_or(path))) {
+        Ok(seen) => Ok(seen == own),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
 }

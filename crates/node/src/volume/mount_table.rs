@@ -17,7 +17,12 @@ struct Mount {
 impl MountTable {
     /// Reads the table of this process.
     pub(crate) fn own() -> io::Result<Self> {
-        Ok(Self::parse(&fs::read("/proc/self/mountinfo")?))
+        Self::of("/proc/self".as_ref())
+    }
+
+    /// Reads the table of the process that has this directory in `/proc`.
+    pub(crate) fn of(process: &Path) -> io::Result<Self> {
+        Ok(Self::parse(&fs::read(process.join("mountinfo"))?))
     }
 
     fn parse(table: &[u8]) -> Self {

@@ -588,6 +588,9 @@ class Mounts(Case):
 
         self.assertIn("No such file", pod.exec("cat /v/k"))
         self.is_traced("db", "file stale")
+        # It is stale also for a program that reads its files only at its start.
+        self.assertEqual(verdicts("db", "--files-read-once"), ["file stale"])
+        self.assertIn("Pod/app", output(COFFER, "restart", "secret/db", "--dry-run"))
 
         restart_container(pod)
         self.reads(pod, {"/v/k": 1})
@@ -597,16 +600,18 @@ class Mounts(Case):
         command = pathlib.Path(f"/proc/{pid('node')}/cmdline").read_text().split("\0")[:-1]
         unshare = ["unshare", "--mount", "--kill-child"]
         in_container = ["--pid", "--mount-proc"]
+        without_ptrace = ["setpriv", "--bounding-set=-sys_ptrace"]
+        hidden = [["--propagation=slave"], ["--propagation=slave", *without_ptrace], in_container]
         secret("db", k=f"{MARK}-1")
         with down("node"):
-            for flags in (["--propagation=slave"], ["--propagation=private", *in_container]):
+            for flags in hidden:
                 ended = subprocess.run(
                     [*unshare, *flags, *command], capture_output=True, text=True, timeout=30, check=False
                 )
                 self.assertEqual(ended.returncode, 1)
                 self.assertRegex(ended.stderr, "(?s)cannot see the node's mounts.*PrivateTmp")
 
-            for number, flags in enumerate([[], in_container]):
+            for number, flags in enumerate([[], without_ptrace, in_container]):
                 with subprocess.Popen([*unshare, "--propagation=unchanged", *flags, *command]) as node:
                     try:
                         pod = Pod(f"app{number}", container(mounts=["v:/v"]), volumes=[volume("db")])
@@ -704,6 +709,18 @@ class Mounts(Case):
         shared = Pod("shared", nested, container(mounts=["outer:/etc/app"], name="reader"), volumes=volumes)
         shared.shows("FailedMount", 'mount at /app/p in container "c" would hide', 'at /etc/app in container "reader"')
         self.is_traced("outer", "file current", "file missing")
+
+    def test_sub_paths_that_name_the_volume_or_its_version(self):
+        secret("db", k=f"{MARK}-1")
+        mounts = ["v:/whole:.", "v:/version:..data", "v:/file:..data/k", "memory:/memory"]
+        volumes = [volume("db"), {"name": "memory", "emptyDir": {"medium": "Memory"}}]
+        pod = Pod("app", container(mounts=mounts), volumes=volumes).reaches("Running")
+        self.assertEqual(pod.exec("stat -c %F /version/k; stat -c %a /memory"), "regular file\n1777\n")
+        self.is_traced("db", "file current", "subPath current", "subPath current")
+
+        rotate("db", k=f"{MARK}-2")
+        self.reads(pod, {"/whole/k": 2, "/version/k": 1, "/file": 1})
+        self.is_traced("db", "file current", "subPath stale", "subPath stale")
 
     def test_a_terminating_pod_keeps_the_files_of_an_optional_secret(self):
         secret("gone", k=f"{MARK}-1")

@@ -239,7 +239,9 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {
         let reported = pod.reported(usage);
+        let has_lost_mount = reported.is_some_and(|it| it.resource_version == report::UNKNOWN_VERSION);
         let fixed = self.is_fixed(pod, usage)
+            || has_lost_mount
             || (usage.kind == UseKind::File && self.frozen.contains(pod.node.as_str()));
         let consumer = Consumer {
             pod: pod.name.clone(),
@@ -311,7 +313,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             };
         };
         let reported =
-            pod.reported(usage).filter(|_| usage.kind != UseKind::File || !self.is_fixed(pod, usage));
+            pod.reported(usage).filter(|reported| self.report_decides(reported, pod, usage, secret));
         let finding = match reported {
             Some(reported) => self.by_report(reported, usage, secret),
             None => self.by_time(pod, usage, secret),
@@ -332,6 +334,18 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     fn predates_deletion(&self, pod: &Pod) -> bool {
         self.inventory.deletions.get(&self.key).is_some_and(|deleted| pod.created <= *deleted)
+    }
+
+    /// Whether the node's report, and not the container's start, shows which value a use holds.
+    fn report_decides(&self, reported: &report::Consumer, pod: &Pod, usage: &Use, secret: &Timeline) -> bool {
+        if usage.kind != UseKind::File || !self.is_fixed(pod, usage) {
+            return true;
+        }
+        // A current file says nothing about what a program read earlier, but a stale one is stale for every reader.
+        let is_running = matches!(pod.run(&usage.container), Some(Run::Running(_)));
+        is_running
+            && reported.state == ConsumerState::Stale
+            && self.by_report(reported, usage, secret).state == State::Stale
     }
 
     fn by_report(&self, reported: &report::Consumer, usage: &Use, secret: &Timeline) -> Finding {

@@ -264,3 +264,33 @@ fn only_a_stale_variable_dates_what_its_pod_has_read() {
         assert_eq!(starts::stale_reads(&[holder]), expected, "{kind} from {created}");
     }
 }
+
+/// Adds a report of Coffer's node with one entry about the Secret.
+fn with_report(mut pod: Json, mut entry: Json) -> Json {
+    entry["secret"] = "s".into();
+    pod["metadata"]["annotations"] = json!({report::ANNOTATION: json!({"consumers": [entry]}).to_string()});
+    pod["status"]["conditions"] = json!([{"type": report::CONDITION, "status": "True"}]);
+    pod
+}
+
+#[test]
+fn a_lost_mount_is_stale_although_the_container_started_after_the_last_change() {
+    let secret = [version(500, json!({"a": NEW}))];
+    let lost =
+        json!({"kind": "volume", "place": "v", "resourceVersion": report::UNKNOWN_VERSION, "state": "stale"});
+    for files_read_once in [false, true] {
+        let pod = with_report(pod("file", 600, 601), lost.clone());
+        assert_eq!(verdict_with(files_read_once, Inventory::default(), pod, &secret), "stale");
+    }
+}
+
+#[test]
+fn a_sub_path_of_a_dot_follows_changes_unless_the_node_reports_a_copy() {
+    let secret = [version(500, json!({"a": NEW}))];
+    let mut whole = pod("subPath", 100, 101);
+    whole["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = "./".into();
+    assert_eq!(verdict(whole.clone(), &secret), "presumed current");
+
+    let copy = json!({"kind": "subPath", "place": "c", "volume": "v", "subPath": "./", "resourceVersion": "90", "state": "stale"});
+    assert_eq!(verdict(with_report(whole, copy), &secret), "stale");
+}

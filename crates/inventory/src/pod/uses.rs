@@ -288,6 +288,11 @@ impl Use {
     }
 }
 
+/// Whether a `subPath` names the volume itself, as "" and "." do. Such a mount follows changes.
+pub(super) fn is_whole(sub_path: &str) -> bool {
+    sub_path.split('/').all(|part| matches!(part, "" | "."))
+}
+
 /// A relative path without empty components, dots and the volume's `..data` link.
 fn clean(path: &str) -> String {
     path.split('/').filter(|part| !matches!(*part, "" | "." | "..data")).collect::<Vec<_>>().join("/")
@@ -405,7 +410,7 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], u
             };
             let mount =
                 Mount { container: (*mounted.container).into(), path: clean(&mounted.mount_path).into() };
-            if mounted.sub_path.is_empty() {
+            if expression.is_none() && is_whole(&mounted.sub_path) {
                 mounts.push(mount);
                 let first =
                     if matches!(run, Some(Run::Initialized(_))) { &mut initialized } else { &mut whole };

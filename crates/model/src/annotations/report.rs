@@ -10,6 +10,9 @@ pub const ANNOTATION: &str = "node.coffer.dev/secrets";
 /// The type of the pod condition that reports the location of the volumes.
 pub const CONDITION: &str = "coffer.dev/SecretsMaterialized";
 
+/// The `resourceVersion` of a mount that the node can no longer update. Only a restart of the container replaces it.
+pub const UNKNOWN_VERSION: &str = "unknown";
+
 /// What one pod holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Report {

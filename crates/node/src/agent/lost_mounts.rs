@@ -9,12 +9,9 @@ use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 
 use super::materialised::Materialised;
 use crate::references::containers;
-use crate::report::{Consumer, ConsumerKind, ConsumerState};
+use crate::report::{Consumer, ConsumerKind, ConsumerState, UNKNOWN_VERSION};
 use crate::volume::directory::DirectoryId;
 use crate::volume::sub_path;
-
-/// The `resourceVersion` in the report of a lost mount.
-const UNKNOWN_VERSION: &str = "unknown";
 
 /// A container that has not exited, as the runtime shows it.
 #[derive(Clone, PartialEq, Eq)]

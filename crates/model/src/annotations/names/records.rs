@@ -302,6 +302,11 @@ pub(super) const COMPONENTS: &[Name] = &[
     label("node.coffer.dev/instance", "Sandbox or container in the runtime", "The node that manages it"),
     annotation("node.coffer.dev/image", "Container in the runtime", "The image as the pod's spec named it"),
     annotation(
+        "node.coffer.dev/volumes",
+        "Container in the runtime",
+        "The device and inode of each volume's directory when it was created",
+    ),
+    annotation(
         "node.coffer.dev/crashes",
         "Container in the runtime",
         "The number of short runs directly before it",

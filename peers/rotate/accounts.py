@@ -179,7 +179,40 @@ def killed(api: str, server: Server) -> None:
     print(f"{server.name}: kills: {kills}", flush=True)
 
 
+def unshared(api: str, server: Server) -> None:
+    """With `role` instead of `user`, a warning names each right that does not pass to the next login."""
+    with Team(api, server, "unshared") as team:
+        team.add_external_secret()
+        team.settle()
+        team.rotate("--wait")
+        login = team.settle()
+        assert "GeneratorWarning" not in str(team.send("GET", "Event"))
+
+        server.query("CREATE PROCEDURE tidy() SELECT 1", login)
+        server.query(f"CREATE DATABASE reports; GRANT SELECT ON reports.* TO {login['username']}")
+        team.rotate("--wait")
+        team.reports("to its successor: SELECT ON `reports`.*. To keep one account")
+        team.reports("a dump with --routines fails: tidy")
+        team.check_secrecy()
+
+
+def ed25519(api: str, server: Server) -> None:
+    """The administrator can be an account with MariaDB's ed25519."""
+    if server.name != "mariadb":
+        print(f"not applicable: accounts: {server.name}: ed25519", flush=True)
+        return
+    with Team(api, server, "ed25519") as team:
+        server.query(f"""INSTALL SONAME 'auth_ed25519';
+            CREATE USER curved IDENTIFIED VIA ed25519 USING PASSWORD('on a curve');
+            GRANT ALL ON *.* TO curved WITH GRANT OPTION""")
+        team.create("Secret", "curved", stringData={"username": "curved", "password": "on a curve"})
+        team.configure(adminSecretRef={"name": "curved"})
+        team.add_external_secret()
+        assert team.settle()["username"] == f"{team.role}_a"
+
+
 CASES = {it.__name__: it for it in [slots, leftover, undone_takeover, undone_start, deleted, contested, killed]}
+CASES |= {it.__name__: it for it in [unshared, ed25519]}
 
 
 def run(logs: Path) -> None:

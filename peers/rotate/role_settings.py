@@ -1,6 +1,7 @@
 """Cases of database_login.py in which a PostgreSQL login has to behave like the user that it replaces."""
 
 from databases import Server
+from processes import until
 from team import Team
 
 # Each parameter with a value that is hard to copy.
@@ -145,4 +146,27 @@ def corrected(api: str, server: Server) -> None:
         assert team.settle()["username"] == f"{team.role}_a"
 
 
-CASES = [settings, overrides, uncopied, corrected]
+def banned(api: str, server: Server) -> None:
+    """A name that is used again starts without the expiry or the limit that has ended its earlier use."""
+    with Team(api, server, "banned") as team:
+        team.add_external_secret()
+        retired = team.settle()
+        leaked = rotated(team)
+        server.query(f"ALTER ROLE {retired['username']} VALID UNTIL '2020-01-01' CONNECTION LIMIT 0")
+        team.rotate("--emergency")
+        assert team.settle()["username"] == retired["username"] and not server.accepts(leaked)
+
+
+def expelled(api: str, server: Server) -> None:
+    """A login that is removed from its role fails its periodic check, and the next one has the role's rights."""
+    with Team(api, server, "expelled", flags=["--login-check-interval=10s"]) as team:
+        team.add_external_secret()
+        login = team.settle()
+        server.query("CREATE TABLE orders (n int)", login)
+        server.query(f"REVOKE {team.role} FROM {login['username']} GRANTED BY manager")
+        assert server.attempt("SELECT * FROM orders", login).returncode != 0
+        until("the rejection", lambda: "no longer a member" in str(team.send("GET", "ExternalSecret", "db")))
+        assert server.query("SELECT count(*) FROM orders", rotated(team)) == ["0"]
+
+
+CASES = [settings, overrides, uncopied, corrected, banned, expelled]

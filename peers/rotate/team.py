@@ -9,6 +9,7 @@ import time
 import urllib.error
 import urllib.request
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -60,6 +61,7 @@ class Namespace(ExitStack, ABC):
         super().__init__()
         self.api, self.name, self.log = api, name, log
         self.starts = 0
+        self.flags: Sequence[str] = ()
         # None of these passwords may appear in these logs.
         self.passwords: set[str] = set()
         self.logs = [log]
@@ -74,7 +76,7 @@ class Namespace(ExitStack, ABC):
 
     def start_operator(self, **variables: str) -> None:
         flags = [f"--namespace={self.name}", f"--rotation-namespaces={self.name}", "--rotation-settling-time=1s"]
-        flags += ["--restart-probation=2s", "--metrics-addr=0", "--live-addr=0", "-vvv"]
+        flags += ["--restart-probation=2s", "--metrics-addr=0", "--live-addr=0", "-vvv", *self.flags]
         flags.append(f"--kubeconfig={roles.install('operator', self.name, roles.rotating(self.name))}")
         self.operator = start(self, self.log, COFFER, "operator", *flags, **variables)
         self.starts += 1
@@ -152,10 +154,11 @@ class Namespace(ExitStack, ABC):
 class Team(Namespace):
     """It has its own operator, database and DatabaseLogin."""
 
-    def __init__(self, api: str, server: Server, name: str, suffix: str = "") -> None:
-        """The names of its role and database end with `suffix`."""
+    def __init__(self, api: str, server: Server, name: str, suffix: str = "", flags: Sequence[str] = ()) -> None:
+        """The names of its role and database end with `suffix`. Its operator gets these further `flags`."""
         super().__init__(api, f"{server.name}-{name}", server.log.with_name(f"{server.name}-{name}.log"))
         self.server, self.role = server, f"{name}_db{suffix}"
+        self.flags = flags
         self.passwords.add(MANAGER["password"][-15:])
         self.logs.append(server.log)
         server.add_application(self.role, self.role)

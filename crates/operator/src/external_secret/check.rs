@@ -31,6 +31,18 @@ impl Controller {
         LoginContext::new(&self.shared, object)
     }
 
+    /// The context of the checks before a delivery, whose generators' warnings become events.
+    fn delivery_context<'a>(&'a self, object: &'a ExternalSecret) -> LoginContext<'a> {
+        let recorder = self.shared.recorder.clone();
+        let owner = object.reference();
+        let report =
+            move |warning: &str| recorder.record(&owner, Severity::Warning, "GeneratorWarning", warning);
+
+        let mut context = self.login_context(object);
+        context.provider = context.provider.with_warning_observer(report);
+        context
+    }
+
     /// Tries each of `changes`. Returns `None` if none has logged in, or one that a rotation revokes has no check.
     pub(super) async fn check_logins(
         &self,
@@ -41,8 +53,8 @@ impl Controller {
         let delay = delay_of(object, spec, &changes);
         let mut has_working_values = true;
         for Change { new, present, is_revocable, is_repair, .. } in changes {
-            let (context, is_annotated) =
-                (self.login_context(object), matches!(new, Ok(Probe::Annotated(_))));
+            let context = self.delivery_context(object);
+            let is_annotated = matches!(new, Ok(Probe::Annotated(_)));
             annotated += usize::from(is_annotated);
             let outcome = match &new {
                 Ok(probe) => probe.run(&context).await,

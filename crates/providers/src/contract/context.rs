@@ -141,6 +141,11 @@ impl ProviderContext {
         }
     }
 
+    /// Whether the caller shows warnings to a person. If not, looking for them is not worth a request.
+    pub(crate) fn observes_warnings(&self) -> bool {
+        self.0.warnings.is_some()
+    }
+
     /// Reports `cause` and returns `error`.
     pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
         self.0.causes.caused_by(cause, error)

@@ -184,6 +184,24 @@ impl Postgresql {
         }
     }
 
+    /// Removes what has ended an earlier use of the login's name, and would end this one too: a `VALID UNTIL`, and a
+    /// connection limit of 0.
+    async fn lift_earlier_bans(&mut self, username: &str) -> Result<()> {
+        let query = format!(
+            "SELECT isfinite(rolvaliduntil), rolconnlimit = 0 FROM pg_roles WHERE rolname = {}",
+            escape_literal(username)
+        );
+        let row = self.run(&query).await?;
+
+        // Each is changed only if it is set, because some clients cannot decode an infinite date.
+        for (is_set, remedy) in row.iter().zip(["VALID UNTIL 'infinity'", "CONNECTION LIMIT -1"]) {
+            if is_set == "t" {
+                self.run(&format!("ALTER ROLE {} {remedy}", escape_identifier(username))).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Warns about the ways in which the login does not act as its role.
     async fn differences(&mut self, Grant { username, role, .. }: &Grant<'_>) -> Result<Vec<String>> {
         // A session has the other attributes of the role that it acts as.
@@ -260,6 +278,31 @@ impl Connection for Postgresql {
             .ok_or_else(|| failure(&"the server did not count the sessions"))
     }
 
+    async fn require_membership(&mut self, role: &str) -> Result<()> {
+        let query = format!(
+            "{SEARCH_PATH}; SELECT pg_has_role(session_user, oid, 'MEMBER') FROM pg_roles WHERE rolname = {}",
+            escape_literal(role)
+        );
+        let rows = match self.send(&query).await? {
+            Ok(messages) => rows_of(&messages)?,
+            // The login itself has worked, and a server can hide its catalog from an application.
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => return Ok(()),
+            Err(error) => return Err(statement_error(error)),
+        };
+
+        if rows == [["f"]] {
+            return Err(ProviderError::Auth(format!(
+                "the login is no longer a member of the role {role:?}, so it has lost that role's rights"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Every login acts as the role, and [`copy`] reports the settings that differ.
+    async fn unshared_rights(&mut self, _: &str) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     async fn require_rights(&mut self, role: &str) -> Result<()> {
         let query = format!(
             "SELECT NOT current_setting('transaction_read_only')::bool AND (own.rolsuper OR own.rolcreaterole \
@@ -327,11 +370,12 @@ impl Connection for Postgresql {
             });
             let result = self.run(&format!("{verb} ROLE {login} LOGIN PASSWORD {secret}")).await;
             result.map_err(|error| failure(&error.to_string().replace(grant.password, "<password>")))?;
-            self.grant_role(&role, &login).await?;
-            self.keep_administering(&login).await?;
         }
 
-        // A repeated attempt copies again, because a setting may be what keeps the login from passing its check.
+        // A repeated attempt does all of this again, because any of it may be why the login has failed its check.
+        self.grant_role(&role, &login).await?;
+        self.keep_administering(&login).await?;
+        self.lift_earlier_bans(grant.username).await?;
         self.run(&format!("ALTER ROLE {login} SET role = {role}")).await?;
         let mut report = copy(self, grant).await?;
         report.warnings.extend(self.differences(grant).await?);

@@ -140,7 +140,19 @@ impl GeneratorBackend for DatabaseLogin {
     async fn try_login(spec: Spec, values: &SecretMap, context: &ProviderContext) -> Result<Option<Outcome>> {
         let credential =
             Credential::new(text(values, "username")?, text(values, "password")?.to_owned().into());
-        Ok(Some(spec.database(context).await?.try_login(&credential, context).await))
+        let database = spec.database(context).await?;
+
+        // After an edit of the generator, the present login can belong to another role.
+        let name = credential.username.strip_suffix(&spec.username_suffix).unwrap_or_default();
+        if spec.user.is_some() || !logins::is_login_of(&spec, name) {
+            return Ok(Some(database.try_login(&credential, context).await));
+        }
+
+        let check = async {
+            let mut server = database.connect(&credential, context).await?;
+            role::check_login(&mut *server, &spec, context).await
+        };
+        Ok(Some(Outcome::of(database.with_deadline(context, check).await)))
     }
 
     async fn count_sessions(spec: Spec, state: &Json, context: &ProviderContext) -> Result<Option<Sessions>> {

@@ -38,6 +38,23 @@ pub(super) async fn check_issue(
     free_name(server, spec, context).await.map(drop)
 }
 
+/// Fails if the login with which `server` is connected has lost its role, and warns about rights that only it has.
+pub(super) async fn check_login(
+    server: &mut dyn Connection,
+    spec: &Spec,
+    context: &ProviderContext,
+) -> Result<()> {
+    server.require_membership(&spec.role).await?;
+
+    if context.observes_warnings() {
+        // The login has worked, so a failure of this inspection must not withhold a rotation.
+        for warning in server.unshared_rights(&spec.prefix()).await.unwrap_or_default() {
+            context.warn(&warning);
+        }
+    }
+    Ok(())
+}
+
 /// Enables the login of `state`, and returns warnings.
 pub(super) async fn enable(
     mut server: Box<dyn Connection>,

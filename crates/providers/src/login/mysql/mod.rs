@@ -4,6 +4,7 @@
 //! So each statement runs in the database that it belongs to, and none assumes that an account exists or is absent.
 //! The exception is MySQL's definer of a view, for which no statement can create the account only where it is missing.
 
+mod unshared;
 mod user;
 
 use std::collections::BTreeMap;
@@ -119,6 +120,11 @@ fn code(error: &Error) -> Option<u16> {
 
 fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
+}
+
+/// The pattern that matches only the database `name` in a grant.
+fn grant_pattern(name: &str) -> String {
+    name.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
 }
 
 /// A literal that is the same under every `sql_mode`, and compares byte by byte.
@@ -270,6 +276,17 @@ impl Connection for Mysql {
         count.ok_or_else(|| failure(&"the server did not count the sessions"))
     }
 
+    /// A login has its own grant, without which it could not have selected its database.
+    async fn require_membership(&mut self, _: &str) -> Result<()> {
+        Ok(())
+    }
+
+    async fn unshared_rights(&mut self, prefix: &str) -> Result<Vec<String>> {
+        let grants = self.further_grants().await?;
+        let routines = self.unreadable_routines(prefix).await?;
+        Ok(grants.into_iter().chain(routines).collect())
+    }
+
     async fn require_rights(&mut self, _: &str) -> Result<()> {
         // An administrator may be able to write to a replica, but a login from there would not reach the primary.
         if self.number("SELECT @@read_only OR @@innodb_read_only").await? == Some(1) {
@@ -343,7 +360,7 @@ impl Connection for Mysql {
         // In a grant, the name of a database is a pattern, unless MySQL has partial revokes.
         let database = match !is_mariadb && self.number("SELECT @@partial_revokes").await? == Some(1) {
             true => self.database.clone(),
-            false => self.database.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%"),
+            false => grant_pattern(&self.database),
         };
         self.run(PLAIN_QUOTING).await?;
 

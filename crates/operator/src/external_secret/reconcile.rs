@@ -11,7 +11,7 @@ use serde_json::json;
 use super::controller::{Controller, FINALIZER};
 use crate::api::cascade::Propagation;
 use crate::api::denial;
-use crate::generated::Stored;
+use crate::generated::{Stored, writer};
 use crate::{cluster, credential};
 
 /// The pause of a deletion that waits for a watch.
@@ -101,9 +101,9 @@ impl Controller {
             return Ok(Outcome::Done);
         }
 
-        // Only this policy has anything to clean up. For the others, the finalizer shares a request with the
-        // source versions.
-        if deleting_spec(object).is_some() {
+        // The finalizer has to precede the first write if a deletion takes the target, or has to be noted in the
+        // record of generated values. Otherwise it shares a request with the source versions.
+        if deleting_spec(object).is_some() || object.spec.as_deref().is_ok_and(writer::generates) {
             let patched = self.patch_metadata(object, None).await;
             self.report_denial(object, patched).await?;
         }

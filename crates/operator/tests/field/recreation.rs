@@ -1,7 +1,11 @@
 //! A deletion can be half of an update, so a generated password outlives its ExternalSecret.
 
+use std::sync::Arc;
+
+use http::Method;
 use serde_json::{Value as Json, json};
 
+use crate::api::{Fault, Place};
 use crate::collector;
 use crate::target_world::{FAILED, SYNCED, apply, password, setting, state, yearly};
 use crate::world::{ES, SECRETS, World, seconds};
@@ -87,6 +91,31 @@ async fn a_hook_and_a_new_name_get_the_password_back() {
         assert!(returns(&hook(ordinary()), deletion, "es", &ordinary()).await);
         assert!(returns(&ordinary(), deletion, "es", &hook(ordinary())).await);
     }
+}
+
+#[tokio::test]
+async fn a_hook_that_is_deleted_before_it_is_first_ready_keeps_its_password() {
+    let world = setting();
+    world.api.put(ES, "ns", "es", hook(ordinary()));
+
+    // Once the Secret exists, no write to the ExternalSecret arrives before its deletion.
+    let api = world.api.clone();
+    let stall = move |method: &Method, place: &Place, _: &mut Json| {
+        let is_late = method != Method::GET && place.0 == ES && api.get(SECRETS, "ns", "t").is_some();
+        if is_late { Fault::Hang { applied: false } } else { Fault::None }
+    };
+    let client = world.api.intercepted_client("operator", Arc::new(stall));
+    world.start("operator", |config| config.client = client).await.kill().await;
+    let before = world.secret("t");
+    assert!(before.is_some());
+
+    world.api.delete_object(ES, "ns", "es");
+    let _operator = world.start("operator", |_| {}).await;
+    world.pass_collecting(seconds(5)).await;
+    assert!(world.secret("t").is_none());
+
+    apply(&world, "es", &hook(ordinary())).await;
+    assert!(world.secret("t") == before);
 }
 
 #[tokio::test]

@@ -275,6 +275,17 @@ pub(crate) fn fallback(record: &Rotation) -> Option<u64> {
     good.min_by_key(|number| (*number < record.verified, number.abs_diff(record.verified)))
 }
 
+/// Whether the credentials that have replaced those of `earlier` have passed a login check.
+///
+/// An edit of the template starts a generation that keeps its predecessor's credentials, so no check runs for it.
+pub(crate) fn has_checked_successor(record: &Rotation, earlier: &Generation) -> bool {
+    let Some(current) = record.current() else { return false };
+    let has_current_credentials = |it: &Generation| !it.states.is_empty() && it.states == current.states;
+
+    let was_checked_before = |it: &Generation| it.logged_in && !it.failed && has_current_credentials(it);
+    current.logged_in || !has_current_credentials(earlier) && record.previous().iter().any(was_checked_before)
+}
+
 /// Whether a generation has the credential of the GeneratorState `state`.
 pub(crate) fn is_listed(record: &Rotation, state: &String) -> bool {
     record.generations.iter().any(|it| it.states.contains(state))

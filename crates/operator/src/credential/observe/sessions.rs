@@ -6,7 +6,7 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 
 use super::login::{LoginContext, Setting};
 use crate::credential::ledger;
-use crate::credential::ledger::companion::Companion;
+use crate::credential::ledger::companion::{Companion, has_checked_successor};
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::stored::StoredState;
 
@@ -14,10 +14,11 @@ impl Owner<'_> {
     /// Describes the sessions that a kept generation has or may have.
     pub(crate) async fn open_sessions(&self, companion: &Companion) -> Result<Option<String>, ApiError> {
         // After a cut-over, the earlier credential has ended already.
-        let Some(current) = companion.record.current().filter(|it| it.logged_in && !it.cut_over) else {
+        let Some(current) = companion.record.current().filter(|it| !it.cut_over) else {
             return Ok(None);
         };
-        for earlier in companion.record.previous().iter().filter(|it| it.fate == Fate::Kept) {
+        let kept = companion.record.previous().iter().filter(|it| it.fate == Fate::Kept);
+        for earlier in kept.filter(|it| has_checked_successor(&companion.record, it)) {
             let number = earlier.number;
             let found =
                 self.sessions(companion, earlier, current).await?.into_iter().find_map(|it| match it {

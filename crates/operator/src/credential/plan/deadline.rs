@@ -7,6 +7,8 @@ use std::time::Duration;
 use coffer_model::annotations::rotation::{Fate, Generation, Rotation};
 use coffer_types::time::Timestamp;
 
+use crate::credential::ledger::companion::has_checked_successor;
+
 /// The seconds by which clocks may differ, and a kubelet's cache may lag.
 const MARGIN: i64 = 300;
 
@@ -66,8 +68,8 @@ pub(crate) fn apply_deadline(record: &mut Rotation, limit: Option<Duration>, now
 
 /// The kept generations with a credential, provided that their successor has logged in and no workload fails with it.
 fn retirable(record: &Rotation) -> impl Iterator<Item = &Generation> {
-    let has_worked = record.halt.is_empty() && record.current().is_some_and(|it| it.logged_in);
-    record.previous().iter().filter(move |it| has_worked && it.fate == Fate::Kept && !it.states.is_empty())
+    let kept = record.previous().iter().filter(|it| it.fate == Fate::Kept && !it.states.is_empty());
+    kept.filter(|it| record.halt.is_empty() && has_checked_successor(record, it))
 }
 
 /// When the target lost `generation`, or a later time.

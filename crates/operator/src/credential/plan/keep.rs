@@ -10,6 +10,7 @@ use coffer_resolver::spec::Spec;
 use coffer_types::time::Timestamp;
 
 use super::deadline;
+use crate::credential::ledger::companion::has_checked_successor;
 use crate::credential::ledger::owner::Policy;
 use crate::credential::ledger::record::Record;
 
@@ -26,8 +27,8 @@ pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Time
     };
 
     let last_leaked = record.previous().iter().rfind(|it| policy.has_leaked(it)).map(|it| it.number);
-    let is_untested = record.current().is_some_and(|it| !it.logged_in);
     let end = |generation: &Generation| {
+        let is_untested = !has_checked_successor(record, generation);
         let has_worked = (generation.logged_in || generation.inherits_check) && !generation.failed;
         let default = (is_untested && has_worked && !generation.states.is_empty()).then_some(DEFAULT);
         let time = record

@@ -1,7 +1,7 @@
 //! The login check, and rotations that need a person.
 
 use coffer_model::annotations::login::{CHECK, RESULT};
-use coffer_model::annotations::rotation::Stage;
+use coffer_model::annotations::rotation::{RETIRE_AFTER, Stage};
 use serde_json::{Value as Json, json};
 
 use super::outside::{LOGIN, SERVER, value};
@@ -147,6 +147,28 @@ async fn sessions_delay_a_revocation_for_five_minutes_at_most() {
         site.pass(time).await;
         assert_eq!(site.state(), (2, vec![2], Stage::Finished));
         assert_eq!(site.world.events(NAME).contains("continues, although"), 0 < left);
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_is_added_during_a_rotation_does_not_make_the_new_credential_untested() {
+    for has_deadline in [false, true] {
+        let mut site = Site::checking(rotated(leased("24h"))).await;
+        site.outside().copy = Some(value(1));
+        site.rotate_and_pass(100).await;
+
+        let template = json!({"mergePolicy": "Merge", "data": {"POOL_SIZE": "5"}});
+        site.world.api.edit(ES, "ns", NAME, |it| it["spec"]["target"]["template"] = template);
+        site.pass(100).await;
+        assert_eq!((site.record().current().unwrap().number, site.live()), (3, vec![1, 2]));
+
+        if has_deadline {
+            site.annotate(RETIRE_AFTER, "2m".into());
+        } else {
+            site.outside().copy = None;
+        }
+        site.pass(200).await;
+        assert_eq!(site.live(), [2], "with a deadline: {has_deadline}");
     }
 }
 

@@ -389,7 +389,7 @@ impl Refresh<'_> {
             memory.has_credentials |= product.credentials.as_ref().is_some_and(|it| it.expires().is_some());
         });
         let is_put_back = product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
-        if let Some(original) = stored.target.as_ref().filter(|_| run.has_original && !object.is_bound())
+        if let Some(original) = stored.target.as_ref().filter(|_| run.takes_over && !object.is_bound())
             && let Err(error) =
                 keep_original(shared, object, replaced_values(spec, original, &product)).boxed().await
         {

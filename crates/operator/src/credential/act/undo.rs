@@ -47,6 +47,10 @@ pub(crate) async fn keep_original(
     object: &ExternalSecret,
     values: SecretMap,
 ) -> Result<(), ApiError> {
+    if values.is_empty() {
+        return Ok(());
+    }
+
     let mut companion = Companion::default();
     let original = Delivered { values, states: Vec::new(), annotations: Default::default(), checked: None };
     companion.follow(original, shared.clock.now());

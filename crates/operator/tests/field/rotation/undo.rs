@@ -6,9 +6,9 @@ use coffer_operator::plan;
 use serde_json::{Value as Json, json};
 
 use super::outside::WRONG;
-use super::site::{COMPANION, NAME, Site, rotated};
+use super::site::{COMPANION, NAME, Site, leased, rotated};
 use super::{LONG, READY};
-use crate::world::{ES, SECRETS, external_secret};
+use crate::world::{ES, SECRETS, encode, external_secret};
 
 /// The store still has the value that is undone. No reconcile has seen the request yet.
 async fn undoing() -> Site {
@@ -22,6 +22,21 @@ async fn undoing() -> Site {
     site.rotate_and_pass(20).await;
     site.undo(1);
     site
+}
+
+#[tokio::test]
+async fn taking_over_a_hand_made_secret_is_a_rotation_that_can_be_undone() {
+    let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.deploy(2);
+    site.outside().copy = Some("by hand".to_owned());
+    site.start().await;
+    site.pass(100).await;
+    assert_eq!((site.record().current().unwrap().number, site.live()), (2, vec![1]));
+
+    site.undo(1);
+    site.pass(200).await;
+    assert_eq!((site.services.delivered().as_deref(), site.live()), (Some("by hand"), vec![]));
 }
 
 #[tokio::test]

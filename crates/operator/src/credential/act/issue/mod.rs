@@ -108,8 +108,8 @@ pub(crate) struct Run {
     pub(crate) reserved: Reserved,
     /// For the Secrets that it writes.
     pub(crate) labels: Labels,
-    /// Whether it has recorded a credential that the team has put into the target.
-    pub(crate) has_original: bool,
+    /// Whether a new credential goes into a target that exists, and that has none of Coffer's yet.
+    pub(crate) takes_over: bool,
     /// Whether a generator has failed only because an earlier rotation has yet to free a slot.
     pub(crate) awaits_rotation: bool,
     /// The keys whose values are credentials that get revoked.
@@ -138,7 +138,7 @@ impl Run {
             retirement: Retirement::ByAge,
             reserved: Reserved::default(),
             labels: Labels::new(),
-            has_original: false,
+            takes_over: false,
             awaits_rotation: false,
             former_places: Vec::new(),
             revocable: BTreeSet::new(),

@@ -27,6 +27,7 @@ impl Run {
         if Credentials::all(&target.metadata).any(|it| it.entries.contains_key(key)) {
             return Ok(());
         }
+        self.takes_over = true;
 
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         let Some(original) = by.generator().original(by.spec(), &target.data, &by.context(&context)).await?
@@ -37,7 +38,6 @@ impl Run {
         let mut issued = self.describe(by, key, (original.into(), since), &recording);
         issued.state = issued.state.map(|it| ledger::edited(it, &[Edit::Confirm, Edit::Original]));
         self.record(&mut issued).await?;
-        self.has_original = true;
         Ok(())
     }
 }

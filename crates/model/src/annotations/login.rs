@@ -8,6 +8,12 @@ use super::HASH_ANNOTATION;
 pub const CHECK: &str = "coffer.dev/check-login";
 /// On an ExternalSecret: a longer time between its periodic checks and surveys than the operator's, such as `6h`.
 pub const CHECK_INTERVAL: &str = "coffer.dev/check-interval";
+/// On an ExternalSecret: the workloads, as `KIND/NAME` with commas between them, that may read its password without its
+/// user name, because the name reaches them in another way.
+pub const PASSWORD_ONLY_CONSUMERS: &str = "coffer.dev/password-only-consumers";
+/// On a workload: the Secrets, with commas between them, that it reads without needing their new values. A database
+/// that a chart bundles with its application does so.
+pub const IGNORED_SECRETS: &str = "coffer.dev/ignored-secrets";
 /// On a target: a [`Checked`] and the [`HASH_ANNOTATION`] of the values that it is about.
 pub const RESULT: &str = "coffer.dev/login-checked";
 /// The reason of the Ready condition while a credential that has logged in waits for its `deliveryDelay`.
@@ -18,6 +24,11 @@ pub const REJECTED: &str = "LoginRejected";
 pub const EXPIRED: &str = "CredentialExpired";
 /// That reason while a refresh waits for a rotation.
 pub const WAITING: &str = "RefreshWaiting";
+
+/// Whether a workload with these annotations names `secret` in [`IGNORED_SECRETS`].
+pub fn ignores_secret(annotations: &crate::Labels, secret: &str) -> bool {
+    annotations.get(IGNORED_SECRETS).is_some_and(|list| list.split(',').any(|it| it.trim() == secret))
+}
 
 /// What the server said just before the target got its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

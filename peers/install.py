@@ -445,7 +445,9 @@ def install_postgres() -> None:
 
 def install_mariadb() -> None:
     """Unpacks Debian's MariaDB. `mariadbd` is its server, and `mariadb` its client."""
-    packages, folder = ["mariadb-server-core", "mariadb-client-core", "libmariadb3"], CACHE / "deb" / "mariadb"
+    # The package mariadb-server has the plugins, such as that for ed25519.
+    packages = ["mariadb-server-core", "mariadb-server", "mariadb-client-core", "libmariadb3"]
+    folder = CACHE / "deb" / "mariadb"
     if stamped("mariadb", " ".join(packages), BIN / "mariadb"):
         return
     libraries = unpack_with_dependencies(folder, packages, r"lib(?!.*perl)")

@@ -154,7 +154,7 @@ async fn sessions_delay_a_revocation_for_five_minutes_at_most() {
 async fn a_key_that_is_added_during_a_rotation_does_not_make_the_new_credential_untested() {
     for has_deadline in [false, true] {
         let mut site = Site::checking(rotated(leased("24h"))).await;
-        site.outside().copy = Some(value(1));
+        site.pin(true);
         site.rotate_and_pass(100).await;
 
         let template = json!({"mergePolicy": "Merge", "data": {"POOL_SIZE": "5"}});
@@ -165,7 +165,7 @@ async fn a_key_that_is_added_during_a_rotation_does_not_make_the_new_credential_
         if has_deadline {
             site.annotate(RETIRE_AFTER, "2m".into());
         } else {
-            site.outside().copy = None;
+            site.pin(false);
         }
         site.pass(200).await;
         assert_eq!(site.live(), [2], "with a deadline: {has_deadline}");

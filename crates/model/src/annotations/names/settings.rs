@@ -1,7 +1,7 @@
 //! The rows of the names that people and commands set.
 
 use super::{Form, Kind, Name, Writer, values};
-use crate::annotations::login::{CHECK, CHECK_INTERVAL};
+use crate::annotations::login::{CHECK, CHECK_INTERVAL, IGNORED_SECRETS, PASSWORD_ONLY_CONSUMERS};
 use crate::annotations::rotation::{
     FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, UNDO,
 };
@@ -102,6 +102,14 @@ pub(super) const SETTINGS: &[Name] = &[
         ..SETTING
     },
     Name {
+        name: PASSWORD_ONLY_CONSUMERS,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::WORKLOADS),
+        location: "ExternalSecret",
+        description: "These workloads may read the password without the user name or key ID, because that reaches them in another way.",
+        ..SETTING
+    },
+    Name {
         name: "coffer.dev/acknowledged-holders",
         kinds: &[Kind::Secret],
         syntax: Some(&values::HOLDERS),
@@ -147,6 +155,14 @@ pub(super) const SETTINGS: &[Name] = &[
         syntax: Some(&values::SWITCH),
         location: "Workload",
         description: "A restart does not check that the cluster would admit a new pod.",
+        ..SETTING
+    },
+    Name {
+        name: IGNORED_SECRETS,
+        kinds: &[Kind::Workload],
+        syntax: Some(&values::SECRETS),
+        location: "Workload",
+        description: "It reads these Secrets without needing their new values, as a database does that a chart bundles with its application.",
         ..SETTING
     },
     Name {

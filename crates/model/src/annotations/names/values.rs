@@ -51,6 +51,11 @@ pub(super) const WINDOW: Syntax =
 pub(super) const HOLDERS: Syntax = lenient("a list of [NAMESPACE:]KIND/NAME, separated by commas", |text| {
     text.split(',').all(|item| item.trim().is_empty() || acknowledged_holder(item).is_some())
 });
+pub(super) const WORKLOADS: Syntax = lenient("a list of KIND/NAME, separated by commas", |text| {
+    text.split(',').all(|item| item.trim().is_empty() || item.contains('/'))
+});
+pub(super) const SECRETS: Syntax =
+    lenient("a list of names, separated by commas", |text| !text.contains(['/', ':', ';']));
 pub(super) const UID: Syntax = lenient("the UID of the ExternalSecret", |text| text.contains('-'));
 /// Only the operator knows the protocols of a login check, so its validator adds the parser.
 pub(super) const LOGIN: Syntax = strict("a URL and options", |_| true);

@@ -202,7 +202,7 @@ def ed25519(api: str, server: Server) -> None:
         print(f"not applicable: accounts: {server.name}: ed25519", flush=True)
         return
     with Team(api, server, "ed25519") as team:
-        server.query(f"""INSTALL SONAME 'auth_ed25519';
+        server.query("""INSTALL SONAME 'auth_ed25519';
             CREATE USER curved IDENTIFIED VIA ed25519 USING PASSWORD('on a curve');
             GRANT ALL ON *.* TO curved WITH GRANT OPTION""")
         team.create("Secret", "curved", stringData={"username": "curved", "password": "on a curve"})

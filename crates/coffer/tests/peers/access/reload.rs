@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use coffer_sim::mocks::{Fault, Response};
+use coffer_sim::mocks::{Fault, MockServer, Request, Response};
 use coffer_sim::peers::{Pki, until};
 use serde_json::{Value, json};
 
@@ -153,6 +153,36 @@ fn the_token_file_and_the_ca_of_an_issuer_are_reloaded() {
     files.write("oidc-ca-file", issuer.0.ca_pem());
     until("both files", || (accepted() == [true, true]).then_some(()));
     until("the revocation", || (server.user("ann").whoami() == 401).then_some(()));
+}
+
+#[test]
+fn the_ca_of_kubelets_is_reloaded() {
+    let files = Files::new();
+    let kubelet = MockServer::https(|_: &Request| Some(Response::json(200, &json!({"log": "line"}))));
+    let pki = Pki::create(&files.0.path().join("kubelets"));
+    let flags = [
+        files.flag("kubelet-client-certificate", read(&pki, "admin.crt")),
+        files.flag("kubelet-client-key", read(&pki, "admin.key")),
+        files.flag("kubelet-certificate-authority", read(&pki, "ca.crt")),
+    ];
+    let server = Server::start(Side::Coffer, &files, &flags);
+    let admin = server.user("admin");
+
+    let (host, port) = kubelet.url().trim_start_matches("https://").split_once(':').expect("a port");
+    let status = json!({
+        "addresses": [{"type": "InternalIP", "address": host}],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": port.parse::<u16>().expect("a number")}},
+    });
+    admin.create("/api/v1/nodes", &json!({"metadata": {"name": "n1"}, "status": status}));
+    admin.wait_for("/api/v1/namespaces/default/serviceaccounts/default", 200);
+    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "app"}]});
+    admin.create("/api/v1/namespaces/default/pods", &json!({"metadata": {"name": "p"}, "spec": spec}));
+
+    let log = || admin.get("/api/v1/namespaces/default/pods/p/log");
+    let (code, error) = log();
+    assert!(code == 500 && error.to_string().contains("certificate"), "{error}");
+    files.write("kubelet-certificate-authority", kubelet.ca_pem());
+    assert_eq!(log(), (200, json!({"log": "line"})));
 }
 
 fn deciding_file(client: &Client) -> usize {

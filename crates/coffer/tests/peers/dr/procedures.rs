@@ -1,9 +1,10 @@
 //! The guards of `coffer sync pair` and `failover`. Most are checked on the sites of the runbook's test.
 
-use std::io::Write as _;
-
-use coffer_sim::peers::{Etcd, Process};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_sim::peers::{Etcd, Process, until};
 use serde_json::Value;
+use tempfile::{NamedTempFile, TempDir};
 
 use super::runbook::{Runbook, section};
 use super::site::Site;
@@ -101,19 +102,85 @@ pub(super) fn lose_the_active(book: &mut Runbook) {
     book.swap_roles();
 }
 
+/// The KMS plugin of one site, with a file of keys.
+struct Plugin {
+    _process: Process,
+    keys: NamedTempFile,
+    endpoint: String,
+    _home: TempDir,
+}
+
+impl Plugin {
+    fn start() -> Self {
+        let home = tempfile::tempdir().expect("a directory");
+        let keys = NamedTempFile::new().expect("a private file");
+        write_keys(&keys, &["one"]);
+        let socket = home.path().join("kms.sock");
+        let endpoint = format!("unix://{}", socket.display());
+
+        let mut command = quiet();
+        command.args(["kms-plugin", "--listen", &endpoint, "--key-file"]).arg(keys.path());
+        let mut process = Process::start("kms", &mut command, home.path());
+        process.wait_until(|| socket.exists());
+        Self { _process: process, keys, endpoint, _home: home }
+    }
+
+    fn site(&self) -> Site {
+        let provider = format!("kms: {{apiVersion: v2, name: shared, endpoint: '{}'}}", self.endpoint);
+        Site::with_provider(Etcd::start(), &provider)
+    }
+}
+
+/// Each key consists of the first letter of its name.
+fn write_keys(file: &NamedTempFile, names: &[&str]) {
+    let line = |name: &&str| format!("{name}: {}\n", STANDARD.encode([name.as_bytes()[0]; 32]));
+    std::fs::write(file, String::from_iter(names.iter().map(line))).expect("written");
+}
+
+#[test]
+fn a_standby_that_missed_a_rotation_of_the_kms_is_not_promoted() {
+    const CAUSE: &str = "cannot read the Secret default/late";
+    let plugins = [Plugin::start(), Plugin::start()];
+    let book = &mut Runbook::on(plugins[0].site(), plugins[1].site());
+    book.ok("kubectl --kubeconfig $ACTIVE create secret generic early");
+    book.ok(&command("Sites that share a KMS"));
+
+    write_keys(&plugins[0].keys, &["two", "one"]);
+    let mut attempt = 0;
+    until("a Secret under the new key on the Standby", || {
+        attempt += 1;
+        book.active.kubectl.apply(&format!(
+            "{{apiVersion: v1, kind: Secret, metadata: {{name: late}}, stringData: {{attempt: '{attempt}'}}}}"
+        ));
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        String::from_utf8_lossy(&book.standby.etcd.value("/registry/secrets/default/late")).find("two.")
+    });
+
+    let failover = command("Fail over") + " --assume-same-keys";
+    // The runbook gives `sync check` the replicator's role, unless the command is spelled otherwise.
+    let (restricted, as_admin) =
+        ("coffer sync check $SITES --assume-same-keys", "coffer sync 'check' $SITES --assume-same-keys");
+    let lost = command("If the Active is lost") + " --force --dry-run";
+    assert_no_change(
+        book,
+        &[
+            (&failover, 1, CAUSE),
+            (as_admin, 1, CAUSE),
+            (restricted, 0, "was not checked"),
+            (&lost, 0, "does not list its Secrets"),
+        ],
+    );
+
+    write_keys(&plugins[1].keys, &["two", "one"]);
+    until("the Standby's new key", || (book.run(as_admin).0 == 0).then_some(()));
+    book.ok(&failover);
+    book.ok("kubectl --kubeconfig $STANDBY get secrets/late");
+}
+
 #[test]
 fn sites_that_share_a_kms_are_paired_and_fail_over() {
-    let home = tempfile::tempdir().expect("a directory");
-    let mut key = tempfile::NamedTempFile::new().expect("a private file");
-    writeln!(key, "one: {}QUE=", "QUFB".repeat(10)).expect("written");
-    let socket = home.path().join("kms.sock");
-    let (endpoint, mut kms) = (format!("unix://{}", socket.display()), quiet());
-    kms.args(["kms-plugin", "--listen", &endpoint, "--key-file"]).arg(key.path());
-    let mut plugin = Process::start("kms", &mut kms, home.path());
-    plugin.wait_until(|| socket.exists());
-    let provider = format!("kms: {{apiVersion: v2, name: shared, endpoint: '{endpoint}'}}");
-    let site = || Site::with_provider(Etcd::start(), &provider);
-    let book = &mut Runbook::on(site(), site());
+    let plugin = Plugin::start();
+    let book = &mut Runbook::on(plugin.site(), plugin.site());
     book.ok("kubectl --kubeconfig $ACTIVE create secret generic db --from-literal=a=b");
     let (derived, pair) = (command("Pair"), command("Sites that share a KMS"));
     assert_no_change(

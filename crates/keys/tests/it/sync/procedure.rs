@@ -193,7 +193,12 @@ async fn printed_commands_keep_the_flags_of_the_services() {
     let status = json!({"missingNodes": ["b1 (127.0.0.1:6443)"]});
     apis[1].put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {}, "status": status}));
     let steps = format!("{:?}", pairing(&pair, &apis, true).await);
-    assert!(steps.contains("--node-name b1 --config"), "{steps}");
+    assert!(steps.contains("--node-name b1 --config FILE\""), "{steps}");
+
+    let status = json!({"missingNodes": ["b1", "b2"]});
+    apis[1].put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {}, "status": status}));
+    let steps = format!("{:?}", pairing(&pair, &apis, true).await);
+    assert!(steps.contains("--node-name b2 --config FILE --apiserver-url URL"), "{steps}");
 
     let (clock, mut notes) = (Arc::new(SystemClock::new()), Vec::new());
     let failover = Failover::unplanned(apis.each_ref().map(Objects::site), clock.clone(), true).await;

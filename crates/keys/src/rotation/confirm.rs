@@ -1,9 +1,11 @@
 //! Checks a stored status against the API server, because a restored etcd brings back the status of its time.
 
 use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, NAMESPACES, SECRETS, SERVICE_ACCOUNTS};
+use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Timestamp;
 
 use super::agent::Metrics;
+use super::deadline::{KEY_LIST, MISSED, within};
 use super::kinds::{get_request, list};
 use super::status::Condition;
 
@@ -56,7 +58,7 @@ pub(super) async fn doubt(
 
 /// For a cluster without rotation: the failure that a restore to before `keys init` causes, and its remedy.
 pub async fn orphaned_file(api: &Api) -> Option<(String, String)> {
-    let (_, failure) = failing_list(api).await.filter(|(code, _)| matches!(code, 429 | 500))?;
+    let (_, failure) = failing_list(api).await.filter(|(code, _)| matches!(*code, 429 | 500 | MISSED))?;
     let remedy = format!(
         "if etcd was restored to before coffer keys init, delete nothing: run that command again, which brings \
          the old keys back, or {RECOVER}"
@@ -69,7 +71,8 @@ pub async fn orphaned_file(api: &Api) -> Option<(String, String)> {
 /// The lists return no object, and may be forbidden.
 async fn failing_list(api: &Api) -> Option<(u16, String)> {
     for resource in [SECRETS, CONFIG_MAPS, SERVICE_ACCOUNTS, NAMESPACES] {
-        if let Err(error) = list(api, &resource, "coffer.dev/matches-nothing").await
+        let nothing = list(api, &resource, "coffer.dev/matches-nothing");
+        if let Err(error) = within(&SystemClock::new(), KEY_LIST, nothing).await
             && error.code != 403
         {
             return Some((error.code, format!("the API server cannot list {}s: {error}", resource.kind)));

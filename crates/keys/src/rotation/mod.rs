@@ -8,6 +8,7 @@ pub mod agent;
 mod changes;
 mod confirm;
 pub mod control;
+mod deadline;
 pub mod doctor;
 mod effects;
 pub mod export;

@@ -8,7 +8,7 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{KeyId, Rule};
-use super::machine::State;
+use super::machine::{Problem, State};
 use super::report::{Key, Phase};
 use crate::migrate::Progress;
 use crate::sync::pair::Keyring;
@@ -52,6 +52,11 @@ pub(super) struct Status {
 }
 
 impl Status {
+    /// The problem of a migration that is being retried. An earlier release leaves the field behind on success.
+    pub(super) fn migration_failure(&self) -> Option<&MigrationFailure> {
+        self.migration.as_ref().filter(|migration| migration.state == "Failed")?.failure.as_ref()
+    }
+
     /// The starts of the server processes that this status describes, if its manager records them.
     pub(super) fn servers(&self) -> Option<&[i64]> {
         self.server_starts_at.filter(|at| Some(*at) == self.observed_at).map(|_| &self.server_starts[..])
@@ -80,6 +85,36 @@ pub(super) struct Migration {
     pub(super) total: u64,
     pub(super) failed: usize,
     pub(super) checkpoint: Option<Progress>,
+    /// The problem of the last complete pass. It stays during each retry, until a pass succeeds.
+    pub(super) failure: Option<MigrationFailure>,
+}
+
+/// The reason and the message of a failed pass.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MigrationFailure {
+    pub(super) reason: String,
+    pub(super) message: String,
+}
+
+impl Migration {
+    pub(super) fn succeed(&mut self, now: Timestamp) {
+        "Success".clone_into(&mut self.state);
+        self.complete_timestamp = Some(now);
+        self.failure = None;
+    }
+
+    /// Records the problem that blocks the manager, if it is the result of a pass.
+    pub(super) fn record(&mut self, problem: &Problem) {
+        if !matches!(problem.reason, "MigrationFailed" | "MigrationIncomplete") {
+            return;
+        }
+
+        "Failed".clone_into(&mut self.state);
+        self.message.clone_from(&problem.message);
+        self.failure =
+            Some(MigrationFailure { reason: problem.reason.to_owned(), message: problem.message.clone() });
+    }
 }
 
 /// One aspect of the manager's health. `True` is always the healthy status.

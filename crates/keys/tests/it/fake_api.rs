@@ -16,6 +16,10 @@ pub(crate) const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 pub(crate) struct FakeApi {
     /// By path, with or without a query. A number is the status of an error, a string is plain text, and no entry is a 404.
     pub(crate) pages: BTreeMap<String, Json>,
+    /// A path whose requests never end, as when the client keeps repeating a throttled request.
+    pub(crate) throttled: Option<&'static str>,
+    /// Notified when such a request arrives.
+    pub(crate) stalled: Arc<tokio::sync::Notify>,
     /// The statuses of the next patches, the last one first.
     pub(crate) patch_errors: Arc<Mutex<Vec<u16>>>,
     /// The path and body of each POST, PATCH, PUT and DELETE.
@@ -38,6 +42,11 @@ impl FakeApi {
 
     async fn respond(&self, request: http::Request<Body>) -> http::Response<Body> {
         let (head, body) = request.into_parts();
+        if self.throttled == Some(head.uri.path()) {
+            self.stalled.notify_one();
+            std::future::pending::<()>().await;
+        }
+
         let page = self.pages.get(&head.uri.to_string()).or(self.pages.get(head.uri.path()));
         let mut page = page.filter(|page| !page.is_null()).cloned();
         if head.method != "GET" {

@@ -253,6 +253,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No key manager leads, so no key is rotated.
+      - alert: CofferKeyManagerSilent
+        expr: time() - max(coffer_keys_status_timestamp_seconds{job="coffer-key-manager-metrics"}) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The leading key manager has not written its status for ten minutes. Its log has the cause.
+      - alert: CofferKeyOverdue
+        expr: time() - max(coffer_keys_rotation_due_timestamp_seconds{job="coffer-key-manager-metrics"}) > 3600
+        labels: {severity: warning}
+        annotations:
+          summary: The encryption key should have been replaced more than an hour ago. Run coffer keys status.
       - alert: CofferKeyRotationProblem
         expr: min by (type, reason) (coffer_keys_condition{job="coffer-key-manager-metrics"}) == 0
         for: 15m

@@ -161,13 +161,17 @@ impl<'a> Cluster<'a> {
                 .deterministic
                 .as_ref()
                 .is_some_and(|pairing| pairing.activation_policy == "ready-approval");
-        let mut failing = report.conditions.iter().filter(|condition| condition.status == "False");
+        // A migration counts as failed during its retry, whose result is worth waiting for.
+        let is_retried = |reason: &str| report.phase == Phase::Migrating && reason.starts_with("Migration");
+        let mut failing = (report.conditions.iter())
+            .filter(|condition| condition.status == "False" && !is_retried(&condition.reason));
         let condition = failing.find(|condition| {
             // A server that lacks a key is repaired by its next reload, which can take a minute.
             (matches!(condition.kind.as_str(), "Reconciled" | "Deployed")
                 && condition.reason != "ServerLacksKey")
                 || (condition.kind == "Audited" && condition.reason.starts_with("Key"))
                 || (awaits_standby && condition.reason.ends_with("Mismatch"))
+                || (awaits_standby && condition.reason == "StandbyNotReady")
         })?;
         let failure = Failure::problem(format!("{}: {}", condition.reason, condition.message));
         Some((failure.next("the manager continues once this is fixed"), PROBLEM_TIMEOUT))
@@ -223,7 +227,9 @@ impl Narrator {
             say(&line);
             self.line = line;
         }
-        if report.phase == Phase::Migrating && report.migration.state == "Processing" {
+        if report.phase == Phase::Migrating
+            && matches!(report.migration.state.as_str(), "Processing" | "Failed")
+        {
             self.bar
                 .get_or_insert_with(|| Progress::items("rewriting"))
                 .show(report.migration.done, report.migration.total);

@@ -98,6 +98,31 @@ tests:
           - {labels: '{alertname="CofferRestartHalted"}', value: 1}
           - {labels: '{alertname="CofferRestartWatchFailing", resource="secrets"}', value: 1}
 
+  # The key is due after 10 minutes and replaced after 80. The manager writes no status from minute 20 to minute 40.
+  - name: an overdue key, a blocked migration and a silent key manager each alert, until they are resolved
+    interval: 1m
+    input_series:
+      - {series: 'coffer_keys_revision{job="coffer-key-manager-metrics"}', values: 1x80 2x10}
+      - {series: 'coffer_keys_rotation_due_timestamp_seconds{job="coffer-key-manager-metrics"}', values: 600x80 609600x10}
+      - {series: 'coffer_keys_status_timestamp_seconds{job="coffer-key-manager-metrics"}', values: 0+60x20 1200x18 2400+60x50}
+      - {series: 'coffer_keys_condition{job="coffer-key-manager-metrics", type="Reconciled", reason="MigrationFailed"}', values: _x40 0x20 stale}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname=~"CofferKey.*", alertstate="firing"}', eval_time: 29m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertname=~"CofferKey.*", alertstate="firing"})
+        eval_time: 32m
+        exp_samples:
+          - {labels: '{alertname="CofferKeyManagerSilent"}', value: 1}
+      - expr: count by (alertname, reason) (ALERTS{alertname=~"CofferKey.*", alertstate="firing"})
+        eval_time: 56m
+        exp_samples:
+          - {labels: '{alertname="CofferKeyRotationProblem", reason="MigrationFailed"}', value: 1}
+      - {expr: 'ALERTS{alertname=~"CofferKey.*", alertstate="firing"}', eval_time: 69m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertname=~"CofferKey.*", alertstate="firing"})
+        eval_time: 72m
+        exp_samples:
+          - {labels: '{alertname="CofferKeyOverdue"}', value: 1}
+      - {expr: 'ALERTS{alertname=~"CofferKey.*", alertstate="firing"}', eval_time: 82m, exp_samples: []}
+
   - name: a blocked restart alerts, but neither a waiting one nor a halt that ends by itself
     interval: 1m
     input_series:

@@ -32,6 +32,16 @@ fn a_blocked_migration_names_its_objects_and_the_advised_command_shows_why() {
             assert!(shown.contains(part), "{shown}");
         }
     }
+
+    // The failure stays in the status while a slow retry runs.
+    cluster.condition("MigrationFailed");
+    for index in 0..20 {
+        cluster.create(CONFIG_MAPS, &format!("filler-{index}"));
+    }
+    cluster.keys("init --rate=1", 0);
+    let retrying = cluster.status("a retry", |status| status["migration"]["checkpoint"].is_object());
+    assert_eq!(retrying["migration"]["state"], "Failed");
+    assert!(cluster.keys("status", 1).contains("MigrationFailed"));
 }
 
 #[test]

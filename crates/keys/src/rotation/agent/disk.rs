@@ -117,8 +117,12 @@ impl NodeFile {
 
     fn replace(&self, path: &Path, content: &SecretBytes) -> io::Result<()> {
         let temporary = sibling(path, "coffer.tmp");
-        // A crash can leave one behind. If it cannot be removed, the next call reports that.
-        let _ = std::fs::remove_file(&temporary);
+        // A crash or a failing disk can leave one behind.
+        match std::fs::remove_file(&temporary) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+
         let file = create_private(&temporary, content)?;
         access::copy(&self.metadata, Some(path).filter(|it| *it == self.path), &file)?;
         file.sync_all()?;

@@ -30,6 +30,7 @@ pub use crate::key_file::disk::read_bounded;
 
 use super::Error;
 use super::changes::Changes;
+use super::deadline::{KEY_LIST, MISSED, REQUESTS, within};
 use super::export::Recipients;
 use super::kinds::{Config, get_request};
 use super::manager::Readiness;
@@ -40,8 +41,6 @@ use super::status::{DeployState, HEARTBEAT, is_recent};
 const FIRST_CHECK: Duration = Duration::from_millis(20);
 /// kube-apiserver reads its file once a minute. One that publishes no hash may have had the content all along.
 const PAD_AFTER: Duration = Duration::from_secs(90);
-/// A server that hangs must not keep its agent from reporting.
-const SCRAPE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An agent's settings.
 pub struct Agent {
@@ -106,7 +105,7 @@ impl Agent {
 
     /// Returns whether the server has loaded the plan.
     async fn reconcile(&self, memory: &mut Memory) -> Result<bool, Error> {
-        let config = Config::get(&self.api).await?;
+        let config = within(&*self.clock, REQUESTS, Config::get(&self.api)).await?;
         let orders = self.orders(&config);
         let due = !is_recent(orders.stored.observed_at, self.clock.now(), HEARTBEAT);
         let mut report = memory.report.take().unwrap_or_else(|| orders.stored.clone().resumed());
@@ -124,7 +123,8 @@ impl Agent {
                 tracing::warn!(state = ?report.state, "{}", report.message);
             }
             report.stamp(self.clock.now());
-            config.patch_status(&self.api, json!({"deployStatus": {&self.node: report}})).await?;
+            let patch = json!({"deployStatus": {&self.node: report}});
+            within(&*self.clock, REQUESTS, config.patch_status(&self.api, patch)).await?;
         }
         Ok(report.loaded_generation.is_some())
     }
@@ -172,7 +172,9 @@ impl Agent {
         });
         let mut unlisted = None;
         if !orders.plan.keys.iter().all(|key| file.keys.has(key)) {
-            let secrets = KeySecret::list(&self.api).await.map_err(|error| unlisted = Some(error));
+            let secrets = within(&*self.clock, KEY_LIST, KeySecret::list(&self.api))
+                .await
+                .map_err(|error| unlisted = Some(error));
             for key in secrets.iter().flatten().filter(|key| orders.plan.keys.contains(&key.id)) {
                 file.keys.add_revision(key.revision, &key.secret);
             }
@@ -184,7 +186,7 @@ impl Agent {
         };
         let written = tokio::task::spawn_blocking(write).await.map_err(Error::rejected)?;
         let file = written.map_err(|error| match unlisted {
-            Some(cause) if matches!(cause.code, 429 | 500) => Error::Rejected(format!(
+            Some(cause) if matches!(cause.code, 429 | 500 | MISSED) => Error::Rejected(format!(
                 "cannot list the key Secrets: {cause}; {error}. If this node's API server cannot decrypt them, \
                  append another node's history file to this node's, or restart the agent with another server's \
                  address in its kubeconfig and this node's server as --apiserver-url"
@@ -200,11 +202,7 @@ impl Agent {
 
     async fn scrape(&self) -> (Option<Scrape>, Option<ApiError>) {
         let text = async { Ok::<_, ApiError>(self.server.request_text(get_request("/metrics")?).await?) };
-        let response = tokio::select! {
-            response = text => response,
-            () = self.clock.sleep(SCRAPE_TIMEOUT) => Err(ApiError::unreachable("the request timed out")),
-        };
-        match response {
+        match within(&*self.clock, REQUESTS, text).await {
             Ok(text) => (Some(Scrape::Read(Metrics::parse(&text))), None),
             Err(error) if matches!(error.code, 0 | 429 | 500..) => (Some(Scrape::Unreachable), Some(error)),
             Err(error) => (Some(Scrape::Denied), Some(error)),

@@ -16,7 +16,7 @@ use super::{Event, Machine, Problem, Request, Step, Strategy, Target, View, Wait
 use crate::rotation::layout::{KeyId, revision_of};
 
 /// Both sites are Active while a pair is upgraded, so a former Standby schedules no rotation for this long.
-const FAILOVER_HOLD: Duration = Duration::from_secs(24 * 3600);
+pub(super) const FAILOVER_HOLD: Duration = Duration::from_secs(24 * 3600);
 
 impl Machine {
     pub(super) fn lead(&self, view: &View<'_>) -> Option<Step> {

@@ -5,6 +5,7 @@
 //! | Condition | Action |
 //! |---|---|
 //! | the role has changed | record it and abandon the pending rotation |
+//! | a recorded time is in the future | replace it with the present |
 //! | the nodes' files cannot be adopted | wait |
 //! | all servers have loaded the plan | record the loaded keys |
 //! | a needed key is not in the plan | derive it and add it for reading |
@@ -28,6 +29,8 @@ mod view;
 
 use std::time::Duration;
 
+use coffer_types::time::SignedDuration;
+
 pub use approval::Approval;
 pub use challenge::Cleared;
 pub use guard::Guard;
@@ -40,6 +43,9 @@ pub use view::{Bundle, Counts, Node, Policy, Request, Strategy, View};
 use super::kinds::PLAINTEXT_RESOURCES;
 use super::layout::{KeyId, distinct, managed, manages};
 use super::role::Role;
+
+/// The clocks of two managers may differ by this much without a correction of the times that they record.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
 /// The timers and results of one manager process. Losing them only repeats work.
 #[derive(Debug, Clone, Default)]
@@ -68,6 +74,7 @@ impl Machine {
     pub fn step(&mut self, view: &View<'_>) -> Step {
         self.observe(view);
         change_role(view)
+            .or_else(|| correct_times(view))
             .or_else(|| adopt(view))
             .or_else(|| record_loaded(view))
             .or_else(|| self.provide_keys(view))
@@ -160,6 +167,19 @@ fn change_role(view: &View<'_>) -> Option<Step> {
             state.withdrawn.clear();
         })
     })
+}
+
+/// A time that was recorded while the clock was ahead would postpone the next rotation by the clock's error.
+fn correct_times(view: &View<'_>) -> Option<Step> {
+    let mut corrected = view.state.clone();
+    for time in corrected.times_mut() {
+        if CLOCK_SKEW < time.duration_since(view.now) {
+            *time = view.now;
+        }
+    }
+
+    (corrected != *view.state)
+        .then(|| view.save(Event::Observed, |state| *state = State { serial: state.serial, ..corrected }))
 }
 
 /// Checks the existing files before the first write, and again when the settings change.

@@ -3,7 +3,8 @@
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Node, Request};
+use super::active::FAILOVER_HOLD;
+use super::{Approval, Node, Policy, Request, Strategy};
 use crate::rotation::layout::{KeyId, Plan, distinct, managed};
 use crate::rotation::role::Role;
 use crate::sync::pair::PublishedKey;
@@ -80,6 +81,28 @@ impl State {
             }
             None => (self.unmigrated && requested(self.revision)).then_some(self.revision),
         }
+    }
+
+    /// The time by which the schedule replaces the write key, if nothing holds the rotation up.
+    pub(crate) fn due_at(&self, policy: &Policy) -> Option<Timestamp> {
+        if self.role != Some(Role::Active) || policy.strategy == Strategy::Plaintext {
+            return None;
+        }
+
+        let scheduled = self.rotated_at?.checked_add(policy.interval).ok()?;
+        let held_until = self.failed_over_at.and_then(|at| at.checked_add(FAILOVER_HOLD).ok());
+        let start = held_until.map_or(scheduled, |until| until.max(scheduled));
+        match policy.strategy {
+            Strategy::Deterministic(Approval::Timed(delay)) => start.checked_add(delay).ok(),
+            _ => Some(start),
+        }
+    }
+
+    /// The wall times from which the machine measures.
+    pub(super) fn times_mut(&mut self) -> impl Iterator<Item = &mut Timestamp> {
+        let added = self.target.as_mut().and_then(|target| target.added_at.as_mut());
+        let published = self.unconfirmed.as_mut().map(|(_, at)| at);
+        [self.rotated_at.as_mut(), self.failed_over_at.as_mut(), added, published].into_iter().flatten()
     }
 
     /// Starts the next generation of the plan.

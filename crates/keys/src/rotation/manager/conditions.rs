@@ -9,7 +9,7 @@ use crate::rotation::machine::{Approval, Concern, Guard, Problem, RESTORED, Step
 use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
 use crate::rotation::spec::format_millis;
-use crate::rotation::status::{Condition, Status};
+use crate::rotation::status::{Condition, STALE_AFTER, Status, is_recent};
 use crate::sync::pair;
 
 /// The manager's own knowledge.
@@ -52,7 +52,7 @@ pub(super) fn all(
 ) -> Vec<Condition> {
     let blocked = match inputs.step {
         Step::Wait(Wait::Blocked(problem)) => Some(problem.clone().into()),
-        _ => None,
+        _ => status.migration_failure().map(|failure| failed(&failure.reason, &failure.message)),
     };
     let mut findings = vec![
         ("Reconciled", blocked),
@@ -74,6 +74,13 @@ pub(super) fn all(
 
 pub(super) fn invalid_spec(before: &Status, message: &str, now: Timestamp) -> Vec<Condition> {
     vec![condition("Reconciled", Some(failed("SpecInvalid", message)), before, now)]
+}
+
+/// The earlier conditions, with `problem` as the reason for which the manager cannot work.
+pub(super) fn blocked_by(problem: Problem, before: &Status, now: Timestamp) -> Vec<Condition> {
+    let reconciled = condition("Reconciled", Some(problem.into()), before, now);
+    let others = before.conditions.iter().filter(|other| other.kind != "Reconciled").cloned();
+    [reconciled].into_iter().chain(others).collect()
 }
 
 fn condition(kind: &str, finding: Option<Finding>, before: &Status, now: Timestamp) -> Condition {
@@ -120,7 +127,8 @@ fn audited(observed: &Observed, view: &View<'_>, status: &Status, guard: &Guard)
     let counts = guard.machine().counts()?;
     let mut kept = view.expired();
     kept.retain(|key| counts.contains_key(&key.prefix) && key.revision().is_some());
-    (status.phase == Phase::Blocked && !kept.is_empty()).then(|| {
+    let is_blocked = status.phase == Phase::Blocked || status.migration_failure().is_some();
+    (is_blocked && !kept.is_empty()).then(|| {
         failed("RetentionExceeded", format!("kept because stored values use them: {}", names(&kept)))
     })
 }
@@ -193,8 +201,18 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
             observed.peer.silent || view.policy.strategy == Strategy::Deterministic(Approval::Ready);
         return expected.then(|| unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
     };
-    let write = view.state.plan.write.as_ref().filter(|key| !standby.holds(&key.prefix, &key.check_value))?;
-    Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")))
+    let is_missing = |key: &&KeyId| !standby.holds(&key.prefix, &key.check_value);
+    if let Some(write) = view.state.plan.write.as_ref().filter(is_missing) {
+        return Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")));
+    }
+
+    let target = view.state.target.as_ref().filter(|target| target.prepared)?;
+    let key = target.key.as_ref().filter(is_missing)?;
+    (!is_recent(target.added_at, view.now, STALE_AFTER)).then(|| {
+        let message =
+            format!("the Standby has not loaded {key} within 5 minutes; run coffer keys status there");
+        failed("StandbyNotReady", message)
+    })
 }
 
 /// The reason for which a Standby does not receive the Active's keys.

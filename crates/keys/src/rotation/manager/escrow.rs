@@ -11,6 +11,7 @@ use super::audit::verify_cluster;
 use super::observe::Observed;
 use crate::escrow::reports_copy_key;
 use crate::rotation::Error;
+use crate::rotation::deadline::{REQUESTS, within};
 use crate::rotation::kinds::{CONFIG_CRD, Config, config_key};
 use crate::rotation::layout::{KeyId, keys_for};
 
@@ -23,7 +24,7 @@ pub(super) async fn expose(manager: &Manager, observed: &mut Observed) {
         return;
     }
     let content = Bytes::from(escrows.join("\n"));
-    if let Err(error) = copy(manager, &observed.config, content).await {
+    if let Err(error) = within(&*manager.clock, REQUESTS, copy(manager, &observed.config, content)).await {
         observed.members.discount_escrows(format!(
             "the file encrypts {CONFIG_CRD}, so the manager must write the escrow to etcd: {error}; \
              fix that, or run the agents with --escrow-recipient none"

@@ -20,19 +20,29 @@ const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];
 /// Each site publishes its own in every namespace.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
+/// One pass over all objects of some resources.
+#[derive(Clone, Copy)]
+pub(super) struct Pass<'a> {
+    /// Identifies the site's role and write keys. A checkpoint of another run is not resumed.
+    pub(super) run: &'a str,
+    /// The resources, as an EncryptionConfiguration names them.
+    pub(super) resources: &'a [String],
+}
+
 /// Rewrites the next page. The result has no checkpoint after the last one.
 pub(super) async fn advance(
     manager: &Manager,
     client: &Client,
     observed: &Observed,
+    pass: Pass<'_>,
     last: Option<&Migration>,
 ) -> Result<Migration, Error> {
     let state = &observed.config.status.rotation;
-    let (run, resources) = (format!("{:?}/{}", observed.role, state.plan.generation), client.resources());
+    let resources = client.resources();
     let resumed = last.and_then(|last| Some((last.checkpoint.clone()?, last.failed)));
     let (mut progress, failed_before) = resumed
-        .filter(|(progress, _)| progress.belongs_to(&run, &resources, false))
-        .unwrap_or_else(|| (Progress::new(&run, &resources, false), 0));
+        .filter(|(progress, _)| progress.belongs_to(pass.run, &resources, false))
+        .unwrap_or_else(|| (Progress::new(pass.run, &resources, false), 0));
     let unnamed = failed_before.saturating_sub(progress.failed());
     let options = Options { rate: observed.config.spec.rate(), clock: manager.clock.clone() };
     let objects = Local { client, observed };
@@ -47,10 +57,12 @@ pub(super) async fn advance(
     let failed = unnamed + progress.failed();
     tracing::debug!(done = progress.done(), failed, "key rotation: rewrote a page");
     let message = summarize_failures(&mut progress, failed);
+    let failure = last.filter(|last| last.state == "Failed").and_then(|last| last.failure.clone());
     Ok(Migration {
         revision: state.revision,
-        resources: state.loaded_resources.clone(),
-        state: "Processing".to_owned(),
+        resources: pass.resources.to_vec(),
+        state: if failure.is_some() { "Failed" } else { "Processing" }.to_owned(),
+        failure,
         message,
         complete_timestamp: None,
         done: progress.done(),

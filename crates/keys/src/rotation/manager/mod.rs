@@ -27,6 +27,7 @@ use coffer_types::time::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::Error;
+use super::deadline::{REQUESTS, within};
 use super::kinds::NAMESPACE;
 use super::role::{self, Monitor, Role};
 use reconcile::Leader;
@@ -80,7 +81,7 @@ impl Manager {
         accept: &mut (dyn FnMut(Option<Role>) -> Option<Role> + Send),
     ) -> Role {
         loop {
-            let seen = role::read(&self.api).await.map_err(|error| {
+            let seen = within(&*self.clock, REQUESTS, role::read(&self.api)).await.map_err(|error| {
                 Error::Api(ApiError { message: format!("the role is unknown: {error}"), ..error })
             });
             known.record(seen.as_ref().err());

@@ -8,6 +8,7 @@ use coffer_types::time::{Clock, Timestamp};
 use serde_json::Value as Json;
 
 use super::nodes;
+use crate::rotation::deadline::{KEY_LIST, within};
 use crate::rotation::kinds::{BUNDLES, Config, NAMESPACE, STATES, list, text};
 use crate::rotation::layout::KeyId;
 use crate::rotation::machine::{Bundle, Members, Node, Policy, Problem, View};
@@ -35,6 +36,13 @@ pub(super) struct Observed {
     nodes: Vec<Node>,
     secret_ids: Vec<KeyId>,
     bundles: Vec<Bundle>,
+}
+
+/// The part of an observation that needs a list of Secrets, and that a pass can do without.
+#[derive(Default)]
+pub(super) struct Keys {
+    secrets: Vec<KeySecret>,
+    derivation: Derivation,
 }
 
 /// The inputs of derived keys. It is empty with random keys.
@@ -75,18 +83,19 @@ impl Observed {
         clock: &dyn Clock,
         (config, policy): (Config, Policy),
         (role, marker): (Role, Json),
+        keys: Result<Keys, ApiError>,
     ) -> Result<Self, ApiError> {
         let now = clock.now();
         let (members, departed) = nodes::read(api, &config, now).await?;
         // One value that a server cannot decrypt breaks every list of its resource.
-        let ((secrets, derivation), unlisted) = match read_keys(api, &config).await {
+        let (Keys { secrets, derivation }, unlisted) = match keys {
             Ok(keys) => (keys, None),
             Err(error) => {
                 let message = format!(
                     "cannot read the key Secrets or seed bundles: {error}; if the API server cannot decrypt a \
                      Secret, append a history file that has its key to the history file on each node"
                 );
-                (Default::default(), Some(Problem::new("SecretsUnreadable", message)))
+                (Keys::default(), Some(Problem::new("SecretsUnreadable", message)))
             }
         };
         let peer = match role {
@@ -145,13 +154,18 @@ impl Observed {
     }
 }
 
-async fn read_keys(api: &Api, config: &Config) -> Result<(Vec<KeySecret>, Derivation), ApiError> {
-    let secrets = KeySecret::list(api).await?;
-    let derivation = match config.spec.derivation() {
-        Some(settings) => Derivation::read(api, settings, &secrets).await?,
-        None => Derivation::default(),
-    };
-    Ok((secrets, derivation))
+impl Keys {
+    pub(super) async fn read(api: &Api, clock: &dyn Clock, config: &Config) -> Result<Self, ApiError> {
+        let read = async {
+            let secrets = KeySecret::list(api).await?;
+            let derivation = match config.spec.derivation() {
+                Some(settings) => Derivation::read(api, settings, &secrets).await?,
+                None => Derivation::default(),
+            };
+            Ok(Self { secrets, derivation })
+        };
+        within(clock, KEY_LIST, read).await
+    }
 }
 
 impl Derivation {

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use coffer_crypto::derive::to_base64;
-use coffer_runtime::api::{ObjectKey, Preconditions, SECRETS};
+use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use serde_json::{Value as Json, json};
 
-use super::observe::Observed;
+use super::migration::Pass;
+use super::observe::{Keys, Observed};
 use super::trial::Trial;
 use super::{Manager, Readiness, audit, bundle_states, conditions, escrow, migration, permissions, summary};
 use crate::migrate::Client;
 use crate::rotation::Error;
 use crate::rotation::changes::Changes;
+use crate::rotation::deadline::{REQUESTS, ScanDeadline, within};
 use crate::rotation::kinds::{Config, NAMESPACE};
 use crate::rotation::machine::{Cleared, Event, Guard, Machine, Problem, Step, Wait};
 use crate::rotation::material::{KeySecret, Seed, generate, redact};
@@ -34,6 +36,8 @@ pub(super) struct Leader<'a> {
     objects: Option<Client>,
     /// The first values that the last audit found under another key than the write key.
     stale: Vec<String>,
+    audit_deadline: ScanDeadline,
+    page_deadline: ScanDeadline,
 }
 
 impl<'a> Leader<'a> {
@@ -47,6 +51,8 @@ impl<'a> Leader<'a> {
             migration: None,
             objects: None,
             stale: Vec::new(),
+            audit_deadline: ScanDeadline::default(),
+            page_deadline: ScanDeadline::default(),
         }
     }
 
@@ -69,6 +75,7 @@ impl<'a> Leader<'a> {
 
     /// Performs one step. Returns the longest pause before the next.
     async fn reconcile(&mut self) -> Result<Duration, Error> {
+        let Manager { api, clock, .. } = self.manager;
         let Some(mut observed) = self.observe().await? else { return Ok(Duration::MAX) };
         escrow::expose(self.manager, &mut observed).await;
         let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
@@ -76,7 +83,7 @@ impl<'a> Leader<'a> {
             Step::Generate(_) => conditions::root_problem(&observed),
             Step::Save(_, Event::Started(_, cause)) => match conditions::outdated_reports(&observed) {
                 None if permissions::CAN_WAIT.contains(cause) => {
-                    permissions::problem(&self.manager.api, &observed).await
+                    permissions::problem(self.manager, &observed).await
                 }
                 outdated => outdated,
             },
@@ -92,14 +99,13 @@ impl<'a> Leader<'a> {
         }
         let step = cleared.step();
         self.conclude_migration(&observed, step);
-        let mut status = summary::status(&observed, &self.guard, &cleared);
-        status.migration.clone_from(&self.migration);
+        let mut status = summary::status(&observed, &self.guard, &cleared, self.migration.clone());
         if let (Step::Migrate, Some(migration)) = (step, &self.migration) {
             status.message.clone_from(&migration.message);
         }
         // First, so that the State exists when the status asks for approval.
         let states = match matches!(step, Step::Wait(_) | Step::Migrate) {
-            true => bundle_states::update(&self.manager.api, &observed, &status).await,
+            true => within(&**clock, REQUESTS, bundle_states::update(api, &observed, &status)).await,
             false => Ok(()),
         };
         self.write_status(&observed.config, status, &observed.departed).await?;
@@ -113,41 +119,94 @@ impl<'a> Leader<'a> {
 
     /// Returns `None` while the machine must not run.
     async fn observe(&mut self) -> Result<Option<Observed>, Error> {
-        let Manager { api, clock, poll_interval, identity, .. } = self.manager;
-        let mut config = Config::get(api).await?;
-        if self.uid != config.uid() {
-            // Servers that only their agents reveal get time to report before the first write.
-            if identity.is_some() && config.status.rotation.plan.generation == 0 {
-                clock.sleep(*poll_interval * 2).await;
-                config = Config::get(api).await?;
-            }
-            *self = Self::new(self.manager, self.role);
-            (self.uid, self.migration) = (config.uid().to_owned(), config.status.migration.clone());
+        let Manager { api, clock, .. } = self.manager;
+        let mut config = self.read_config().await?;
+        let keys = Keys::read(api, &**clock, &config).await;
+        if keys.is_err() {
+            // The failure may have taken so long that an agent has reported, and the status would conflict.
+            config = self.read_config().await?;
         }
-        let marker = role::read(api).await?;
+
+        let marker = within(&**clock, REQUESTS, role::read(api)).await?;
         if marker.0 != self.role {
             return Ok(None);
         }
-        match config.spec.policy(config.paused()) {
-            Ok(policy) => Ok(Some(Observed::read(api, &**clock, (config, policy), marker).await?)),
+
+        let policy = match config.spec.policy(config.paused()) {
+            Ok(policy) => policy,
             Err(message) => {
                 let conditions = conditions::invalid_spec(&config.status, &message, clock.now());
                 let status = Status { phase: Phase::Blocked, message, conditions, ..config.status.clone() };
-                self.write_status(&config, status, &[]).await.map(|()| None)
+                return self.write_status(&config, status, &[]).await.map(|()| None);
+            }
+        };
+
+        let observation = Observed::read(api, &**clock, (config, policy), marker, keys);
+        match within(&**clock, REQUESTS, observation).await {
+            Ok(observed) => Ok(Some(observed)),
+            Err(error) => {
+                self.report_failed_observation(&error).await?;
+                Err(error.into())
             }
         }
     }
 
+    /// Reads the EtcdEncryptionConfig, and starts afresh if it is another object than in the last pass.
+    async fn read_config(&mut self) -> Result<Config, Error> {
+        let Manager { api, clock, poll_interval, identity, .. } = self.manager;
+        let mut config = within(&**clock, REQUESTS, Config::get(api)).await?;
+        if self.uid != config.uid() {
+            // Servers that only their agents reveal get time to report before the first write.
+            if identity.is_some() && config.status.rotation.plan.generation == 0 {
+                clock.sleep(*poll_interval * 2).await;
+                config = within(&**clock, REQUESTS, Config::get(api)).await?;
+            }
+            *self = Self::new(self.manager, self.role);
+            (self.uid, self.migration) = (config.uid().to_owned(), config.status.migration.clone());
+        }
+        Ok(config)
+    }
+
+    /// Writes a status that names the failure, and keeps what the last complete observation has found.
+    async fn report_failed_observation(&self, error: &ApiError) -> Result<(), Error> {
+        let Manager { api, clock, .. } = self.manager;
+        let config = within(&**clock, REQUESTS, Config::get(api)).await?;
+
+        let message = format!("cannot read the Nodes and Leases that reveal the API servers: {error}");
+        let problem = Problem::new("StepFailed", &message);
+        let conditions = conditions::blocked_by(problem, &config.status, clock.now());
+        let status = Status { phase: Phase::Blocked, message, conditions, ..config.status.clone() };
+        self.write_status(&config, status, &[]).await
+    }
+
     async fn perform(&mut self, observed: &Observed, step: &Step) -> Result<(), Error> {
+        let clock = &*self.manager.clock;
+        let objects = self.objects.take();
+        match step {
+            Step::Wait(_) | Step::Save(..) => Ok(()),
+            Step::Audit => self.audit(observed).await,
+            Step::Migrate => {
+                let run = format!("{:?}/{}", observed.role, observed.config.status.rotation.plan.generation);
+                let resources = &observed.config.status.rotation.loaded_resources;
+                if let Some(result) = self.migrate(observed, Pass { run: &run, resources }, objects).await? {
+                    self.guard.migrated(&observed.view(), result);
+                }
+                Ok(())
+            }
+            Step::Generate(_) | Step::Derive(_) | Step::Republish(_) | Step::Delete(_) => {
+                within(clock, REQUESTS, self.change_key(observed, step)).await
+            }
+        }
+    }
+
+    /// Performs a step that writes a key Secret or a bundle.
+    async fn change_key(&self, observed: &Observed, step: &Step) -> Result<(), Error> {
         let api = &self.manager.api;
         let key =
             |id| observed.key(id).ok_or_else(|| Error::Rejected(format!("{id} has no Secret and no bundle")));
-        if !matches!(step, Step::Wait(_) | Step::Audit | Step::Save(..)) {
-            self.confirm_role().await?;
-        }
-        let objects = self.objects.take();
+        self.confirm_role().await?;
+
         match step {
-            Step::Wait(_) | Step::Save(..) => {}
             Step::Generate(revision) => self.generate(observed, *revision).await?,
             Step::Derive(id) => key(id)?.store(api).await?,
             Step::Republish(id) => key(id)?.publish(api, true).await?,
@@ -157,36 +216,57 @@ impl<'a> Leader<'a> {
                     .await
                     .map_err(|error| redact(error, &secret.name))?;
             }
-            Step::Migrate => self.migrate(observed, objects).await?,
-            Step::Audit => {
-                let (kv, prefix) =
-                    self.manager.store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
-                let view = observed.view();
-                let mut trial = Trial::new(&view.held(), |id| observed.key(id), &self.manager.random);
-                let (counts, usage, stale) =
-                    audit::count(api, &**kv, prefix, &observed.config, &view, &mut trial).await?;
-                self.stale = stale;
-                self.guard.decrypted(trial.problem());
-                self.guard.audited(&view, counts, usage);
-            }
+            Step::Wait(_) | Step::Save(..) | Step::Audit | Step::Migrate => {}
         }
         Ok(())
     }
 
-    async fn migrate(&mut self, observed: &Observed, objects: Option<Client>) -> Result<(), Error> {
-        let resources = &observed.config.status.rotation.loaded_resources;
-        let objects = match objects {
-            Some(objects) => objects,
-            None => Client::new(self.manager.api.client().clone(), resources).await?.0,
-        };
-        let migration = migration::advance(self.manager, &objects, observed, self.migration.as_ref()).await?;
-        match (&migration.checkpoint, migration.failed) {
-            (Some(_), _) => self.objects = Some(objects),
-            (None, 0) => self.guard.migrated(&observed.view(), Ok(())),
-            (None, _) => self.guard.migrated(&observed.view(), Err(migration.message.clone())),
-        }
-        self.migration = Some(migration);
+    async fn audit(&mut self, observed: &Observed) -> Result<(), Error> {
+        let Manager { api, store, clock, random, .. } = self.manager;
+        let (kv, prefix) = store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
+        let view = observed.view();
+        let mut trial = Trial::new(&view.held(), |id| observed.key(id), random);
+
+        let count = audit::count(api, &**kv, prefix, &observed.config, &view, &mut trial);
+        let (counts, usage, stale) = self.audit_deadline.run(&**clock, count).await?;
+
+        self.stale = stale;
+        self.guard.decrypted(trial.problem());
+        self.guard.audited(&view, counts, usage);
         Ok(())
+    }
+
+    /// Rewrites one page. After the last one, returns whether every object was rewritten.
+    async fn migrate(
+        &mut self,
+        observed: &Observed,
+        pass: Pass<'_>,
+        objects: Option<Client>,
+    ) -> Result<Option<Result<(), String>>, Error> {
+        let manager = self.manager;
+        self.confirm_role().await?;
+
+        let last = self.migration.as_ref();
+        let page = async {
+            let objects = match objects {
+                Some(objects) => objects,
+                None => Client::new(manager.api.client().clone(), pass.resources).await?.0,
+            };
+            let migration = migration::advance(manager, &objects, observed, pass, last).await?;
+            Ok::<_, Error>((objects, migration))
+        };
+        let (objects, migration) = self.page_deadline.run(&*manager.clock, page).await?;
+
+        let result = match (&migration.checkpoint, migration.failed) {
+            (Some(_), _) => {
+                self.objects = Some(objects);
+                None
+            }
+            (None, 0) => Some(Ok(())),
+            (None, _) => Some(Err(migration.message.clone())),
+        };
+        self.migration = Some(migration);
+        Ok(result)
     }
 
     async fn generate(&self, observed: &Observed, revision: u64) -> Result<(), Error> {
@@ -203,12 +283,8 @@ impl<'a> Leader<'a> {
     fn conclude_migration(&mut self, observed: &Observed, step: &Step) {
         let Some(migration) = &mut self.migration else { return };
         match step {
-            Step::Save(_, Event::Migrated) => {
-                (migration.state, migration.complete_timestamp) = ("Success".to_owned(), Some(observed.now));
-            }
-            Step::Wait(Wait::Blocked(problem)) if problem.reason.starts_with("Migration") => {
-                (migration.state, migration.message) = ("Failed".to_owned(), problem.message.clone());
-            }
+            Step::Save(_, Event::Migrated) => migration.succeed(observed.now),
+            Step::Wait(Wait::Blocked(problem)) => migration.record(problem),
             _ => {}
         }
     }
@@ -232,7 +308,7 @@ impl<'a> Leader<'a> {
                 patch["deployStatus"][name] = Json::Null;
             }
             self.confirm_role().await?;
-            config.patch_status(&self.manager.api, patch).await?;
+            within(&*self.manager.clock, REQUESTS, config.patch_status(&self.manager.api, patch)).await?;
             summary::log_changes(before, &status);
         }
         summary::export(&self.manager.metrics, Some((config, &status)));
@@ -240,7 +316,7 @@ impl<'a> Leader<'a> {
     }
 
     async fn confirm_role(&self) -> Result<(), Error> {
-        match role::read(&self.manager.api).await?.0 {
+        match within(&*self.manager.clock, REQUESTS, role::read(&self.manager.api)).await?.0 {
             role if role == self.role => Ok(()),
             role => Err(Error::Rejected(format!("the role is changing to {role:?}"))),
         }

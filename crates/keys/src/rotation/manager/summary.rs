@@ -9,16 +9,22 @@ use crate::rotation::kinds::Config;
 use crate::rotation::layout::{KeyId, distinct, names};
 use crate::rotation::machine::{Approval, Cleared, Counts, Event, Guard, Step, Strategy, View, Wait};
 use crate::rotation::report::{Key, Phase, unsaved};
-use crate::rotation::status::{HistoryEntry, NodeKey, Status};
+use crate::rotation::status::{HistoryEntry, Migration, NodeKey, Status};
 use crate::sync::pair::Keyring;
 
 /// About fifteen rotations.
 const HISTORY_LENGTH: usize = 100;
 
 /// The status after a step. Only this function stores a promotion or a removal.
-pub(super) fn status(observed: &Observed, guard: &Guard, cleared: &Cleared) -> Status {
+pub(super) fn status(
+    observed: &Observed,
+    guard: &Guard,
+    cleared: &Cleared,
+    migration: Option<Migration>,
+) -> Status {
     let (machine, step) = (guard.machine(), cleared.step());
     let (mut status, mut view) = (observed.config.status.clone(), observed.view());
+    status.migration = migration;
     if let Step::Save(state, event) = step {
         view.state = state;
         status.rotation = (**state).clone();
@@ -182,7 +188,16 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
     let [mut revision, mut phase, mut healthy, mut objects, mut rotated, mut preparation]: [Counted; 6] =
         Default::default();
     let mut at_risk = Counted::default();
+    let mut due = Counted::default();
+    let mut heartbeat = Counted::default();
     if let Some((config, status)) = status {
+        if let Some(time) = config.spec.policy(false).ok().and_then(|policy| status.rotation.due_at(&policy))
+        {
+            due.number(&[], time.as_second() as f64);
+        }
+        if let Some(time) = status.observed_at {
+            heartbeat.number(&[], time.as_second() as f64);
+        }
         at_risk.number(&[], unsaved(config, status).len() as f64);
         revision.number(&[], status.revision as f64);
         phase.number(&[&format!("{:?}", status.phase)], 1.0);
@@ -216,6 +231,18 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
         objects,
     );
     gauge("coffer_keys_last_rotation_timestamp_seconds", "End of the last rotation.", &[], rotated);
+    gauge(
+        "coffer_keys_rotation_due_timestamp_seconds",
+        "Time by which the schedule replaces the write key.",
+        &[],
+        due,
+    );
+    gauge(
+        "coffer_keys_status_timestamp_seconds",
+        "Time at which the manager last wrote its status.",
+        &[],
+        heartbeat,
+    );
     gauge(
         "coffer_keys_standby_preparation_seconds",
         "Time that the Standby took to load the last key.",

@@ -188,3 +188,12 @@ fn a_load_is_proven_by_the_hash_or_by_a_later_reload() {
         assert_eq!(Proof::read(&metrics, "new", 1000).loaded_hash, expected, "{metrics}");
     }
 }
+
+#[test]
+fn a_leftover_that_cannot_be_removed_is_reported_with_its_cause() {
+    let (directory, path) = node();
+    std::fs::create_dir(directory.path().join("encryption-provider-coffer.tmp")).expect("a directory");
+
+    let error = add(&path, 1, &["secrets"]).expect_err("a failure").to_string();
+    assert!(error.contains("Is a directory"), "{error}");
+}

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::fake_api::{CONFIG, FakeApi, SECRETS};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+const STANDBY_REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
 
 /// A site with derived keys whose plan has a key without a Secret or bundle.
 fn site() -> FakeApi {
@@ -23,7 +24,7 @@ fn site() -> FakeApi {
         json!({"generation": 1, "resources": ["secrets"], "keys": [KeyId::managed(2, "plain".into())]});
     let mut fake = FakeApi::default();
     *fake.page(CONFIG) = json!({
-        "metadata": {},
+        "metadata": {"uid": "a"},
         "spec": {"keyStrategy": "deterministic", "deterministic": {"replicationGroupID": "g"}},
         "status": {"rotation": {"plan": plan}},
     });
@@ -36,8 +37,13 @@ fn site() -> FakeApi {
     fake
 }
 
-async fn first_status(fake: &FakeApi, process: impl Future) -> Json {
+/// The first status that `process` writes. Thirty seconds pass once a request is throttled, and no other time.
+async fn first_status(fake: &FakeApi, clock: &SimClock, process: impl Future) -> Json {
     let written = async {
+        if fake.throttled.is_some() {
+            fake.stalled.notified().await;
+            clock.advance(Duration::from_secs(30));
+        }
         while fake.sent.lock().is_empty() {
             tokio::task::yield_now().await;
         }
@@ -45,22 +51,24 @@ async fn first_status(fake: &FakeApi, process: impl Future) -> Json {
     tokio::select! {
         _ = process => {}
         () = written => {}
+        () = tokio::time::sleep(Duration::from_secs(60)) => panic!("no status was written"),
     }
     fake.sent.lock()[0].1["status"].take()
 }
 
 async fn manager_status(fake: &FakeApi) -> Json {
+    let clock = SimClock::default();
     let manager = Manager {
         api: fake.api(),
         store: None,
         identity: None,
         poll_interval: Duration::from_secs(1),
         role_flip_delay: Duration::from_secs(60),
-        clock: Arc::new(SimClock::default()),
+        clock: Arc::new(clock.clone()),
         random: Arc::new(SystemRandom::new()),
         metrics: Arc::default(),
     };
-    first_status(fake, manager.run(&Health::default(), &CancellationToken::new())).await
+    first_status(fake, &clock, manager.run(&Health::default(), &CancellationToken::new())).await
 }
 
 #[tokio::test]
@@ -83,13 +91,65 @@ async fn a_server_without_an_agent_is_named_by_its_host() {
 }
 
 #[tokio::test]
-async fn an_agent_whose_server_cannot_decrypt_the_key_secrets_says_how_to_go_on() {
-    let (mut fake, directory) = (site(), tempfile::tempdir().expect("a directory"));
-    *fake.page(SECRETS) = json!(500);
+async fn the_manager_writes_its_status_although_a_list_fails_or_is_throttled() {
+    for (list, reason) in
+        [(SECRETS, "SecretsUnreadable"), (LEASES, "StepFailed"), ("/api/v1/nodes", "StepFailed")]
+    {
+        let mut failing = site();
+        *failing.page(list) = json!(500);
+        let throttled = FakeApi { throttled: Some(list), ..site() };
+
+        for fake in [failing, throttled] {
+            let status = manager_status(&fake).await;
+            let reconciled = &status["conditions"][0];
+            assert_eq!(
+                [&status["phase"], &reconciled["status"], &reconciled["reason"]],
+                ["Blocked", "False", reason]
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_new_manager_keeps_the_failure_of_a_migration_that_has_not_succeeded_since() {
+    for (state, healthy) in [("Failed", "False"), ("Success", "True")] {
+        let mut fake = site();
+        let failure = json!({"reason": "MigrationFailed", "message": "cannot rewrite secrets/a/b"});
+        fake.page(CONFIG)["status"]["migration"] = json!({"state": state, "failure": failure});
+
+        assert_eq!(manager_status(&fake).await["conditions"][0]["status"], healthy);
+    }
+}
+
+#[tokio::test]
+async fn the_active_names_a_standby_that_has_not_loaded_the_next_key_for_five_minutes() {
+    for (added_at, reason) in
+        [("1969-12-31T23:55:01Z", "AsExpected"), ("1969-12-31T23:55:00Z", "StandbyNotReady")]
+    {
+        let mut fake = site();
+        let target = json!({"key": KeyId::managed(2, "plain".into()), "addedAt": added_at, "prepared": true});
+        let rotation = &mut fake.page(CONFIG)["status"]["rotation"];
+        rotation["role"] = "Active".into();
+        rotation["lineage"] = r#""g"/"default""#.into();
+        rotation["target"] = target;
+        let report = json!({"observedAt": "1970-01-01T00:00:00Z"}).to_string();
+        *fake.page(STANDBY_REPORT) = json!({"data": {"status.json": report}});
+
+        let status = manager_status(&fake).await;
+        let conditions = status["conditions"].as_array().expect("conditions");
+        let paired = conditions.iter().find(|condition| condition["type"] == "Paired").expect("a condition");
+        assert_eq!(paired["reason"], reason);
+    }
+}
+
+async fn agent_status(fake: &FakeApi) -> Json {
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("encryption.yaml");
     let content = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
                    resources: [{resources: [secrets], providers: [{identity: {}}]}]";
     std::fs::write(&file, content).expect("written");
+
+    let clock = SimClock::default();
     let agent = Agent {
         api: fake.api(),
         server: fake.api().client().clone(),
@@ -97,9 +157,20 @@ async fn an_agent_whose_server_cannot_decrypt_the_key_secrets_says_how_to_go_on(
         file,
         poll_interval: Duration::from_secs(1),
         reload_timeout: Duration::from_secs(60),
-        clock: Arc::new(SimClock::default()),
+        clock: Arc::new(clock.clone()),
     };
-    let status = first_status(&fake, agent.run(&Health::default(), &Registry::default())).await;
-    let message = status["deployStatus"]["a"]["message"].to_string();
-    assert!(message.contains("history file") && message.contains("kubeconfig"), "{message}");
+    let mut status = first_status(fake, &clock, agent.run(&Health::default(), &Registry::default())).await;
+    status["deployStatus"]["a"].take()
+}
+
+#[tokio::test]
+async fn an_agent_whose_server_cannot_decrypt_the_key_secrets_says_how_to_go_on() {
+    let mut failing = site();
+    *failing.page(SECRETS) = json!(500);
+    let throttled = FakeApi { throttled: Some(SECRETS), ..site() };
+
+    for fake in [failing, throttled] {
+        let message = agent_status(&fake).await["message"].to_string();
+        assert!(message.contains("history file") && message.contains("kubeconfig"), "{message}");
+    }
 }

@@ -283,3 +283,38 @@ fn turning_encryption_off_rewrites_every_object() {
     expect(&mut site, None, "Idle", "identity key_1 aescbc/key1");
     assert!(site.store.iter().all(|value| value.key.is_identity()));
 }
+
+#[test]
+fn a_clock_that_was_a_year_ahead_does_not_postpone_the_next_rotation() {
+    let mut site = installed(Strategy::Random);
+    site.wall_offset = 365 * DAY;
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+
+    site.wall_offset = 0;
+    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    site.wall_offset = 7 * DAY;
+    expect(&mut site, None, "Idle", "key_3 key_2 key_1 aescbc/key1");
+}
+
+#[test]
+fn a_pruned_key_returns_within_a_minute_while_lists_are_throttled_for_ten() {
+    let mut site = fresh();
+    site.policy.keep = 1;
+    let old_value = site.store[0].clone();
+    expect(&mut site, None, "Idle", "key_1");
+
+    site.store[0] = old_value;
+    site.damaged = true;
+    site.throttle_for_ten_minutes();
+    site.crash_manager();
+    for _ in 0..6 {
+        site.round().expect("safety");
+    }
+    assert_eq!(site.unreadable(), None);
+
+    while !site.lists_secrets() {
+        assert_ne!(site.step(), Some(Wait::Idle), "healthy while lists fail");
+        site.round().expect("safety");
+    }
+    expect(&mut site, None, "Idle", "key_1");
+}

@@ -1,4 +1,4 @@
-//! Seeded runs with crashes, partitions, clock jumps, failovers, replaced nodes and restores.
+//! Seeded runs with crashes, partitions, throttled lists, clock jumps, failovers, replaced nodes and restores.
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
@@ -135,6 +135,9 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
         if operated {
             operate(&mut pair, &mut backups, &random);
         }
+        if (15..18).contains(&(seed % 20)) {
+            disturb(if random.one_in(2) { &mut pair.active } else { &mut pair.other }, &random);
+        }
         // In some runs, slow writes under the old key follow each promotion.
         if seed.is_multiple_of(4) && pair.active.state.unmigrated {
             pair.active.write(0, pick(&random, OBJECTS), LONGEST_WRITE);
@@ -147,7 +150,25 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
         pair.active.check()?;
         pair.other.check()?;
     }
-    heal(&mut pair, paired, random.one_in(2)).map(|()| pair)
+    heal(&mut pair, paired, random.one_in(2))?;
+
+    for site in [&pair.active, &pair.other] {
+        let ahead = site.state.rotated_at.map_or(0, |at| at.duration_since(site.now()).as_secs());
+        if 300 < ahead {
+            return Err(format!("postponed: the last rotation on {} is {ahead}s in the future", site.name));
+        }
+    }
+    Ok(pair)
+}
+
+/// Throttles the lists, sets the clock a year ahead, or corrects it.
+fn disturb(site: &mut Site, random: &SeededRandom) {
+    match random.below(200) {
+        0 => site.throttle_for_ten_minutes(),
+        1 => site.wall_offset = 365 * 24 * 3600,
+        2 => site.wall_offset = 0,
+        _ => {}
+    }
 }
 
 fn operate(pair: &mut Pair, backups: &mut Vec<Site>, random: &SeededRandom) {
@@ -223,6 +244,7 @@ fn heal(pair: &mut Pair, paired: bool, swap: bool) -> Result<(), String> {
     pair.partitioned = false;
     for site in [&mut pair.active, &mut pair.other] {
         (site.denied, site.policy.paused) = (None, false);
+        site.throttled_until = 0;
         site.servers.iter_mut().for_each(|server| (server.frozen, server.stuck) = (false, false));
         for index in 0..site.servers.len() {
             if site.servers[index].loaded.is_none() {

@@ -74,6 +74,8 @@ pub(super) struct Site {
     pub(super) in_flight: Vec<(u64, usize, Value)>,
     /// An object that a webhook does not let anybody write.
     pub(super) denied: Option<usize>,
+    /// The time until which the servers throttle every list of Secrets.
+    pub(super) throttled_until: u64,
     pub(super) peer: Option<Keyring>,
     pub(super) replicating: bool,
     pub(super) request: Option<(String, Request)>,
@@ -127,6 +129,7 @@ impl Site {
             changes: Vec::new(),
             in_flight: Vec::new(),
             denied: None,
+            throttled_until: 0,
             peer: None,
             replicating: false,
             request: None,
@@ -188,7 +191,12 @@ impl Site {
 
     /// A list fails on the first value that the server cannot read. Clients try every server.
     pub(super) fn lists_secrets(&self) -> bool {
-        self.servers.iter().any(|server| (0..OBJECTS).step_by(2).all(|object| self.reads(server, object)))
+        let reads_all = |server| (0..OBJECTS).step_by(2).all(|object| self.reads(server, object));
+        self.throttled_until <= self.seconds && self.servers.iter().any(reads_all)
+    }
+
+    pub(super) fn throttle_for_ten_minutes(&mut self) {
+        self.throttled_until = self.seconds + 600;
     }
 
     pub(super) fn members(&self) -> (Members, Vec<Node>) {

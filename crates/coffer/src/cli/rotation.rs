@@ -140,6 +140,10 @@ pub(crate) struct Init {
     #[arg(long, value_name = "DURATION")]
     pub(crate) approval_delay: Option<String>,
 
+    /// Create no keys, and migrate whenever the servers' KMS v2 plugin has a new key ID
+    #[arg(long, conflicts_with_all = ["resources", "rotation_interval", "keep", "group"])]
+    pub(crate) follow_kms: bool,
+
     /// A node's EncryptionConfiguration, to show the change of each rule; it is only read
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,

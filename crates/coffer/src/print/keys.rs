@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use coffer_keys::rotation::HistoryEntry;
 use coffer_keys::rotation::recover::Recovered;
-use coffer_keys::rotation::report::{Key, Node, Preview, Report};
+use coffer_keys::rotation::report::{Key, KeyUse, Kms, KmsKey, Node, Preview, Report};
+use coffer_keys::rotation::role::Role;
 use coffer_types::time::{Timestamp, rfc3339};
 use serde::Serialize;
 
@@ -42,6 +43,9 @@ pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result
     let paint = Paint::new(global.color);
     let keys = table(["KEY", "CHECK VALUE", "USE", "OBJECTS"], report.keys.iter().map(key_row).collect());
     let mut text = [overview(report), keys, nodes(&report.nodes)].join("\n");
+    if let Some(kms) = &report.kms {
+        text += &format!("\n{}", key_ids(kms, report.role));
+    }
     for condition in report.conditions.iter().filter(|condition| condition.status != "True") {
         let reason = if condition.status == "False" {
             paint.red(&condition.reason)
@@ -91,6 +95,48 @@ fn key_row(key: &Key) -> [String; 4] {
     };
     let objects = key.objects.map_or("unknown".to_owned(), |count| count.to_string());
     [key.name.clone(), or_dash(&key.key_check_value), usage.to_owned(), objects]
+}
+
+/// The key IDs of a KMS, and which of them the cluster can do without.
+fn key_ids(kms: &Kms, role: Option<Role>) -> String {
+    let row = |key: &KmsKey| {
+        let usage = match key.usage {
+            KeyUse::Write => "write",
+            KeyUse::Needed => "needed",
+            KeyUse::Unneeded => "unneeded",
+            _ => "unknown",
+        };
+        let objects = key.objects.map_or("unknown".to_owned(), |count| count.to_string());
+        let on_standby = match key.on_standby {
+            Some(true) => "in use",
+            Some(false) => "unused",
+            None if kms.has_standby => "unknown",
+            None => "-",
+        };
+        [key_id(key), usage.to_owned(), objects, on_standby.to_owned()]
+    };
+    let mut text = table(["KMS KEY ID", "USE", "OBJECTS", "STANDBY"], kms.keys.iter().map(row).collect());
+
+    let unneeded: Vec<String> =
+        kms.keys.iter().filter(|key| key.usage == KeyUse::Unneeded).map(key_id).collect();
+    if !unneeded.is_empty() {
+        let sites = if kms.has_standby { " on either site" } else { "" };
+        text +=
+            &format!("\nNo live value{sites} needs {}. Earlier backups of etcd may.\n", unneeded.join(", "));
+    }
+    if role == Some(Role::Standby) {
+        text += "\nThe Active's status says which key IDs neither site needs.\n";
+    }
+    if kms.keys.iter().any(|key| key.usage == KeyUse::Needed && key.objects == Some(0)) {
+        text += "\nThe Standby rewrites its own values if it also follows the KMS: coffer keys init --follow-kms\n";
+    }
+    text
+}
+
+/// A plugin chooses its key IDs, so they are escaped. One without a stored value is known only by its hash.
+fn key_id(key: &KmsKey) -> String {
+    let name = key.key_id.as_deref().or(key.key_id_hash.get(.."sha256:".len() + 12));
+    name.unwrap_or_default().escape_debug().to_string()
 }
 
 fn nodes(nodes: &[Node]) -> String {

@@ -15,7 +15,7 @@ pub use super::machine::Request;
 
 use super::kinds::{self, BUNDLES, CONFIG_NAME, CONFIGS, CRDS, DEFINITIONS, PAUSE, REQUEST, STATES, text};
 use super::role::{self, Role};
-use super::spec::Spec;
+use super::spec::{LOCAL_KEYS_MANAGED, Spec};
 use super::{Error, material};
 use crate::migrate::Client;
 
@@ -25,10 +25,16 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns the valid EtcdEncryptionConfig that results from merging `changes` into the spec.
 pub async fn preview(api: &Api, changes: &Json) -> Result<Json, Error> {
     let existing: Option<Json> = api.get(&CONFIGS, &ObjectKey::new("", CONFIG_NAME)).await?;
+    let has_plan = existing.as_ref().is_some_and(|object| {
+        object["status"]["rotation"]["plan"]["generation"].as_u64().is_some_and(|generation| generation != 0)
+    });
     let mut spec = existing.map_or_else(Spec::required, |object| object["spec"].clone());
     merge(&mut spec, changes);
     let parsed = Spec::deserialize(&spec).map_err(Error::rejected)?;
     parsed.policy(false).map_err(Error::Rejected)?;
+    if parsed.follows_kms() && has_plan {
+        return Err(Error::rejected(LOCAL_KEYS_MANAGED));
+    }
     if parsed.derivation().is_none() && !changes["deterministic"].is_null() {
         return Err(Error::rejected(
             "approval, the dimension and the root apply only to derived keys; set a group",

@@ -102,7 +102,7 @@ spec:
             type: object
             required: [type, resources, rotationInterval]
             properties:
-              type: {type: string, enum: [aesgcm, identity], description: The provider of new writes. identity turns encryption off.}
+              type: {type: string, enum: [aesgcm, identity, kms], description: The provider of new writes. identity turns encryption off. kms follows the KMS plugin of the servers.}
               resources:
                 description: Names as in an EncryptionConfiguration. They must include secrets.
                 type: array

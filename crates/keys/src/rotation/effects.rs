@@ -30,6 +30,15 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
         Some(config) => differences("spec", &config.object["spec"], &wanted["spec"], &mut lines),
         None => lines.push("Create the EtcdEncryptionConfig default.".to_owned()),
     }
+    if spec.follows_kms() {
+        lines.push(format!(
+            "Rewrite the objects that the KMS plugin encrypts, {} a second, whenever some are not under its current key ID.",
+            spec.rate()
+        ));
+        lines.push("Leave the KMS and each node's encryption file as they are.".to_owned());
+        return Ok(lines);
+    }
+
     let rotates = current.as_ref().and_then(|config| config.spec.policy(false).ok()).is_none_or(|old| {
         old.lineage != policy.lineage || policy.resources.iter().any(|name| !old.resources.contains(name))
     });

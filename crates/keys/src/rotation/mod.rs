@@ -3,6 +3,7 @@
 //! The [`manager`] runs the pure state [`machine`] and publishes a [`layout::Plan`] in the status of the
 //! EtcdEncryptionConfig. An [`agent`] next to each API server applies the plan to its file and reports what
 //! the server has loaded. Keys travel only in Secrets; plans and reports contain check values.
+//! A manager that follows a KMS publishes no plan, and takes its decisions from `kms` instead.
 
 pub mod agent;
 mod changes;
@@ -15,6 +16,7 @@ pub mod export;
 pub mod file;
 mod identity;
 mod kinds;
+mod kms;
 pub mod layout;
 pub mod machine;
 pub mod manager;

@@ -8,6 +8,7 @@ use super::Error;
 use super::confirm::doubt;
 pub use super::confirm::orphaned_file;
 use super::kinds::{Config, annotation};
+pub use super::kms::{KeyUse, Kms, KmsKey};
 use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Request, Strategy};
 use super::role::{self, Role};
@@ -58,7 +59,7 @@ pub enum Phase {
 pub struct Report {
     /// The role with which the manager last ran.
     pub role: Option<Role>,
-    /// `random` or `deterministic`.
+    /// `random`, `deterministic`, or `kms` if the manager follows a KMS.
     pub strategy: String,
     /// The current activity.
     pub phase: Phase,
@@ -82,6 +83,9 @@ pub struct Report {
     pub next_rotation: Option<Timestamp>,
     /// The settings and measurements of derived keys.
     pub deterministic: Option<Pairing>,
+    /// The key IDs of the KMS, if the manager follows one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kms: Option<Kms>,
     /// The API servers.
     pub nodes: Vec<Node>,
     /// The keys, in the order of the file.
@@ -235,12 +239,15 @@ impl Report {
             || (status.phase == Phase::Idle && (pending_request.is_some() || config.paused()))
             || (status.phase == Phase::Paused && !config.paused());
         let scheduled = policy.as_ref().filter(|policy| {
-            state.role == Some(Role::Active) && policy.strategy != Strategy::Plaintext && !policy.paused
+            let creates_keys = policy.strategy != Strategy::Plaintext && !spec.follows_kms();
+            state.role == Some(Role::Active) && creates_keys && !policy.paused
         });
+        // The servers' files alone say what a KMS encrypts.
+        let selected = if spec.follows_kms() { &[][..] } else { &spec.resources };
         let migration = status.migration.clone().unwrap_or_default();
         Self {
             role: state.role,
-            strategy: spec.key_strategy.clone(),
+            strategy: if spec.follows_kms() { "kms".to_owned() } else { spec.key_strategy.clone() },
             phase: if outdated { Phase::Pending } else { status.phase },
             message: if outdated { "waiting for the manager".to_owned() } else { status.message.clone() },
             paused: config.paused(),
@@ -248,10 +255,11 @@ impl Report {
             target_revision: state.target.as_ref().map(|target| target.revision),
             next_revision: status.next_revision.max(1),
             keep_revisions: spec.keep_revisions,
-            resources: distinct(spec.resources.iter().chain(&state.loaded_resources)),
+            resources: distinct(selected.iter().chain(&state.loaded_resources)),
             last_rotation: state.rotated_at,
             next_rotation: scheduled.and_then(|policy| state.rotated_at?.checked_add(policy.interval).ok()),
             deterministic: pairing(config, policy.map(|policy| policy.strategy)),
+            kms: spec.follows_kms().then(|| status.kms.clone().unwrap_or_default()),
             nodes: nodes(config),
             keys: status.keys.clone(),
             migration: Migration {
@@ -282,6 +290,12 @@ impl Report {
             && self.phase == Phase::Idle
         {
             (self.phase, self.message) = (Phase::Pending, message);
+        }
+
+        let is_reconciled = self.conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "True");
+        let is_trusted = is_reconciled && self.phase != Phase::Pending && self.is_current(now);
+        if let Some(kms) = self.kms.as_mut().filter(|_| !is_trusted) {
+            kms.doubt();
         }
     }
 

@@ -15,6 +15,10 @@ use super::machine::{Approval, Policy, Strategy};
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(3600);
 const DEFAULT_RATE: u32 = 20;
 
+/// The agents would keep writing the files according to the plan, and so displace the plugin.
+pub(super) const LOCAL_KEYS_MANAGED: &str = "spec.type: cannot become kms while Coffer manages the files; run \
+    kubectl delete eec default, make the plugin the first provider, and then run coffer keys init --follow-kms";
+
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Spec {
@@ -86,6 +90,11 @@ impl Spec {
         (self.key_strategy == "deterministic").then_some(&self.deterministic)
     }
 
+    /// Whether a KMS plugin stays the writer, and the manager only migrates after its key has changed.
+    pub(super) fn follows_kms(&self) -> bool {
+        self.provider == "kms"
+    }
+
     /// Rewrites per second.
     pub(super) fn rate(&self) -> NonZeroU32 {
         let rate =
@@ -102,11 +111,17 @@ impl Spec {
         let (strategy, lineage) = match (self.provider.as_str(), self.derivation()) {
             ("identity", None) => (Strategy::Plaintext, "identity".to_owned()),
             ("aesgcm", None) => (Strategy::Random, "random".to_owned()),
+            // The follower reads only the pause and the prune delay.
+            ("kms", None) => (Strategy::Random, "kms".to_owned()),
             ("aesgcm", Some(settings)) => (
                 Strategy::Deterministic(settings.approval(interval)?),
                 format!("{:?}/{:?}", settings.group, settings.dimension),
             ),
-            _ => return Err("spec.type: must be aesgcm, or identity with the random strategy".to_owned()),
+            _ => {
+                return Err(
+                    "spec.type: must be aesgcm, or identity or kms with the random strategy".to_owned()
+                );
+            }
         };
         Ok(Policy {
             strategy,

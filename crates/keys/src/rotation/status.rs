@@ -7,6 +7,7 @@ use std::time::Duration;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::kms::{Kms, PluginKey};
 use super::layout::{KeyId, Rule};
 use super::machine::{Problem, State};
 use super::report::{Key, Phase};
@@ -23,7 +24,7 @@ pub(super) fn is_recent(time: Option<Timestamp>, now: Timestamp, limit: Duration
     time.is_some_and(|time| now.duration_since(time).unsigned_abs() < limit)
 }
 
-/// The manager's part. Only `rotation` and the migration's checkpoint affect decisions.
+/// The manager's part. Only `rotation` and the progress of migrations affect decisions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Status {
@@ -49,6 +50,10 @@ pub(super) struct Status {
     pub(super) migration: Option<Migration>,
     pub(super) conditions: Vec<Condition>,
     pub(super) history: Vec<HistoryEntry>,
+    /// The key IDs of the KMS, while the manager follows one.
+    pub(super) kms: Option<Kms>,
+    /// The hash of the KMS key ID of the last successful migration.
+    pub(super) migrated_key_id_hash: String,
 }
 
 impl Status {
@@ -223,6 +228,8 @@ pub(super) struct Evidence {
     pub(super) served: Option<Vec<Rule>>,
     /// The keys of the file and of its history.
     pub(super) known: Vec<KeyId>,
+    /// The key with which the server writes through each KMS v2 plugin.
+    pub(super) plugin_keys: Vec<PluginKey>,
 }
 
 impl NodeStatus {

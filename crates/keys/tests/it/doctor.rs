@@ -453,3 +453,33 @@ async fn a_restore_to_before_the_first_rotation_is_named() {
         assert_eq!(shown.contains("was restored"), is_named, "{shown}");
     }
 }
+
+#[tokio::test]
+async fn a_site_that_follows_a_kms_needs_no_file_of_its_own_and_a_pair_no_root() {
+    let changes = [
+        (CONFIG, "spec/type", json!("kms")),
+        (CONFIG, "spec/keyStrategy", json!("random")),
+        (ROOT, "", Json::Null),
+        ("/version", "gitVersion", json!("v1.34.1+k3s1")),
+    ];
+    let active = site(&changed(active(), &changes)).await;
+    let standby = site(&changed(standby(), &changes)).await;
+
+    assert_eq!(concerns(&evaluate_pair(&active, &standby)), "");
+}
+
+#[tokio::test]
+async fn an_old_status_calls_no_key_id_unneeded() {
+    for (observed_at, usage) in [(NOW, report::KeyUse::Unneeded), (EARLIER, report::KeyUse::Unknown)] {
+        let changes = [
+            (CONFIG, "spec/type", json!("kms")),
+            (CONFIG, "status/phase", json!("Idle")),
+            (CONFIG, "status/observedAt", json!(observed_at)),
+            (CONFIG, "status/conditions", json!([{"type": "Reconciled", "status": "True"}])),
+            (CONFIG, "status/kms", json!({"keys": [{"keyId": "v1", "usage": "Unneeded"}]})),
+        ];
+        let report = confirmed(&changed(active(), &changes)).await;
+
+        assert_eq!(report.kms.expect("key IDs").keys[0].usage, usage);
+    }
+}

@@ -124,6 +124,10 @@ pub(super) async fn pause(cluster: &Cluster<'_>, flags: &Pause, paused: bool) ->
 
 async fn active_report(cluster: &Cluster<'_>) -> Result<Report, Failure> {
     let report = cluster.report().await?;
+    if report.kms.is_some() {
+        return Err(Failure::problem("this cluster follows a KMS, so Coffer creates no keys")
+            .next("rotate the key in the KMS, and watch the migration with: coffer keys status"));
+    }
     match report.role {
         Some(Role::Standby) => Err(Failure::problem("this cluster is the Standby")
             .next("run the command on the Active; after a failover, first run: coffer keys status --wait")),

@@ -16,7 +16,9 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         check_resources(cluster, resources).await?;
     }
     // Detection cannot tell which file the agents were given, so it never refuses.
-    if let Some(warning) = doctor::distribution_warning(&cluster.api, &cluster.clock).await {
+    if !flags.follow_kms
+        && let Some(warning) = doctor::distribution_warning(&cluster.api, &cluster.clock).await
+    {
         say(&format!("coffer: warning: {warning}"));
     }
     let file = flags.config.as_deref().map(NodeFile::read).transpose().map_err(Failure::unreachable)?;
@@ -65,6 +67,7 @@ fn changes(flags: &Init) -> Json {
         names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect::<Vec<_>>()
     });
     let fields = [
+        ("type", json!(flags.follow_kms.then_some("kms"))),
         ("resources", json!(flags.resources)),
         ("rotationInterval", json!(flags.rotation_interval)),
         ("keepRevisions", json!(flags.keep)),

@@ -51,6 +51,12 @@ impl Cluster {
 
     /// Starts `count` servers, of which the first `upstream` are kube-apiservers.
     pub(super) fn start_with(count: usize, upstream: usize) -> Self {
+        Self::with_files(&vec![BOOTSTRAP.to_owned(); count], upstream)
+    }
+
+    /// Starts a server for each encryption file. The first `upstream` are kube-apiservers.
+    pub(super) fn with_files(files: &[String], upstream: usize) -> Self {
+        let count = files.len();
         let mut cluster = Self {
             managers: Vec::new(),
             agents: Vec::new(),
@@ -64,7 +70,7 @@ impl Cluster {
             agent_flags: String::new(),
             shown: Mutex::default(),
         };
-        (0..count).for_each(|index| cluster.start_server(index, index < upstream, BOOTSTRAP));
+        (0..count).for_each(|index| cluster.start_server(index, index < upstream, &files[index]));
         cluster.kubectl().apply(RBAC);
         cluster.agents = (0..count).map(|index| cluster.agent(index)).collect();
         cluster.managers.push(cluster.manager(""));
@@ -87,7 +93,7 @@ impl Cluster {
         };
         let kubeconfig = std::fs::read_to_string(admin).expect("a kubeconfig");
         std::fs::write(self.path(&format!("admin{index}")), &kubeconfig).expect("written");
-        for account in ["coffer-keys", "coffer-keys-agent", "coffer-keys-escrow"] {
+        for account in ["coffer-keys", "coffer-keys-agent", "coffer-keys-escrow", "coffer-sync"] {
             pki.certificate(
                 account,
                 &format!("system:serviceaccount:kube-system:{account}"),
@@ -99,6 +105,19 @@ impl Cluster {
             std::fs::write(self.path(&format!("{account}{index}")), restricted).expect("written");
         }
         self.clients.push(self.runtime.block_on(crate::requests::client(admin)));
+    }
+
+    /// The manager and the agents pause meanwhile, because a starting kube-apiserver denies their requests.
+    pub(super) fn restart_servers(&mut self) {
+        let count = self.agents.len();
+        self.agents.drain(..).for_each(|mut agent| agent.kill());
+        self.kill_managers();
+
+        self.upstream.iter_mut().for_each(KubeApiserver::restart);
+        self.servers.iter_mut().for_each(Coffer::restart);
+
+        self.agents = (0..count).map(|index| self.agent(index)).collect();
+        self.managers.push(self.manager(""));
     }
 
     /// Starts a server without an agent, with a copy of the first node's file.
@@ -146,8 +165,12 @@ impl Cluster {
     }
 
     pub(super) fn spawn(&self, name: &str, line: &str) -> Process {
-        let mut command = self.command(&format!("keys {line} --poll-interval=1s --listen=127.0.0.1:0 -vvv"));
-        Process::start(name, &mut command, self.directory.path())
+        self.start_command(name, &format!("keys {line} --poll-interval=1s --listen=127.0.0.1:0 -vvv"))
+    }
+
+    /// Starts `coffer LINE` in the background.
+    pub(super) fn start_command(&self, name: &str, line: &str) -> Process {
+        Process::start(name, &mut self.command(line), self.directory.path())
     }
 
     pub(super) fn agent(&self, index: usize) -> Process {
@@ -224,14 +247,26 @@ impl Cluster {
         self.send(0, "GET", path, &Value::Null).expect(path)
     }
 
+    /// The response of one server that is not JSON.
+    pub(super) fn text(&self, server: usize, path: &str) -> String {
+        until(path, || {
+            let request = http::Request::get(path).body(Vec::new()).expect("a request");
+            self.runtime.block_on(self.clients[server].request_text(request)).ok()
+        })
+    }
+
     pub(super) fn delete(&self, path: &str) {
         self.send(0, "DELETE", path, &json!({})).expect(path);
     }
 
     /// Creates a Secret or ConfigMap whose `value` is its name.
     pub(super) fn create(&self, collection: &str, name: &str) {
+        self.create_through(0, collection, name);
+    }
+
+    pub(super) fn create_through(&self, server: usize, collection: &str, name: &str) {
         let body = json!({"metadata": {"name": name}, "data": {"value": STANDARD.encode(name)}});
-        self.send(0, "POST", collection, &body).expect(name);
+        self.send(server, "POST", collection, &body).expect(name);
     }
 
     /// Waits for a status of the EtcdEncryptionConfig.

@@ -5,6 +5,7 @@ mod derived;
 mod escrow;
 mod escrow_only;
 mod joining;
+mod kms;
 mod obstacles;
 
 use std::time::Duration;

@@ -93,6 +93,7 @@ impl NodeStatus {
         evidence.disturbances += u64::from(restarted);
         (evidence.responds, evidence.publishes_hash) = (true, metrics.hash.is_some());
         (evidence.started_micros, evidence.loaded_at) = (metrics.started_micros, metrics.loaded_at);
+        evidence.plugin_keys.clone_from(&metrics.plugin_keys);
         self.server.clone_from(&metrics.server);
     }
 

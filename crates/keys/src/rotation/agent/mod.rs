@@ -163,13 +163,16 @@ impl Agent {
         let (scrape, failure) = if is_settled && !due { (None, None) } else { self.scrape().await };
         report.observe(&layout, scrape.as_ref(), challenge);
         let now = self.clock.now();
-        let pad = matches!(&scrape, Some(Scrape::Read(metrics)) if report.loaded_hash != layout.hash && {
-            let overdue = memory.unloaded.as_ref().is_some_and(|(hash, since)| {
-                *hash == layout.hash && *since + PAD_AFTER <= self.clock.monotonic()
+        // The file belongs to the administrator while the manager follows a KMS.
+        let may_pad = !config.spec.follows_kms();
+        let pad = may_pad
+            && matches!(&scrape, Some(Scrape::Read(metrics)) if report.loaded_hash != layout.hash && {
+                let overdue = memory.unloaded.as_ref().is_some_and(|(hash, since)| {
+                    *hash == layout.hash && *since + PAD_AFTER <= self.clock.monotonic()
+                });
+                metrics.is_ambiguous(layout.changed_at, now.as_second())
+                    || (overdue && metrics.hash.is_none() && metrics.encrypts() && !file.is_padded())
             });
-            metrics.is_ambiguous(layout.changed_at, now.as_second())
-                || (overdue && metrics.hash.is_none() && metrics.encrypts() && !file.is_padded())
-        });
         let mut unlisted = None;
         if !orders.plan.keys.iter().all(|key| file.keys.has(key)) {
             let secrets = within(&*self.clock, KEY_LIST, KeySecret::list(&self.api))

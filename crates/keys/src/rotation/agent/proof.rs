@@ -1,8 +1,14 @@
 //! Reads from an API server's metrics which configuration it has loaded.
 
+use std::collections::BTreeMap;
+
+use crate::rotation::kms::PluginKey;
+
 const CONFIG_INFO: &str = "apiserver_encryption_config_controller_last_config_info";
 const LAST_RELOAD: &str = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
 const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
+const KEY_ID_IN_STATUS: &str = "apiserver_envelope_encryption_key_id_hash_status_last_timestamp_seconds";
+const KEY_ID_IN_USE: &str = "apiserver_envelope_encryption_key_id_hash_last_timestamp_seconds";
 const STARTED: &str = "process_start_time_seconds";
 /// A server records a reload after it has read the file. In whole seconds, this leaves at least one between them.
 const MARGIN: i64 = 2;
@@ -39,12 +45,13 @@ pub struct Metrics {
     pub hash: Option<String>,
     /// The time at which a configuration was last loaded, in Unix seconds.
     pub loaded_at: Option<i64>,
+    /// The key with which the server writes through each KMS v2 plugin.
+    pub(super) plugin_keys: Vec<PluginKey>,
 }
 
 impl Metrics {
     /// Parses the text format of Prometheus.
     pub fn parse(metrics: &str) -> Self {
-        let value = |sample: &str| sample.rsplit(' ').next()?.parse::<f64>().ok();
         let info = samples(metrics, CONFIG_INFO).next();
         let named = info.or_else(|| samples(metrics, LAST_RELOAD).next());
         let started = samples(metrics, STARTED).find_map(value);
@@ -56,6 +63,7 @@ impl Metrics {
             started_micros: started.map_or(0, |seconds| (seconds * 1e6) as i64),
             hash: info.map(|sample| label(sample, "hash").to_owned()),
             loaded_at: reloads.filter_map(value).chain(first_load).map(|seconds| seconds as i64).max(),
+            plugin_keys: plugin_keys(metrics),
         }
     }
 
@@ -86,6 +94,34 @@ pub(in crate::rotation) fn shows_kms(metrics: &str) -> bool {
         .any(|sample| label(sample, "transformer_prefix").starts_with("k8s:enc:kms:"))
 }
 
+/// The key ID that each plugin has named last, unless the server has written with another one since.
+///
+/// A server keeps the series of earlier key IDs, and keeps writing with the old key if it cannot use the new one.
+fn plugin_keys(metrics: &str) -> Vec<PluginKey> {
+    let writes =
+        samples(metrics, KEY_ID_IN_USE).filter(|sample| label(sample, "transformation_type") == "to_storage");
+
+    let mut newest: BTreeMap<&str, (f64, &str)> = BTreeMap::new();
+    for sample in samples(metrics, KEY_ID_IN_STATUS).chain(writes) {
+        let Some(time) = value(sample) else { continue };
+        let seen = (time, label(sample, "key_id_hash"));
+        let latest = newest.entry(label(sample, "provider_name")).or_insert(seen);
+        if latest.0 < time {
+            *latest = seen;
+        }
+    }
+
+    let describe = |(provider, (_, hash)): (&str, (f64, &str))| PluginKey {
+        provider: provider.to_owned(),
+        key_id_hash: hash.to_owned(),
+    };
+    newest.into_iter().map(describe).collect()
+}
+
+fn value(sample: &str) -> Option<f64> {
+    sample.rsplit(' ').next()?.parse().ok()
+}
+
 /// The labels and value of each sample of a metric.
 fn samples<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     metrics
@@ -97,4 +133,34 @@ fn samples<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = &'a str>
 fn label<'a>(sample: &'a str, name: &str) -> &'a str {
     let mut pairs = sample.split(['{', ',', '}']);
     pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"')).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_id_of_a_plugin_is_that_of_its_last_status_or_write() {
+        let status = |hash: &str, time: &str| {
+            format!(
+                "{KEY_ID_IN_STATUS}{{apiserver_id_hash=\"a\",key_id_hash=\"{hash}\",provider_name=\"bao\"}} {time}\n"
+            )
+        };
+        let used = |direction: &str, time: &str| {
+            format!(
+                "{KEY_ID_IN_USE}{{key_id_hash=\"old\",provider_name=\"bao\",transformation_type=\"{direction}\"}} {time}\n"
+            )
+        };
+        let rotated = status("new", "1.80000006e+09") + &status("old", "1.8e+09");
+
+        for (more, expected) in [
+            (String::new(), "new"),
+            (used("to_storage", "1.80000005e+09"), "new"),
+            (used("from_storage", "1.80000007e+09"), "new"),
+            (used("to_storage", "1.80000007e+09"), "old"),
+        ] {
+            let wanted = PluginKey { provider: "bao".to_owned(), key_id_hash: expected.to_owned() };
+            assert_eq!(Metrics::parse(&(rotated.clone() + &more)).plugin_keys, [wanted], "{more}");
+        }
+    }
 }

@@ -118,9 +118,12 @@ pub fn evaluate(site: &Site) -> Diagnosis {
 pub fn evaluate_pair(active: &Site, standby: &Site) -> Diagnosis {
     let mut all = checks(active, Some(Role::Active));
     all.extend(checks(standby, Some(Role::Standby)));
-    all.extend(
-        pair::checks(active, standby).into_iter().map(|(subject, finding)| check(None, subject, finding)),
-    );
+
+    let mut shared = Vec::from(pair::checks(active, standby));
+    if rotation::follows_kms(active) {
+        shared.retain(|(subject, _)| !matches!(subject, Subject::Roots | Subject::Group));
+    }
+    all.extend(shared.into_iter().map(|(subject, finding)| check(None, subject, finding)));
     Diagnosis::of(all)
 }
 
@@ -139,6 +142,12 @@ fn checks(site: &Site, role: Option<Role>) -> Vec<Check> {
         (Subject::Reload, servers::reload(site)),
         (Subject::Mount, servers::mount(site)),
     ];
+    // These checks concern only an agent that writes the file.
+    if rotation::follows_kms(site) {
+        findings.retain(|(subject, _)| {
+            !matches!(subject, Subject::Distribution | Subject::Reload | Subject::Mount)
+        });
+    }
     findings.extend(rotation::checks(site));
     findings.into_iter().map(|(subject, finding)| check(role, subject, finding)).collect()
 }

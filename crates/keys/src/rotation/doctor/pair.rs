@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
-use super::rotation::config;
+use super::rotation::{config, follows_kms};
 use super::site::FENCE;
 use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
 use crate::rotation::kinds::{Config, text};
@@ -160,9 +160,12 @@ fn standby_report(active: &Site) -> Finding {
     let (absent, fix) =
         ("the Active has no current report of the Standby", "add --source-kubeconfig to coffer sync run");
     match (current, policy.as_str()) {
+        (false, _) if follows_kms(active) => {
+            Err(failed(format!("{absent}, which must read a new key ID first"), fix))
+        }
         (false, "ready-approval") => Err(failed(format!("{absent}, so no key is approved"), fix)),
         (false, _) => Err(warning(absent, fix)),
-        (true, "timed-approval") => Err(warning(
+        (true, "timed-approval") if !follows_kms(active) => Err(warning(
             "a new key writes after a delay, even if the Standby lacks it",
             "on the Active, run: coffer keys init --approval ready",
         )),

@@ -52,6 +52,10 @@ pub(super) fn config(site: &Site) -> Result<&Config, Concern> {
     config.ok_or_else(|| unknown("nothing reports before rotation is set up", INIT))
 }
 
+pub(super) fn follows_kms(site: &Site) -> bool {
+    config(site).is_ok_and(|config| config.spec.follows_kms())
+}
+
 fn crds(site: &Site) -> Finding {
     match known(&site.missing_crds)?.as_slice() {
         [] => Ok("all 3 are installed".to_owned()),
@@ -65,7 +69,7 @@ fn settings(site: &Site) -> Finding {
             Some((message, fix)) => failed(message, fix),
             None if site.metrics.as_deref().is_ok_and(shows_kms) => warning(
                 "key rotation is not set up, and a KMS plugin encrypts stored values",
-                "rotate its key in the KMS; coffer keys init rotates local keys, which replace a plugin only with spec.replaceKMS",
+                "rotate its key in the KMS, which coffer keys init --follow-kms follows; local keys replace a plugin only with spec.replaceKMS",
             ),
             None => warning("key rotation is not set up; coffer keys plan shows what it would change", INIT),
         });
@@ -73,6 +77,9 @@ fn settings(site: &Site) -> Finding {
     config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;
     if config.paused() {
         return Err(warning("rotation is paused", "continue with: coffer keys resume"));
+    }
+    if config.spec.follows_kms() {
+        return Ok("the manager follows the KMS".to_owned());
     }
     Ok(format!("{} keys for {}", config.spec.key_strategy, config.spec.resources.join(", ")))
 }

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use super::approval::standby_holds;
-use super::{Event, Machine, Problem, Request, Step, Strategy, Target, View, Wait, acknowledge, pending};
+use super::{Event, Machine, Request, Step, Strategy, Target, View, Wait, acknowledge, pending};
 use crate::rotation::layout::{KeyId, revision_of};
 
 /// Both sites are Active while a pair is upgraded, so a former Standby schedules no rotation for this long.
@@ -20,10 +20,8 @@ pub(super) const FAILOVER_HOLD: Duration = Duration::from_secs(24 * 3600);
 
 impl Machine {
     pub(super) fn lead(&self, view: &View<'_>) -> Option<Step> {
-        if view.replicating {
-            let message = "the marker kube-public/etcd-sync is absent, but a replicator holds its Lease; \
-                           stop the replicator to fail over, or restore the marker";
-            return Some(Problem::new("RoleAmbiguous", message).into());
+        if let Some(problem) = view.ambiguous_role() {
+            return Some(problem.into());
         }
         if let Some(key) = view.orphans.iter().find(|key| view.state.plan.keys.contains(key)) {
             return Some(Step::Republish(key.clone()));

@@ -55,8 +55,7 @@ impl Challenge {
     /// The nodes that have not answered the open challenge.
     pub(super) fn unanswered<'a>(&self, members: &'a Members) -> Vec<&'a str> {
         let Some(token) = self.token() else { return Vec::new() };
-        members
-            .named(|report| report.evidence.as_ref().is_none_or(|of| !of.responds || of.challenge != token))
+        members.not_repeating(token)
     }
 
     /// Lets a step pass, or replaces it with a wait for the agents.

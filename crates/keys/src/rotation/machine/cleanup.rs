@@ -17,7 +17,7 @@ use crate::rotation::layout::KeyId;
 use crate::rotation::role::Role;
 
 /// The longest time between two audits, or two attempts at a migration.
-pub(super) const LONGEST_RETRY: Duration = Duration::from_secs(600);
+pub(crate) const LONGEST_RETRY: Duration = Duration::from_secs(600);
 
 impl Machine {
     pub(super) fn clean_up(&mut self, view: &View<'_>) -> Step {

@@ -66,6 +66,11 @@ impl Members {
         self.reports.iter().filter(|(_, report)| wanted(report)).map(|(name, _)| name.as_str()).collect()
     }
 
+    /// The nodes whose agent has not read its server since the manager published `token`.
+    pub(crate) fn not_repeating(&self, token: &str) -> Vec<&str> {
+        self.named(|report| report.evidence.as_ref().is_none_or(|of| !of.responds || of.challenge != token))
+    }
+
     pub(crate) fn silent(&self, now: Timestamp) -> Vec<&str> {
         self.named(|report| !is_recent(report.observed_at, now, STALE_AFTER))
     }
@@ -118,7 +123,7 @@ impl Members {
     }
 
     /// The reason for which the keys of some server are not known.
-    pub(super) fn concern(&self, now: Timestamp) -> Option<Concern> {
+    pub(crate) fn concern(&self, now: Timestamp) -> Option<Concern> {
         let failed = |reason, message: String| Some(Concern::Failed(Problem::new(reason, message)));
         let unknown = |reason, message: String| Some(Concern::Unknown(Problem::new(reason, message)));
         for (name, report) in &self.reports {

@@ -33,6 +33,7 @@ use coffer_types::time::SignedDuration;
 
 pub use approval::Approval;
 pub use challenge::Cleared;
+pub(crate) use cleanup::LONGEST_RETRY;
 pub use guard::Guard;
 pub use members::{Concern, Members};
 pub(crate) use repair::RESTORED;
@@ -202,7 +203,8 @@ fn adopt(view: &View<'_>) -> Option<Step> {
     let mut writers = managed(&node.rules, &policy.resources).filter_map(|rule| rule.keys.first());
     if let Some(plugin) = writers.find(|key| key.is_kms() && !policy.replace_kms) {
         let message = format!(
-            "{plugin} encrypts new writes; rotate the key in the KMS, or set spec.replaceKMS to use local keys"
+            "{plugin} encrypts new writes; follow its rotations with coffer keys init --follow-kms, \
+             or set spec.replaceKMS to use local keys"
         );
         return Some(Problem::new("KMSInUse", message).into());
     }

@@ -143,6 +143,13 @@ impl View<'_> {
         distinct(self.managed_rules().flat_map(|rule| &rule.keys))
     }
 
+    /// An Active must not write while a replicator treats it as the Standby.
+    pub(crate) fn ambiguous_role(&self) -> Option<Problem> {
+        let message = "the marker kube-public/etcd-sync is absent, but a replicator holds its Lease; \
+                       stop the replicator to fail over, or restore the marker";
+        (self.role == Role::Active && self.replicating).then(|| Problem::new("RoleAmbiguous", message))
+    }
+
     /// The keys that bundles yield, newest first.
     pub(super) fn derivable(&self) -> impl Iterator<Item = &KeyId> {
         self.bundles.iter().rev().filter_map(|bundle| bundle.key.as_ref().ok())

@@ -61,7 +61,7 @@ pub(super) async fn count(
 }
 
 /// A resource without stored values may live in another etcd.
-async fn verify_empty(api: &Api, names: &[String]) -> Result<(), Error> {
+pub(super) async fn verify_empty(api: &Api, names: &[String]) -> Result<(), Error> {
     let (client, _unserved) = Client::new(api.client().clone(), names).await?;
     for name in client.resources().iter().filter(|name| names.contains(name)) {
         if !client.page(name, 1, "").await.map_err(Error::rejected)?.objects.is_empty() {
@@ -74,7 +74,7 @@ async fn verify_empty(api: &Api, names: &[String]) -> Result<(), Error> {
 }
 
 /// The usual resources have known paths. Any other one needs a scan of the whole store.
-fn ranges(root: &str, view: &View<'_>) -> Vec<String> {
+pub(super) fn ranges(root: &str, view: &View<'_>) -> Vec<String> {
     const USUAL: [&str; 2] = ["secrets", "configmaps"];
     let mut names = view.nodes.iter().flat_map(|node| &node.rules).flat_map(|rule| &rule.resources);
     match names.all(|name| USUAL.contains(&name.as_str())) {

@@ -4,6 +4,7 @@ use coffer_crypto::derive::Algorithm;
 use coffer_types::time::Timestamp;
 
 use super::observe::Observed;
+use crate::rotation::kms::{Action, Follower, Standby};
 use crate::rotation::layout::{KeyId, manages, names};
 use crate::rotation::machine::{Approval, Concern, Guard, Problem, RESTORED, Step, Strategy, View, Wait};
 use crate::rotation::report::Phase;
@@ -70,6 +71,66 @@ pub(super) fn all(
         findings.push(("Paired", paired));
     }
     findings.into_iter().map(|(kind, finding)| condition(kind, finding, status, view.now)).collect()
+}
+
+/// The conditions of a site that follows a KMS.
+pub(super) fn of_kms(
+    observed: &Observed,
+    status: &Status,
+    action: &Action,
+    follower: &Follower,
+    can_audit: bool,
+) -> Vec<Condition> {
+    let blocked = match action {
+        Action::Blocked(problem) => Some(problem.clone().into()),
+        // A routine action resolves no problem, except its own failure.
+        Action::Audit | Action::Probe => status.conditions.iter().find_map(|old| {
+            let remains = old.kind == "Reconciled" && old.status == "False" && old.reason != "StepFailed";
+            remains.then(|| failed(&old.reason, &old.message))
+        }),
+        _ => None,
+    };
+    let retried = || status.migration_failure().map(|failure| failed(&failure.reason, &failure.message));
+    let audited = if !can_audit {
+        Some(unknown(
+            "NoStore",
+            "without --etcd-servers, the manager verifies no migration and calls no key ID unneeded",
+        ))
+    } else if follower.census().is_none() && status.phase != Phase::Migrating {
+        Some(unknown("AuditPending", "the stored values have not been counted yet"))
+    } else {
+        None
+    };
+
+    let mut findings = vec![
+        ("Reconciled", blocked.or_else(retried)),
+        ("Deployed", observed.members.concern(observed.now).map(Finding::from)),
+        ("Audited", audited),
+    ];
+    if observed.role == Role::Standby || observed.peer.kms != Standby::Absent {
+        findings.push(("Paired", shares_kms(observed, follower)));
+    }
+    findings.into_iter().map(|(kind, finding)| condition(kind, finding, status, observed.now)).collect()
+}
+
+/// The reason for which the Standby may be unable to read what the Active writes through its KMS.
+fn shares_kms(observed: &Observed, follower: &Follower) -> Option<Finding> {
+    if let Some(problem) = &observed.peer.problem {
+        return Some(failed(&format!("{:?}", problem.reason), &problem.message));
+    }
+    if observed.role == Role::Standby {
+        return replicator_missing(observed);
+    }
+    if observed.peer.silent {
+        return Some(unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
+    }
+
+    match observed.peer.kms.probe_under(follower.target()?) {
+        Some(probe) => probe.failure.as_ref().map(|failure| failed("StandbyNotReady", failure)),
+        None => {
+            Some(unknown("StandbyNotReady", "the Standby has not read a value under the current key ID yet"))
+        }
+    }
 }
 
 pub(super) fn invalid_spec(before: &Status, message: &str, now: Timestamp) -> Vec<Condition> {
@@ -225,13 +286,18 @@ fn following(observed: &Observed) -> Option<Finding> {
             format!("the newest seed bundle, of group {:?}, has another group or dimension", foreign.group);
         return Some(failed("GroupMismatch", message));
     }
-    if !observed.peer.replicating {
-        return Some(unknown(
-            "ReplicatorMissing",
-            "no replicator holds its Lease; start one with: coffer sync run",
-        ));
-    }
-    observed.peer.keyring.is_none().then(|| unknown("KeyUnknown", "the Active has not published its keys"))
+    replicator_missing(observed).or_else(|| {
+        observed
+            .peer
+            .keyring
+            .is_none()
+            .then(|| unknown("KeyUnknown", "the Active has not published its keys"))
+    })
+}
+
+fn replicator_missing(observed: &Observed) -> Option<Finding> {
+    let message = "no replicator holds its Lease; start one with: coffer sync run";
+    (!observed.peer.replicating).then(|| unknown("ReplicatorMissing", message))
 }
 
 fn unmanaged_resource<'a>(view: &View<'a>) -> Option<&'a String> {

@@ -15,8 +15,6 @@ use crate::rotation::status::Migration;
 pub(super) const NAMED_FAILURES: usize = 20;
 /// A page takes at most this many seconds at the configured rate.
 const PAGE_SECONDS: u32 = 5;
-/// A Standby migrates these if the replicator does not list its local namespaces.
-const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];
 /// Each site publishes its own in every namespace.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
@@ -106,10 +104,8 @@ impl Objects for Local<'_> {
         let limit = limit.min(self.observed.config.spec.rate().get().saturating_mul(PAGE_SECONDS));
         let mut page = self.client.page(resource, limit, token).await?;
         if self.observed.role == Role::Standby {
-            let local = &self.observed.peer.local_namespaces;
             page.objects.retain(|Listed { key, .. }| {
-                local.contains(&key.namespace)
-                    || (local.is_empty() && ALWAYS_LOCAL.contains(&key.namespace.as_str()))
+                self.observed.peer.is_local(&key.namespace, &key.name)
                     || (resource == "configmaps" && key.name == ROOT_CA)
             });
         }

@@ -2,8 +2,10 @@
 
 mod audit;
 mod bundle_states;
+mod census;
 mod conditions;
 mod escrow;
+mod follow;
 mod migration;
 mod nodes;
 mod observe;

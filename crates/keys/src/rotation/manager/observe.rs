@@ -10,13 +10,17 @@ use serde_json::Value as Json;
 use super::nodes;
 use crate::rotation::deadline::{KEY_LIST, within};
 use crate::rotation::kinds::{BUNDLES, Config, NAMESPACE, STATES, list, text};
+use crate::rotation::kms::{Probe, Standby};
 use crate::rotation::layout::KeyId;
 use crate::rotation::machine::{Bundle, Members, Node, Policy, Problem, View};
 use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
 use crate::rotation::role::Role;
 use crate::rotation::spec::Deterministic;
 use crate::rotation::status::{STALE_AFTER, is_recent};
-use crate::sync::pair::{self, Keyring, MarkerStatus, StandbyReport};
+use crate::sync::pair::{self, Keyring, KmsReport, MarkerStatus, StandbyReport};
+
+/// The namespaces that a Standby owns if the replicator does not list them.
+const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];
 
 /// One observation of the cluster.
 pub(super) struct Observed {
@@ -70,7 +74,9 @@ pub(super) struct OwnBundle {
 pub(super) struct Peer {
     pub(super) keyring: Option<Keyring>,
     pub(super) problem: Option<pair::Problem>,
-    pub(super) local_namespaces: Vec<String>,
+    local_namespaces: Vec<String>,
+    /// What the Standby can read of a shared KMS.
+    pub(super) kms: Standby,
     /// Whether the Standby's report exists but is old or unreadable.
     pub(super) silent: bool,
     /// Whether a replicator holds its Lease on this site.
@@ -90,6 +96,11 @@ impl Observed {
         // One value that a server cannot decrypt breaks every list of its resource.
         let (Keys { secrets, derivation }, unlisted) = match keys {
             Ok(keys) => (keys, None),
+            Err(error) if config.spec.follows_kms() => {
+                let message =
+                    format!("cannot list Secrets: {error}; check that the KMS plugin has every key in use");
+                (Keys::default(), Some(Problem::new("SecretsUnreadable", message)))
+            }
             Err(error) => {
                 let message = format!(
                     "cannot read the key Secrets or seed bundles: {error}; if the API server cannot decrypt a \
@@ -99,7 +110,7 @@ impl Observed {
             }
         };
         let peer = match role {
-            Role::Active => Peer::standby(api, now).await.unwrap_or(Peer { silent: true, ..Peer::default() }),
+            Role::Active => Peer::standby(api, now).await.unwrap_or_else(|_| Peer::silent()),
             Role::Standby => Peer::active(&marker),
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
@@ -199,6 +210,19 @@ impl Derivation {
 }
 
 impl Peer {
+    /// Whether an object on the Standby is that site's own. The probe is replicated into a local namespace.
+    pub(super) fn is_local(&self, namespace: &str, name: &str) -> bool {
+        let is_local_namespace = match self.local_namespaces.as_slice() {
+            [] => ALWAYS_LOCAL.contains(&namespace),
+            listed => listed.iter().any(|local| local == namespace),
+        };
+        is_local_namespace && (namespace, name) != (NAMESPACE, pair::KMS_PROBE)
+    }
+
+    fn silent() -> Self {
+        Self { silent: true, kms: Standby::Silent, ..Self::default() }
+    }
+
     fn active(marker: &Json) -> Self {
         let status: MarkerStatus = serde_json::from_str(payload(marker)).unwrap_or_default();
         // An Active that lists no key has not adopted its file yet.
@@ -212,16 +236,23 @@ impl Peer {
     }
 
     async fn standby(api: &Api, now: Timestamp) -> Result<Self, ApiError> {
-        let object: Option<Json> =
-            api.get(&CONFIG_MAPS, &ObjectKey::new(pair::NAMESPACE, pair::REPORT)).await?;
-        let report =
-            object.as_ref().and_then(|object| serde_json::from_str::<StandbyReport>(payload(object)).ok());
-        Ok(match report.filter(|report| is_recent(report.observed_at.parse().ok(), now, STALE_AFTER)) {
-            Some(report) => {
-                Self { keyring: Some(report.keyring), problem: report.problem, ..Self::default() }
+        let key = ObjectKey::new(pair::NAMESPACE, pair::REPORT);
+        let Some(object) = api.get::<Json>(&CONFIG_MAPS, &key).await? else { return Ok(Self::default()) };
+
+        let report = serde_json::from_str::<StandbyReport>(payload(&object)).ok();
+        let Some(report) =
+            report.filter(|report| is_recent(report.observed_at.parse().ok(), now, STALE_AFTER))
+        else {
+            return Ok(Self::silent());
+        };
+
+        let kms = match KmsReport::of(payload(&object)) {
+            Some(KmsReport { key_id, failure, key_ids_in_use, .. }) => {
+                Standby::Probed(Probe { key_id, failure, key_ids_in_use })
             }
-            None => Self { silent: object.is_some(), ..Self::default() },
-        })
+            None => Standby::Unprobed,
+        };
+        Ok(Self { keyring: Some(report.keyring), problem: report.problem, kms, ..Self::default() })
     }
 }
 

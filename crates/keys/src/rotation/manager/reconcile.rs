@@ -15,6 +15,7 @@ use crate::rotation::Error;
 use crate::rotation::changes::Changes;
 use crate::rotation::deadline::{REQUESTS, ScanDeadline, within};
 use crate::rotation::kinds::{Config, NAMESPACE};
+use crate::rotation::kms::Follower;
 use crate::rotation::machine::{Cleared, Event, Guard, Machine, Problem, Step, Wait};
 use crate::rotation::material::{KeySecret, Seed, generate, redact};
 use crate::rotation::report::Phase;
@@ -25,29 +26,33 @@ use crate::rotation::status::{HEARTBEAT, Migration, Status, is_recent};
 const RETRY_POLLS: u32 = 3;
 
 pub(super) struct Leader<'a> {
-    manager: &'a Manager,
+    pub(super) manager: &'a Manager,
     role: Role,
     /// The UID of the EtcdEncryptionConfig to which the other fields belong.
     uid: String,
     guard: Guard,
+    /// Takes the place of `guard` while `spec.type` is `kms`.
+    pub(super) follower: Follower,
     /// Kept here so that a conflict on the status does not repeat a page.
-    migration: Option<Migration>,
+    pub(super) migration: Option<Migration>,
     /// The discovered resources, between consecutive pages of a migration.
-    objects: Option<Client>,
+    pub(super) objects: Option<Client>,
     /// The first values that the last audit found under another key than the write key.
     stale: Vec<String>,
-    audit_deadline: ScanDeadline,
+    pub(super) audit_deadline: ScanDeadline,
     page_deadline: ScanDeadline,
 }
 
 impl<'a> Leader<'a> {
     pub(super) fn new(manager: &'a Manager, role: Role) -> Self {
-        let machine = Machine::new(manager.store.is_some(), manager.poll_interval * RETRY_POLLS);
+        let can_audit = manager.store.is_some();
+        let retry = manager.poll_interval * RETRY_POLLS;
         Self {
             manager,
             role,
             uid: String::new(),
-            guard: Guard::new(machine),
+            guard: Guard::new(Machine::new(can_audit, retry)),
+            follower: Follower::new(can_audit, retry),
             migration: None,
             objects: None,
             stale: Vec::new(),
@@ -78,6 +83,10 @@ impl<'a> Leader<'a> {
         let Manager { api, clock, .. } = self.manager;
         let Some(mut observed) = self.observe().await? else { return Ok(Duration::MAX) };
         escrow::expose(self.manager, &mut observed).await;
+        if observed.config.spec.follows_kms() {
+            return self.follow_kms(&observed).await;
+        }
+
         let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
         let obstacle = match cleared.step() {
             Step::Generate(_) => conditions::root_problem(&observed),
@@ -237,7 +246,7 @@ impl<'a> Leader<'a> {
     }
 
     /// Rewrites one page. After the last one, returns whether every object was rewritten.
-    async fn migrate(
+    pub(super) async fn migrate(
         &mut self,
         observed: &Observed,
         pass: Pass<'_>,
@@ -289,7 +298,7 @@ impl<'a> Leader<'a> {
         }
     }
 
-    async fn write_status(
+    pub(super) async fn write_status(
         &self,
         config: &Config,
         mut status: Status,
@@ -315,7 +324,7 @@ impl<'a> Leader<'a> {
         Ok(())
     }
 
-    async fn confirm_role(&self) -> Result<(), Error> {
+    pub(super) async fn confirm_role(&self) -> Result<(), Error> {
         match within(&*self.manager.clock, REQUESTS, role::read(&self.manager.api)).await?.0 {
             role if role == self.role => Ok(()),
             role => Err(Error::Rejected(format!("the role is changing to {role:?}"))),

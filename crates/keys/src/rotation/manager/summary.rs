@@ -28,8 +28,9 @@ pub(super) fn status(
     if let Step::Save(state, event) = step {
         view.state = state;
         status.rotation = (**state).clone();
-        status.history.extend(history_entry(event, &view));
-        status.history.drain(..status.history.len().saturating_sub(HISTORY_LENGTH));
+        if let Some(entry) = history_entry(event, &view) {
+            record(&mut status, entry);
+        }
     }
     // A routine audit is not a change of phase.
     let routine = *step == Step::Audit
@@ -41,19 +42,36 @@ pub(super) fn status(
     if let Some(token) = guard.challenge() {
         token.clone_into(&mut status.challenge);
     }
-    if observed.unlisted.is_none() {
-        status.unescrowed = unescrowed(observed, &view);
-    }
     status.revision = view.state.revision;
     status.next_revision = machine.next_revision(&view);
-    status.keyring = keyring(observed, &view);
     let rewriting = matches!(status.phase, Phase::Promoting | Phase::Migrating);
-    status.keys = keys(observed, &view, machine.counts().filter(|_| !rewriting));
+    describe_site(observed, &view, machine.counts().filter(|_| !rewriting), &mut status);
+    status.conditions = conditions::all(observed, &view, &status, &conditions::Inputs { guard, step });
+    status
+}
+
+/// Fills in the servers and the keys of their files.
+pub(super) fn describe_site(
+    observed: &Observed,
+    view: &View<'_>,
+    counts: Option<&Counts>,
+    status: &mut Status,
+) {
+    if observed.unlisted.is_none() {
+        status.unescrowed = unescrowed(observed, view);
+    }
+    status.keyring = keyring(observed, view);
+    status.keys = keys(observed, view, counts);
+
     let processes = observed.members.reports.iter().filter_map(|(_, report)| report.process());
     status.server_starts = processes.map(|(_, started)| started).collect();
     status.missing_nodes.clone_from(&observed.members.missing);
-    status.conditions = conditions::all(observed, &view, &status, &conditions::Inputs { guard, step });
-    status
+}
+
+/// Appends an entry to the history, and drops the oldest beyond its length.
+pub(super) fn record(status: &mut Status, entry: HistoryEntry) {
+    status.history.push(entry);
+    status.history.drain(..status.history.len().saturating_sub(HISTORY_LENGTH));
 }
 
 fn unescrowed(Observed { members, .. }: &Observed, view: &View<'_>) -> Vec<NodeKey> {
@@ -191,8 +209,8 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
     let mut due = Counted::default();
     let mut heartbeat = Counted::default();
     if let Some((config, status)) = status {
-        if let Some(time) = config.spec.policy(false).ok().and_then(|policy| status.rotation.due_at(&policy))
-        {
+        let schedule = config.spec.policy(false).ok().filter(|_| !config.spec.follows_kms());
+        if let Some(time) = schedule.and_then(|policy| status.rotation.due_at(&policy)) {
             due.number(&[], time.as_second() as f64);
         }
         if let Some(time) = status.observed_at {

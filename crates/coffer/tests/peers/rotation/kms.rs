@@ -1,0 +1,291 @@
+//! A manager that follows a KMS. `cargo xtask conformance keys` runs these tests on kube-apiserver.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use coffer_sim::pages;
+use coffer_sim::peers::{OpenBao, Process, program, until};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::cluster::{Cluster, SECRETS};
+use super::is_full;
+use crate::quiet;
+
+const INIT: &str = "init --follow-kms --prune-delay=2s --rate=1000";
+const OLD_SECRETS: usize = 10;
+const TRANSIT_KEY: &str = "/v1/transit/keys/kubernetes";
+
+/// The KMS plugin of one server.
+struct Plugin {
+    _process: Process,
+    directory: TempDir,
+}
+
+impl Plugin {
+    /// The plugin of `peers/go/kms`, which is built on upstream's library. The first of its keys encrypts.
+    fn independent(keys: &str) -> Self {
+        Self::start(keys, |socket, file| {
+            let mut command = Command::new(program("kms"));
+            command.arg(socket).arg(file);
+            command
+        })
+    }
+
+    fn transit(bao: &OpenBao, token: &str) -> Self {
+        Self::start(token, |socket, file| {
+            let mut command = quiet();
+            command.args(["kms-plugin", "--transit-key=kubernetes", "--transit-address", bao.url()]);
+            command.arg("--transit-token-file").arg(file).arg(format!("--listen=unix://{}", address(socket)));
+            command
+        })
+    }
+
+    fn start(content: &str, command: impl FnOnce(&Path, &Path) -> Command) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let socket = directory.path().join("kms.sock");
+        let file = write_private(directory.path(), content);
+        let process = Process::start("plugin", &mut command(&socket, &file), directory.path());
+        until("the plugin", || (socket.exists() || process.log().contains("plugin serves")).then_some(()));
+        Self { _process: process, directory }
+    }
+
+    fn set_keys(&self, keys: &str) {
+        write_private(self.directory.path(), keys);
+    }
+
+    fn configuration(&self) -> String {
+        let socket = self.directory.path().join("kms.sock");
+        let address = if socket.exists() { socket.display().to_string() } else { address(&socket) };
+        format!(
+            "# The administrator's file.\napiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
+             resources:\n- resources: [secrets]\n  \
+             providers: [{{kms: {{apiVersion: v2, name: shared, timeout: 20s, endpoint: 'unix://{address}'}}}}]\n"
+        )
+    }
+}
+
+/// An abstract socket with a unique name, because kube-apiserver 1.30 cannot call Coffer's plugin on a file.
+fn address(socket: &Path) -> String {
+    format!("/@{}", socket.display().to_string().replace(['/', '.'], ""))
+}
+
+/// Replaces the plugin's file in one step, because the plugin may read it at any moment.
+fn write_private(directory: &Path, content: &str) -> PathBuf {
+    let unfinished = directory.join("file.new");
+    std::fs::write(&unfinished, content).expect("written");
+    std::fs::set_permissions(&unfinished, std::fs::Permissions::from_mode(0o600)).expect("a private file");
+    std::fs::rename(unfinished, directory.join("file")).expect("renamed");
+    directory.join("file")
+}
+
+/// One server for each plugin, with an agent each and a manager.
+fn start(plugins: &[&Plugin]) -> Cluster {
+    let files: Vec<String> = plugins.iter().map(|plugin| plugin.configuration()).collect();
+    Cluster::with_files(&files, if is_full() { files.len() } else { 0 })
+}
+
+fn fill(cluster: &Cluster, collection: &str) {
+    for index in 0..OLD_SECRETS {
+        cluster.create(collection, &format!("old-{index}"));
+    }
+}
+
+/// Waits until the manager calls a key ID that contains `name` unneeded, and returns what `keys status` prints.
+fn await_unneeded(cluster: &Cluster, name: &str) -> String {
+    cluster.status("an unneeded key ID", |status| {
+        let mut keys = status["kms"]["keys"].as_array().into_iter().flatten();
+        let is_unneeded =
+            keys.any(|key| key["usage"] == "Unneeded" && key["keyId"].to_string().contains(name));
+        is_unneeded && status["phase"] == "Idle"
+    });
+    cluster.keys("status --wait", 0)
+}
+
+/// The number of stored Secrets whose envelope has this text, according to etcd.
+fn stored_under(cluster: &Cluster, key_id: &str) -> usize {
+    let stored = cluster.etcd.ctl(&["get", "--prefix", "/registry/secrets/"]);
+    let stored = String::from_utf8_lossy(&stored);
+    stored.split("k8s:enc:kms:v2:shared:").filter(|value| value.contains(key_id)).count()
+}
+
+/// Runs `work` while both servers create Secrets. Returns their number.
+fn under_writes(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
+    std::thread::scope(|scope| {
+        let worker = scope.spawn(work);
+        let mut written = 0;
+        while !worker.is_finished() {
+            cluster.create_through(written % 2, SECRETS, &format!("new-{written}"));
+            written += 1;
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        worker.join().expect("finished work");
+        written
+    })
+}
+
+/// Only a new server shows what the KMS can still decrypt, because a running one caches its data keys.
+fn assert_readable_after_restart(cluster: &mut Cluster, count: usize) {
+    let audit = cluster.coffer(&format!("audit --etcd-servers={} --config=n0.conf", cluster.etcd.url()));
+    assert!(audit.code == 0 && audit.stdout.contains("Clean"), "{}{}", audit.stdout, audit.stderr);
+
+    cluster.restart_servers();
+    for server in 0..cluster.agents.len() {
+        let list = cluster.send(server, "GET", SECRETS, &Value::Null).expect("a list");
+        assert_eq!(list["items"].as_array().map(Vec::len), Some(count));
+    }
+}
+
+/// The time of the server's last `Status` call to its plugin, as its metrics show it.
+fn last_poll(cluster: &Cluster, server: usize) -> Vec<String> {
+    let metrics = cluster.text(server, "/metrics");
+    metrics.lines().filter(|line| line.contains("key_id_hash_status_last")).map(String::from).collect()
+}
+
+#[test]
+fn a_new_key_id_is_migrated_and_the_file_stays_as_it_is() {
+    let plugin = Plugin::independent("key-one");
+    let mut cluster = start(&[&plugin]);
+    fill(&cluster, SECRETS);
+    cluster.keys("init", 0);
+    assert!(cluster.condition("KMSInUse")["message"].to_string().contains("--follow-kms"));
+    assert!(cluster.keys(INIT, 0).contains("Leave the KMS and each node's encryption file as they are."));
+    assert!(cluster.keys("status --wait", 0).contains("key-one"));
+    assert!(cluster.keys("rotate", 1).contains("rotate the key in the KMS"));
+
+    // A restart is quicker than the server's next call of its plugin.
+    plugin.set_keys("key-two key-one");
+    cluster.restart_servers();
+    let shown = await_unneeded(&cluster, "key-one");
+    assert!(shown.contains("No live value needs key-one. Earlier backups of etcd may."), "{shown}");
+    assert_eq!([stored_under(&cluster, "key-one"), stored_under(&cluster, "key-two")], [0, OLD_SECRETS]);
+    assert!(cluster.keys("history", 0).contains("key-two"));
+    assert_eq!(std::fs::read_to_string(cluster.path("n0.conf")).expect("a file"), plugin.configuration());
+}
+
+#[test]
+fn two_servers_follow_an_independent_plugin_a_minute_apart() {
+    let plugins = [Plugin::independent("key-one"), Plugin::independent("key-one")];
+    let mut cluster = start(&[&plugins[0], &plugins[1]]);
+    fill(&cluster, SECRETS);
+    cluster.keys(INIT, 0);
+    cluster.keys("status --wait", 0);
+
+    let written = under_writes(&cluster, || {
+        plugins[1].set_keys("key-one key-two");
+        plugins[0].set_keys("key-two key-one");
+        cluster.status("the first server", |status| status["phase"] == "Promoting");
+        std::thread::sleep(Duration::from_secs(60));
+        let old = cluster.etcd.value("/registry/secrets/default/old-0");
+        assert!(String::from_utf8_lossy(&old).contains("key-one"), "the migration has begun too early");
+
+        plugins[1].set_keys("key-two key-one");
+        await_unneeded(&cluster, "key-one");
+    });
+
+    assert_eq!(stored_under(&cluster, "key-one"), 0);
+    plugins.iter().for_each(|plugin| plugin.set_keys("key-two"));
+    assert_readable_after_restart(&mut cluster, OLD_SECRETS + written);
+}
+
+#[test]
+#[expect(clippy::print_stderr, reason = "the conformance task shows these figures")]
+fn two_servers_follow_one_rotation_in_openbao_without_a_command() {
+    let bao = OpenBao::start();
+    bao.call("POST", "/v1/sys/mounts/transit", &json!({"type": "transit"}));
+    bao.call("POST", TRANSIT_KEY, &json!({}));
+    let policy = std::fs::read_to_string(pages::path("deploy/kms/policy.hcl")).expect("the policy");
+    bao.call("PUT", "/v1/sys/policies/acl/kms", &json!({"policy": policy}));
+    bao.call("POST", "/v1/auth/token/create", &json!({"id": "plugin", "policies": ["kms"]}));
+    let plugins = [Plugin::transit(&bao, "plugin"), Plugin::transit(&bao, "plugin")];
+    let mut cluster = start(&[&plugins[0], &plugins[1]]);
+    fill(&cluster, SECRETS);
+    cluster.keys(INIT, 0);
+    cluster.keys("status --wait", 0);
+
+    let written = under_writes(&cluster, || {
+        // The second server has just called its plugin, and does so again in a minute. A probe hurries the first.
+        let before = last_poll(&cluster, 1);
+        while last_poll(&cluster, 1) == before {
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        assert_eq!(bao.call("POST", &format!("{TRANSIT_KEY}/rotate"), &json!({})).status, 200);
+        let rotated = Instant::now();
+        until("the first server", || {
+            cluster.text(0, "/readyz");
+            (before.len() < last_poll(&cluster, 0).len()).then_some(())
+        });
+        eprintln!("the first server has the new key ID after {:?}", rotated.elapsed());
+        until("the second server", || (before.len() < last_poll(&cluster, 1).len()).then_some(()));
+        eprintln!("the second server has it after {:?}", rotated.elapsed());
+
+        let shown = await_unneeded(&cluster, "transit/kubernetes/v1/");
+        eprintln!("the old one is unneeded after {:?}\n{shown}", rotated.elapsed());
+    });
+
+    let raised = bao.call("POST", &format!("{TRANSIT_KEY}/config"), &json!({"min_decryption_version": 2}));
+    assert_eq!(raised.status, 200);
+    assert_readable_after_restart(&mut cluster, OLD_SECRETS + written);
+}
+
+#[test]
+fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write() {
+    const SHOP: &str = "/api/v1/namespaces/shop/secrets";
+    let [active_plugin, standby_plugin] = [Plugin::independent("key-one"), Plugin::independent("key-one")];
+    let active = start(&[&active_plugin]);
+    let mut standby = start(&[&standby_plugin]);
+    active.send(0, "POST", "/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).expect("created");
+    fill(&active, SHOP);
+    standby.create(super::SYSTEM_SECRETS, "local");
+    standby.kill_managers();
+    let replicator = pair(&active, &standby);
+    standby.managers.push(standby.manager(""));
+    for site in [&active, &standby] {
+        site.keys(INIT, 0);
+    }
+    active.status("the Standby's report", |status| status["kms"]["keys"][0]["onStandby"] == true);
+
+    active_plugin.set_keys("key-two key-one");
+    active.status("the hold", |status| status["message"].to_string().contains("nothing is migrated"));
+    assert!(active.keys("status", 1).contains("StandbyNotReady"));
+    // Only the probe is under the new key.
+    assert_eq!([stored_under(&active, "key-one"), stored_under(&active, "key-two")], [OLD_SECRETS, 1]);
+
+    standby_plugin.set_keys("key-two key-one");
+    let shown = await_unneeded(&active, "key-one");
+    assert!(shown.contains("No live value on either site needs key-one."), "{shown}");
+    assert_eq!([stored_under(&active, "key-one"), stored_under(&standby, "key-one")], [0, 0]);
+
+    drop(replicator);
+    standby_plugin.set_keys("key-two");
+    standby.restart_servers();
+    let all = standby.get("/api/v1/secrets");
+    assert_eq!(all["items"].as_array().map(Vec::len), Some(OLD_SECRETS + 2));
+}
+
+/// Pairs the sites, and returns the replicator, which has only the documented permissions.
+fn pair(active: &Cluster, standby: &Cluster) -> Process {
+    let roles = std::fs::read_to_string(pages::path("deploy/sync/rbac.yaml")).expect("the roles");
+    for site in [active, standby] {
+        site.kubectl().apply(&roles);
+    }
+    let sites = |account: &str| {
+        format!(
+            "--assume-same-keys --source-etcd-servers={} --target-etcd-servers={} --kubeconfig={account}0 \
+             --source-kubeconfig={}",
+            active.etcd.url(),
+            standby.etcd.url(),
+            active.path(&format!("{account}0")).display()
+        )
+    };
+
+    let mut pairing = standby.start_command("pair", &format!("sync pair {}", sites("admin")));
+    until("the marker", || {
+        (pairing.log().contains("coffer sync run") || pairing.ended().is_some()).then_some(())
+    });
+    let replicator = standby.start_command("replicator", &format!("sync run {}", sites("coffer-sync")));
+    assert_eq!(pairing.wait(), 0, "{}", pairing.log());
+    replicator
+}

@@ -1,0 +1,86 @@
+//! Following a KMS: the decisions of a manager whose `spec.type` is `kms`. They perform no I/O.
+//!
+//! The KMS rotates its key by itself, so there is no plan, and the agents only read their files. What remains of a
+//! rotation is to notice the new key ID, to migrate and to audit. Three invariants hold:
+//!
+//! 1. A migration writes only while every agent has just confirmed that its server has the same key ID.
+//! 2. On a pair, the Active migrates only after the Standby has read a value under that key ID.
+//! 3. A key ID is called unneeded only if no server writes with it, and no site stores a live value under it.
+
+mod confirmation;
+mod follower;
+mod servers;
+mod usage;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_crypto::kms::key_id_hash;
+use serde::{Deserialize, Serialize};
+
+pub(super) use follower::{Action, Facts, Follower};
+pub(super) use servers::Target;
+pub use usage::{KeyUse, Kms, KmsKey};
+
+use super::machine::Counts;
+
+/// The key with which an API server writes through one plugin. Servers publish only the hash of its ID.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct PluginKey {
+    /// The provider's name in the EncryptionConfiguration.
+    pub(super) provider: String,
+    pub(super) key_id_hash: String,
+}
+
+/// The result of an audit. The manager cannot decrypt, so it reads only the envelopes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Census {
+    /// The number of live values under each key ID, of any KMS v2 plugin.
+    pub(super) by_key_id: BTreeMap<String, u64>,
+    /// The number of live values by provider or local key.
+    pub(super) by_prefix: Counts,
+    /// The number of values of a KMS plugin that name no key ID, and so may need any.
+    pub(super) unattributed: u64,
+    /// The number of values that this site has to rewrite.
+    pub(super) stale: u64,
+    /// The etcd keys of the first stale values.
+    pub(super) stale_names: Vec<String>,
+}
+
+/// What an Active knows about its Standby.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) enum Standby {
+    /// No replicator has ever reported to this site, or this site is itself the Standby.
+    #[default]
+    Absent,
+    /// The replicator's report is old.
+    Silent,
+    /// The replicator reports, but no probe has arrived.
+    Unprobed,
+    /// The Standby has tried to read the probe, which is a Secret that the Active writes for this purpose.
+    Probed(Probe),
+}
+
+/// The Standby's account of the last probe that it has received.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Probe {
+    /// The key ID under which the probe is stored.
+    pub(super) key_id: String,
+    /// The reason for which the Standby's API server did not return the probe.
+    pub(super) failure: Option<String>,
+    /// The key IDs of the Standby's live values, once the replicator has counted them.
+    pub(super) key_ids_in_use: Option<BTreeSet<String>>,
+}
+
+impl Standby {
+    /// The Standby's account of a probe under the key ID with which the Active writes now.
+    pub(super) fn probe_under(&self, target: &Target) -> Option<&Probe> {
+        match self {
+            Self::Probed(probe) if key_id_hash(&probe.key_id) == target.key_id_hash => Some(probe),
+            _ => None,
+        }
+    }
+}

@@ -95,7 +95,7 @@ def writing(acknowledged: list[str]) -> Iterator[None]:
 
 
 def follow_guide(configuration: str, is_old: bool) -> None:
-    [settings] = blocks(GUIDE, "yaml")
+    settings = blocks(GUIDE, "yaml")[0]
     variables, *steps = blocks(GUIDE, "sh")
     if is_old:
         settings = re.sub(r"- \{name: (\S+), value: (\S+)\}", r"  \1: \2", settings)

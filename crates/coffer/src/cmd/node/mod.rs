@@ -12,6 +12,7 @@ use coffer_node::{NodeConfig, NodeError};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
+use coffer_trace::text::quote;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -103,7 +104,7 @@ pub(crate) fn check_unused(root: &Path) -> Result<(), Failure> {
         InUse::Mounted(_) => Failure::usage(format!("cannot start without a container runtime: {error}")).next(format!(
             "add --container-runtime-endpoint, as before; if the containers are gone, unmount their volumes: \
              umount --recursive {}/*",
-            root.join(tmpfs::PODS).display()
+            quote(&root.join(tmpfs::PODS).to_string_lossy())
         )),
         _ => Failure::problem(error),
     })

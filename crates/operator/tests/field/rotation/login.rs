@@ -163,6 +163,8 @@ async fn a_key_that_is_added_during_a_rotation_does_not_make_the_new_credential_
         assert_eq!((site.record().current().unwrap().number, site.live()), (3, vec![1, 2]));
 
         if has_deadline {
+            // The simulation otherwise fails for any revocation of a credential that has a holder.
+            site.outside().leaked.insert(value(1));
             site.annotate(RETIRE_AFTER, "2m".into());
         } else {
             site.pin(false);

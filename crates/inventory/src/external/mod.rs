@@ -18,7 +18,7 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-pub use self::source::{Entry, Source};
+pub use self::source::{Entry, STORE_NOT_FOUND, Source};
 use crate::kinds;
 use crate::object::{Object, filled, members, string};
 use crate::secret::Outline;
@@ -165,6 +165,11 @@ impl External {
     /// The time of its last sync, in Unix seconds.
     pub fn refreshed(&self) -> Option<i64> {
         self.checked.status.refresh_time.map(Timestamp::as_second)
+    }
+
+    /// Whether it lacks a Ready condition.
+    pub fn has_no_status(&self) -> bool {
+        Condition::ready(&self.checked.status.conditions).is_none()
     }
 
     /// Since when it has not been ready.

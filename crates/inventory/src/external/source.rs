@@ -94,3 +94,13 @@ pub struct Entry {
     #[serde(skip)]
     pub position: Option<EntryPath>,
 }
+
+/// The `provider` of a [`Source`] whose store does not exist.
+pub const STORE_NOT_FOUND: &str = "not found";
+
+impl Source {
+    /// Whether an entry reads from the ExternalSecret's own store, and that does not exist.
+    pub fn lacks_store(&self) -> bool {
+        self.provider == STORE_NOT_FOUND && self.entries.iter().any(|entry| entry.store == self.store)
+    }
+}

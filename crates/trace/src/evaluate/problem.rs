@@ -20,6 +20,9 @@ pub struct Problem {
     pub object: String,
     /// When it began, in RFC 3339, or "".
     pub since: String,
+    /// For a failed sync, the start of what its operator has recorded, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cause: String,
     /// The command that fixes or examines it.
     pub fix: String,
     #[serde(skip)]
@@ -97,6 +100,7 @@ impl Problem {
             },
             object: subject.map(ToString::to_string).unwrap_or_default(),
             since: since.map(text::time).unwrap_or_default(),
+            cause: String::new(),
             fix: String::new(),
             subject: subject.cloned(),
         }
@@ -117,6 +121,7 @@ impl Problem {
             ProblemKind::RestartHalted | ProblemKind::RestartBlocked => {
                 command("coffer restart", &["--status"])
             }
+            ProblemKind::SyncFailed if kind == kinds::EXTERNAL_SECRETS.kind => command("coffer check", &[]),
             ProblemKind::SyncFailed => command("kubectl describe", &[&self.object]),
             ProblemKind::Stale if may_restart && is_restartable => command("coffer restart", &arguments),
             ProblemKind::Stale | ProblemKind::PossiblyStale => command("coffer trace", &arguments),

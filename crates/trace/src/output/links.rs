@@ -132,6 +132,8 @@ fn store(source: &Source, name: &str) -> Status {
     let entries = || source.entries.iter().filter(|entry| entry.store == name);
     if entries().all(|entry| entry.generated) {
         (Verdict::Unknown, "not checked")
+    } else if source.lacks_store() && source.store == name {
+        (Verdict::Stale, "not found")
     } else if !source.not_asked.is_empty() {
         (Verdict::Unknown, "no value read")
     } else if entries().any(|entry| entry.gone) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coffer_inventory::cluster::Inventory;
-use coffer_inventory::external::{Entry, External, Source};
+use coffer_inventory::external::{Entry, External, STORE_NOT_FOUND, Source};
 use coffer_inventory::list::Search;
 use coffer_inventory::recent::Outcome;
 use coffer_inventory::secret::{Secret, Subject};
@@ -36,7 +36,7 @@ pub(crate) async fn check<'a>(
             Some(store) => store.description.clone(),
             None if external.store.is_none() => String::new(),
             None if inventory.searched.iter().any(hides_stores) => "not visible".to_owned(),
-            None => "not found".to_owned(),
+            None => STORE_NOT_FOUND.to_owned(),
         };
         let outcome = match subject.unreadable {
             true => Arc::new((options.clock.now(), Err("the Secret is unreadable".to_owned()))),

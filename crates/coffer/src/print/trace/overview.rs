@@ -1,6 +1,7 @@
 //! The report on many Secrets as text.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use coffer_trace::text::{count, span};
 use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Verdict};
@@ -87,12 +88,30 @@ impl Page {
         }
         self.table("", &["NAMESPACE", "SECRET", "PROBLEM", "OBJECT", "SINCE", "NEXT"], lines);
         self.paragraph();
+        self.causes(secrets);
         if 0 < possible {
             let shown =
                 if MAX_POSSIBLE < possible { format!(" ({MAX_POSSIBLE} are shown)") } else { String::new() };
             let secrets = count(possible, "possibly stale Secret");
             self.line(&format!("Add --verify to tell a new value from a new label in {secrets}{shown}."));
         }
+    }
+
+    /// One line for each different cause, which would be too long for a column.
+    fn causes(&mut self, secrets: &[&ListedSecret]) {
+        let mut by_cause = BTreeMap::<&str, Vec<String>>::new();
+        for ListedSecret { row, problems, .. } in secrets {
+            for problem in problems.iter().filter(|problem| !problem.cause.is_empty()) {
+                by_cause.entry(&problem.cause).or_default().push(format!("{}/{}", row.namespace, row.name));
+            }
+        }
+
+        for (cause, names) in by_cause {
+            let others =
+                if 1 < names.len() { format!(" and {} more", names.len() - 1) } else { String::new() };
+            self.line(&format!("{}{others}: {cause}", names[0]));
+        }
+        self.paragraph();
     }
 
     fn rows(&mut self, secrets: &[&ListedSecret]) {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::{Consumer, Evaluator};
+use coffer_inventory::external::External;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::list::Search;
 use coffer_inventory::references::{Referrer, Usage};
@@ -29,6 +30,9 @@ use crate::search::copies::lag::Lag;
 use crate::search::holders::unchecked::{self, UncheckedHolder};
 use crate::search::options::Options;
 use crate::search::vacancy;
+
+/// The characters of a failed sync's message in a row. The report on one Secret has all.
+const MAX_CAUSE: usize = 300;
 
 /// The types of Secrets that are used without being named by an object.
 const SELF_CONTAINED: [&str; 3] =
@@ -408,7 +412,7 @@ impl ListedSecret {
                 if needed.is_empty() { String::new() } else { format!(" (and {} more)", needed.len()) };
             self.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
         } else if self.missing {
-            self.note(Verdict::Stale, "does not exist");
+            self.note(Verdict::Stale, "the Secret does not exist");
             if self.problems.is_empty() {
                 self.report(ProblemKind::Missing, None, None);
             }
@@ -442,11 +446,14 @@ impl ListedSecret {
                     let finding = format!("{} waits to deliver", external.object);
                     self.note_as(Verdict::Stale, true, Standing::InProgress, finding);
                 }
+                Some((_, SyncState::Failed, problem)) => {
+                    sync = Some(SyncState::Failed);
+                    self.note_failed_sync(external, problem);
+                }
                 Some((_, state, problem)) => {
                     sync = Some(state);
                     self.note(Verdict::Stale, format!("{} {problem}", external.object));
                     let since = match state {
-                        SyncState::Failed => external.failing_since(),
                         SyncState::Edited => secret.and_then(|it| it.written),
                         _ => external.refreshed(),
                     };
@@ -468,6 +475,23 @@ impl ListedSecret {
             self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
         }
         sync
+    }
+
+    fn note_failed_sync(&mut self, external: &External, problem: &str) {
+        let cause = match external.source.message.as_str() {
+            "" if external.has_no_status() => "no operator has written its status".to_owned(),
+            "" => external.source.reason.clone(),
+            message => match message.char_indices().nth(MAX_CAUSE) {
+                Some((end, _)) => format!("{}…", &message[..end]),
+                None => message.to_owned(),
+            },
+        };
+        self.note(Verdict::Stale, format!("{} {problem}: {cause}", external.object));
+
+        let mut problem =
+            Problem::new(ProblemKind::SyncFailed, Some(&external.object), external.failing_since());
+        problem.cause = cause;
+        self.problems.push(problem);
     }
 
     pub(crate) fn note_lag(&mut self, lag: &Lag) {

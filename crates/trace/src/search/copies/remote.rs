@@ -136,7 +136,17 @@ pub(super) fn siblings(inventory: &Inventory, key: &ObjectKey) -> Vec<(ObjectKey
         let name = entries(inventory, key).find_map(|ours| shared_with(inventory, (key, ours), other))?;
         Some((other.clone(), name.to_owned()))
     };
-    inventory.externals.keys().filter(|other| *other != key).filter_map(shared).collect()
+    let others = inventory.externals.keys().filter(|other| *other != key);
+    others.filter(|other| !is_without_source(inventory, key, other)).filter_map(shared).collect()
+}
+
+/// Whether `other` has never synced and names only stores that do not exist. It then has no value of the Secret
+/// `key`, however alike their remote keys are. A store that both name is the same one, even if it is not visible.
+fn is_without_source(inventory: &Inventory, key: &ObjectKey, other: &ObjectKey) -> bool {
+    let is_own = |store: &ObjectRef| entries(inventory, key).any(|ours| ours.origin.as_ref() == Some(store));
+    let is_missing = |store: &ObjectRef| !inventory.stores.contains_key(store) && !is_own(store);
+    inventory.writers(other).iter().all(|writer| writer.source.last_sync.is_empty())
+        && entries(inventory, other).all(|entry| entry.origin.as_ref().is_some_and(is_missing))
 }
 
 /// The keys of the Secret `key` that have changed since `sibling` was last refreshed, and may come from a remote value
@@ -239,9 +249,13 @@ mod tests {
                 "spec": {"secretStoreRef": {"name": name}, "dataFrom": [{"extract": {"key": key}}]}});
             inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(object).unwrap());
         }
-        let lost = json!({"metadata": {"name": "lost-store", "namespace": "ns"},
-            "spec": {"secretStoreRef": {"name": "gone"}, "dataFrom": [{"extract": {"key": "db"}}]}});
-        inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(lost).unwrap());
+        for (name, status) in
+            [("lost-store", json!({"refreshTime": "2026-01-01T00:00:00Z"})), ("never-synced", json!({}))]
+        {
+            let object = json!({"metadata": {"name": name, "namespace": "ns"}, "status": status,
+                "spec": {"secretStoreRef": {"name": "gone"}, "dataFrom": [{"extract": {"key": "db"}}]}});
+            inventory.add(&EXTERNAL_SECRETS, &serde_json::from_value(object).unwrap());
+        }
         let found = siblings(&inventory, &ObjectKey::new("ns", "db")).into_iter().map(|it| it.0.name);
         assert_eq!(Vec::from_iter(found), ["bao", "lost-store", "no-path", "prefixed", "slash"]);
     }

@@ -24,10 +24,11 @@ OFFLINE = ["--disable-background-networking", "--disable-component-update", "--d
 def scenarios(stage: Stage) -> None:
     flags = stage.flags
     roles.install_crds()
-    account = Path(roles.install("operator", "default", roles.one_namespace("shop")))
+    account = Path(roles.install("operator", "default", roles.one_namespace("shop") | {"leaderElectionID": "shop"}))
+    election = "--enable-leader-election --leader-election-id=shop"
     arguments = "ui --refresh=1s --source-refresh=1s --kubelet-sync-period=1s"
     with (
-        stage.coffer("operator --live-addr=0 --metrics-addr=0 -n shop", account) as operator,
+        stage.coffer(f"operator --live-addr=0 --metrics-addr=0 -n shop {election}", account) as operator,
         stage.coffer(f"{arguments} --etcd-servers={flags.etcd} --config={flags.encryption}", stage.admin) as console,
     ):
         operator.printed("until Ctrl-C")
@@ -38,6 +39,7 @@ def scenarios(stage: Stage) -> None:
         rotation.follow(stage)
         pages.themes_and_narrow_windows_work(stage)
         pages.cluster_text_stays_text(stage)
+        pages.causes_are_shown(stage)
         health.install(stage)
         health.the_overview_shows_health_and_sorts(stage)
         health.a_secret_shows_health_first_and_collapses_the_rest(stage)

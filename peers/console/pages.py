@@ -133,6 +133,24 @@ def cluster_text_stays_text(stage: Stage) -> None:
     stage.shows("invalid name")
 
 
+def causes_are_shown(stage: Stage) -> None:
+    page = stage.page
+    context = stage.shell("kubectl config current-context").strip()
+    expect(page.locator(".server strong")).to_have_text(context)
+    stage.go("/?namespace=billing")
+    expect(page.locator(".listing")).to_contain_text(f"ExternalSecret/ledger failed to sync: {MARKUP}")
+    stage.go("/secrets/billing/ledger")
+    store = page.locator('[data-key="store SecretStore/gone"]')
+    expect(store).to_have_attribute("data-tone", "stale")
+    expect(store).to_have_text(re.compile(r"gone\s*not found$"))
+
+    page.get_by_role("link", name="Stores").click()
+    expect(page.locator("#installation")).to_contain_text("SecretStore billing/gone does not exist")
+    expect(page.locator("#stores tbody tr", has_text="shop/").first).to_contain_text("ready")
+    expect(page.locator("#installation li", has_text="Operator:")).to_contain_text("is running")
+    stage.shot("stores")
+
+
 def etcd_is_audited(stage: Stage) -> None:
     stage.go("/keys")
     stage.shows("key rotation is not set up")
@@ -171,9 +189,12 @@ def outages_are_marked_and_end(stage: Stage) -> None:
 
     with stage.coffer("ui --refresh=1s", stage.cluster.kubeconfig("admin", url=cable.url)) as console:
         page.goto(console.link().replace("#/", "#/keys"))
-        stage.shows("it has no storage audit endpoint")
-        expect(page.locator(".notice h3")).to_have_text(["Not available"] * 2)
+        expect(page.locator(".notice h3")).to_have_text(["Coffer does not manage this cluster's encryption"])
         stage.shot("keys-unavailable")
+        stage.go("/")
+        expect(page.locator("#operator")).to_contain_text("found no running operator")
+        page.get_by_role("link", name="Check the installation").click()
+        expect(page.locator("#installation li", has_text="Operator:")).to_have_attribute("data-tone", "stale")
         stage.go("/secrets/shop/db")
         is_live(True)
         cable.cut = True

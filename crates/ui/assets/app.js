@@ -1,7 +1,7 @@
 // @ts-check
 // Connects the address bar, the feeds and the pages, and handles the user's actions.
 
-/** @import { Child, Failure, Session } from "./types.d.ts" */
+/** @import { Child, Failure, Listing, Session } from "./types.d.ts" */
 import { Feed, offerToken, request } from "./api.js";
 import { drawEdges } from "./diagram.js";
 import { h, patch, printable } from "./dom.js";
@@ -12,6 +12,7 @@ import { failed, icon, notice } from "./parts.js";
 import { rotationsPage } from "./rotations.js";
 import { changed, currentRoute, href } from "./route.js";
 import { secretPage } from "./secret.js";
+import { operatorWarning, storesPage } from "./stores.js";
 
 const SESSION_RETRY_MS = 1000;
 const TOAST_MS = 2500;
@@ -53,6 +54,8 @@ function page(session) {
     feed.select({ ...subject, ...selection });
     return feed;
   };
+  const warning = (/** @type {string} */ namespace) =>
+    operatorWarning(follow("operator"), href(["stores"], { namespace }));
   /** @type {() => [string, Child]} */
   const choose = () => {
     const { path, parameters } = currentRoute();
@@ -60,10 +63,15 @@ function page(session) {
       const [namespace, search, verdict, sort, page] = ["namespace", "search", "verdict", "sort", "page"]
         .map((name) => parameters.get(name) ?? "");
       const feed = follow("overview", { namespace }, { search, verdict, sort, page });
+      // A cluster without ExternalSecrets needs no operator.
+      const isSynced = /** @type {Feed<Listing>} */ (feed).data?.columns.includes("sync");
       overviewLink = changed({});
       listLink = overviewLink;
       if (!namespace) narrow("Secrets", feed, session);
-      return ["Secrets", overview(feed, { namespace, search, verdict, sort, page }, session)];
+      return ["Secrets", [
+        isSynced && warning(namespace),
+        overview(feed, { namespace, search, verdict, sort, page }, session),
+      ]];
     }
     if (path.length === 1 && path[0] === "rotations") {
       const [namespace, search, state, page, history] = ["namespace", "search", "state", "page", "history"]
@@ -71,7 +79,15 @@ function page(session) {
       const feed = follow("rotations", { namespace });
       listLink = changed({});
       if (!namespace) narrow("Rotations", feed, session);
-      return ["Rotations", rotationsPage(feed, { namespace, search, state, page, history }, session)];
+      return ["Rotations", [
+        warning(namespace),
+        rotationsPage(feed, { namespace, search, state, page, history }, session),
+      ]];
+    }
+    if (path.length === 1 && path[0] === "stores") {
+      const [namespace, search] = ["namespace", "search"].map((name) => parameters.get(name) ?? "");
+      const feed = follow("installation", { namespace });
+      return ["Stores", storesPage(feed, { namespace, search }, session.namespace)];
     }
     if (path.length === 3 && path[0] === "secrets") {
       const secret = { namespace: path[1], name: path[2] };
@@ -134,9 +150,10 @@ function header() {
       { "aria-label": "Pages" },
       tab("Secrets", overviewLink),
       tab("Rotations", href(["rotations"])),
+      tab("Stores", href(["stores"])),
       tab("Keys", href(["keys"])),
     ),
-    h("span.server.mono", {}, session?.server),
+    h("span.server.mono", {}, session?.context && [h("strong", {}, session.context), " · "], session?.server),
     h("span.connection", { role: "status", "data-tone": tone, title: state }, state),
     h(
       "button",

@@ -10,6 +10,9 @@ import { changed } from "./route.js";
 const WORKLOADS = 12;
 const PODS = 6;
 
+/** What a report has instead of the provider of a store that it could not read. */
+const UNREAD_STORES = ["not found", "not visible"];
+
 /**
  * A column that is known to be empty is omitted. One that could not be read says so.
  * @param {Assessed} traced
@@ -21,7 +24,9 @@ export function diagram({ report, links }, expanded) {
   const [secret, copy] = [of("secret")[0], of("atRest")[0]];
   const sources = report.source ? [report.source, ...report.otherSources] : [];
   const stores = of("store").map((link) => {
-    const provider = sources.find((source) => source.store === link.object)?.provider.split(" ")[0];
+    const description = sources.find((source) => source.store === link.object)?.provider ?? "";
+    // A store that was read is described by its provider and its address.
+    const provider = !UNREAD_STORES.includes(description) && description.split(" ")[0];
     const read = link.label !== "generator" &&
       time(sources.find((source) => source.externalSecret === link.parent)?.compared);
     return node(link, "source", [provider, read && h("div", {}, "read ", read)], {

@@ -13,6 +13,7 @@ import {
   facts,
   mono,
   muted,
+  notice,
   number,
   report,
   table,
@@ -57,6 +58,20 @@ export function keysPage({ keys, peer, audit }, session) {
     h("p", {}, "On ", mono("coffer up"), ", start the first rotation:"),
     command(`coffer keys rotate --wait${flags}`),
   ];
+  if (!peer && [keys, audit].every((feed) => feed.failure?.cause === "absent")) {
+    return [
+      h("div.heading", {}, h("h1", {}, "Encryption keys")),
+      notice(
+        "atRest",
+        "Coffer does not manage this cluster's encryption",
+        h("p", {}, "Syncing and rotating Secrets do not need that."),
+        etcdAdvice(flags),
+        h("p", {}, "To rotate its keys, start ", mono("coffer keys run"), " and the agents, then run:"),
+        command(`coffer keys init${flags}`),
+      ),
+    ];
+  }
+
   const auditLeads = audit.data !== null && keys.data === null && keys.failure !== null;
   const local = (/** @type {Assessment<Keys>} */ status) =>
     site("local", "This site", status, session.server);
@@ -222,12 +237,7 @@ function counterpart({ role, conditions }) {
  */
 function auditCard(audit, keys, { connectionFlags: flags, storeFlags }) {
   const listAll = `coffer audit${storeFlags || ` --api-server${flags}`} -o json`;
-  const etcd = [
-    h("p", {}, "To audit kube-apiserver's store, start the console with access to its etcd:"),
-    command(
-      `coffer ui${flags} --etcd-servers URL --etcd-cafile FILE --etcd-certfile FILE --etcd-keyfile FILE`,
-    ),
-  ];
+  const etcd = etcdAdvice(flags);
   const forbidden = [h("p", {}, "On Coffer's API server, you need to get /coffer/v1/audit."), etcd];
   // Audits are rare, so the keys notice an outage first.
   const outage = keys.failure?.cause === "disconnected" && audit.readAt < keys.failingSince;
@@ -245,6 +255,16 @@ function auditCard(audit, keys, { connectionFlags: flags, storeFlags }) {
       forbidden,
     }),
   );
+}
+
+/** @param {string} flags */
+function etcdAdvice(flags) {
+  return [
+    h("p", {}, "To audit kube-apiserver's store, start the console with access to its etcd:"),
+    command(
+      `coffer ui${flags} --etcd-servers URL --etcd-cafile FILE --etcd-certfile FILE --etcd-keyfile FILE`,
+    ),
+  ];
 }
 
 /**

@@ -65,7 +65,9 @@ export function overview(feed, filters, session) {
       session.namespace,
       ...feed.data?.namespaces ?? [],
     ]),
-    report(feed, (listing) => content(listing, filters), { forbidden: alternatives(filters, session) }),
+    report(feed, (listing) => content(listing, filters, session), {
+      forbidden: alternatives(filters, session),
+    }),
   ];
 }
 
@@ -129,8 +131,9 @@ function alternatives({ namespace }, session) {
 /**
  * @param {Listing} listing
  * @param {Filters} filters
+ * @param {Session} session
  */
-function content(listing, filters) {
+function content(listing, filters, session) {
   const failedLists = listing.searched.some((search) => search.result === "failed");
   const hidden = new Set(listing.searched.filter((it) => it.result === "forbidden").map((it) => it.resource));
   const changes = listing.changing.flatMap((row) =>
@@ -151,8 +154,30 @@ function content(listing, filters) {
     changes.length > 0 && card("changes", "Under way", h("ul.findings", {}, changes)),
     listing.total > 0 && tiles("verdict", filters.verdict, verdicts),
     listing.matching > 0 ? rows(listing, filters.sort) : empty(listing, filters),
+    listing.counts.possiblyStale > 0 && verification(filters, session),
     coverage(listing),
   ];
+}
+
+/**
+ * The way to decide the rows that are possibly stale. The console itself never reads a container.
+ * @param {Filters} filters
+ * @param {Session} session
+ */
+function verification({ namespace }, { connectionFlags }) {
+  // The server has validated the namespace, so it needs no quotes.
+  const scope = namespace ? `--all -n ${namespace}` : "-A";
+  return card(
+    "verify",
+    "Possibly stale",
+    h(
+      "p",
+      {},
+      "A pod is older than a write that may have changed a value, or only a label. A Secret's own page can tell ",
+      "them apart for about five minutes after the write. At any time, this reads the values in the containers:",
+    ),
+    command(`coffer trace${connectionFlags} ${scope} --verify`),
+  );
 }
 
 /**

@@ -13,6 +13,9 @@ import { changed, href } from "./route.js";
 
 const PAGE = 25;
 
+/** The reasons whose cause is in the Ready condition of the ExternalSecret. */
+const EXPLAINED_BY_READY = ["RefreshFailed", "LoginRejected", "CredentialExpired"];
+
 /** @type {{ id: string, tone: Tone, label: string }[]} From most to least urgent. */
 const GROUPS = [
   { id: "stalled", tone: "stale", label: "need a person" },
@@ -133,7 +136,7 @@ function due(next) {
  * @param {Session} session
  */
 function obstacle(rotation, session) {
-  const { metadata: { namespace, name }, status } = rotation;
+  const { status } = rotation;
   const stalled = holds(rotation, "Stalled");
   const cause = stalled ?? status?.conditions?.find((it) => it.type === "Ready" && it.status !== "True");
   const leftovers = status?.leftovers?.map((it) => it.overdue ? `${it.name} (overdue)` : it.name) ?? [];
@@ -144,16 +147,30 @@ function obstacle(rotation, session) {
     cause && h(
       "p",
       {},
-      // The message ends with the command, which has its own box here.
-      h("strong", {}, prose(cause.message?.replace(/; see: coffer .*/, "") || cause.reason)),
+      // The message ends with a command, which has its own box here.
+      h(
+        "strong",
+        {},
+        prose(cause.message?.replace(/[;,] (or )?see: (coffer|kubectl) .*/, "") || cause.reason),
+      ),
       since && muted(" · ", since),
     ),
     leftovers.length > 0 &&
       h("p", {}, badge("warning", count(leftovers.length, "leftover")), " ", some(leftovers)),
-    // The API server has validated both names, so they need no quotes.
-    cause && !holds(rotation, "Reconciling") &&
-      command(`coffer rotate${session.connectionFlags} -n ${namespace} es/${name} --status`),
+    cause && !holds(rotation, "Reconciling") && command(nextCommand(rotation, session)),
   );
+}
+
+/**
+ * The command that the condition's message names, for the console's cluster. A message is never copied into a
+ * command, but the names can be: the API server has validated them, so they need no quotes.
+ * @param {ListedRotation} rotation
+ * @param {Session} session
+ */
+function nextCommand({ metadata: { namespace, name }, status }, { connectionFlags }) {
+  return EXPLAINED_BY_READY.includes(status?.reason ?? "")
+    ? `kubectl describe${connectionFlags} -n ${namespace} externalsecret/${name}`
+    : `coffer rotate${connectionFlags} -n ${namespace} es/${name} --status`;
 }
 
 /**

@@ -9,6 +9,7 @@ export type Child = Node | string | number | false | null | undefined | Child[];
 
 export interface Session {
   server: string;
+  context: string | null;
   peer: string | null;
   namespace: string;
   connectionFlags: string;
@@ -296,4 +297,29 @@ export interface Audit {
     oldRevisions: number | null;
   }[];
   findings: { problem: string; resource: string; name: string; reason: string }[];
+}
+
+export type Severity = "ok" | "warning" | "unknown" | "error";
+
+export interface CheckFinding {
+  check: string;
+  severity: Severity;
+  message: string;
+  remedy?: string;
+  objects?: { namespace: string; name: string; message?: string }[];
+}
+
+export interface StoreRow {
+  kind: string;
+  namespace: string;
+  name: string;
+  provider: string;
+  severity: Severity;
+  message: string;
+  externalSecrets: number;
+}
+
+export interface Checked {
+  findings: CheckFinding[];
+  stores: StoreRow[];
 }

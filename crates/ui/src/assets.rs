@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = embed![
     "rotations.js",
     "route.js",
     "secret.js",
+    "stores.js",
     "theme.js",
     "timeline.js",
 ];

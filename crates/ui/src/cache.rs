@@ -34,6 +34,8 @@ pub(crate) enum Subject {
     Overview { namespace: String },
     Secret { namespace: String, name: String },
     Rotations { namespace: String },
+    Installation { namespace: String },
+    Operator,
     Keys(Site),
     Audit,
 }
@@ -142,7 +144,8 @@ impl Cache {
         let started = self.clock.monotonic();
         let pause = self.refresh.saturating_mul(match subject {
             Subject::Secret { .. } | Subject::Rotations { .. } | Subject::Keys(_) => 1,
-            Subject::Overview { .. } => 2,
+            Subject::Overview { .. } | Subject::Installation { .. } => 2,
+            Subject::Operator => 5,
             Subject::Audit => 10,
         });
         let result = read(&*self.reports, &subject).await;
@@ -189,6 +192,8 @@ async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unav
             Document::Whole(json!({"links": trace.life.links(), "report": trace}))
         }
         Subject::Rotations { namespace } => Document::Whole(reports.rotations(namespace).await?),
+        Subject::Installation { namespace } => Document::Whole(reports.installation(namespace).await?),
+        Subject::Operator => Document::Whole(json!({"problem": reports.operator_problem().await})),
         Subject::Keys(site) => Document::Whole(json!(reports.keys(*site).await?)),
         Subject::Audit => Document::Whole(json!(reports.audit().await?)),
     })

@@ -30,6 +30,22 @@ pub trait Reports: Send + Sync {
         Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
     }
 
+    /// The JSON output of `coffer check`, for one namespace unless that is empty. It has no test of the webhook.
+    async fn installation(&self, _namespace: &str) -> Result<serde_json::Value, Unavailable> {
+        let message = "this console has no report on the installation".to_owned();
+        Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
+    }
+
+    /// Why no operator updates the states in the other reports, if that is known.
+    async fn operator_problem(&self) -> Option<String> {
+        None
+    }
+
+    /// The name of the kubeconfig's context.
+    fn context(&self) -> Option<String> {
+        None
+    }
+
     /// `coffer keys status`.
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable>;
 

@@ -46,10 +46,16 @@ impl Routes {
         self.guard.authenticate(request.headers())?;
         let query = Query::parse(request.uri().query().unwrap_or_default())?;
         let body = match path {
-            "session" => json!(self.settings.session),
+            "session" => self.session(),
             path => self.report(subject(path, &query)?, &query).await?,
         };
         Ok(reply(StatusCode::OK, "application/json", body.to_string()))
+    }
+
+    fn session(&self) -> Json {
+        let mut session = json!(self.settings.session);
+        session["context"] = json!(self.settings.reports.context());
+        session
     }
 
     /// `data` is null if there is no report, or if the parameter `have` is its version.
@@ -74,10 +80,10 @@ impl Routes {
 
 fn subject(path: &str, query: &Query<'_>) -> Result<Subject, StatusCode> {
     Ok(match path {
-        "overview" if query.get("namespace").is_empty() => Subject::Overview { namespace: String::new() },
-        "overview" => Subject::Overview { namespace: query.name("namespace")? },
-        "rotations" if query.get("namespace").is_empty() => Subject::Rotations { namespace: String::new() },
-        "rotations" => Subject::Rotations { namespace: query.name("namespace")? },
+        "overview" => Subject::Overview { namespace: query.optional_name("namespace")? },
+        "rotations" => Subject::Rotations { namespace: query.optional_name("namespace")? },
+        "installation" => Subject::Installation { namespace: query.optional_name("namespace")? },
+        "operator" => Subject::Operator,
         "secret" => Subject::Secret { namespace: query.name("namespace")?, name: query.name("name")? },
         "keys" => Subject::Keys(Site::Local),
         "peer" => Subject::Keys(Site::Peer),
@@ -104,6 +110,11 @@ impl<'a> Query<'a> {
         let name = self.get(parameter);
         let parsed = coffer_trace::target::parse(&[format!("secret/{name}")]);
         parsed.map(|_| name.to_owned()).map_err(|_| StatusCode::BAD_REQUEST)
+    }
+
+    /// Like [`Self::name`], or "" if the parameter is absent.
+    fn optional_name(&self, parameter: &str) -> Result<String, StatusCode> {
+        if self.get(parameter).is_empty() { Ok(String::new()) } else { self.name(parameter) }
     }
 
     fn selection(&self) -> Result<Selection<'_>, StatusCode> {

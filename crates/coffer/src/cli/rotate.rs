@@ -20,7 +20,7 @@ use crate::config_files;
     Exit codes: 0 the new value is delivered or, with --wait or --status, nobody holds an earlier one,\n\
     1 the rotation has halted or is unfinished, 4 there was no new value, 124 timed out.")]
 pub(crate) struct Rotate {
-    /// The ExternalSecret
+    /// The ExternalSecret, or secret/NAME for the one that writes this Secret
     #[arg(value_name = "es/NAME", required_unless_present = "status", num_args = 1..=2)]
     pub(crate) target: Vec<String>,
 
@@ -77,7 +77,7 @@ pub(crate) struct Rotate {
     Exit codes: 0 it has synced, 1 it cannot be refreshed, 124 it has not synced in time."
 )]
 pub(crate) struct Refresh {
-    /// The ExternalSecret
+    /// The ExternalSecret, or secret/NAME for the one that writes this Secret
     #[arg(value_name = "es/NAME", required = true, num_args = 1..=2)]
     pub(crate) target: Vec<String>,
 

@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::keys::cluster::Cluster;
-use super::{audit, trace};
+use super::{audit, check, trace};
 use crate::cli::ui::Ui;
 use crate::cli::{Audit, EtcdFlags, Global, StoreFlags};
 use crate::client::{self, Server};
@@ -49,6 +49,7 @@ pub(super) async fn of_demo(global: &Global, kubeconfig: &Path) -> Result<Consol
     let global = Global { kubeconfig: Some(kubeconfig.to_owned()), ..global.clone() };
     let commands = Commands {
         server: client::connect(&global).await?,
+        context: context_name(&global)?,
         peer: None,
         options: trace::defaults(&global).with_source(environment::proxies()),
         audit: audit_flags(
@@ -83,8 +84,13 @@ async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
     }
     let options = trace::with_source(trace::inferring(global, &flags.inference), &flags.source);
     let audit = audit_flags(flags.etcd.clone(), flags.config.clone());
-    let commands = Commands { global: global.clone(), server, peer, options, audit };
+    let commands =
+        Commands { global: global.clone(), server, context: context_name(global)?, peer, options, audit };
     commands.console(flags.listen, flags.refresh, flags.source_refresh).await
+}
+
+fn context_name(global: &Global) -> Result<Option<String>, Failure> {
+    Ok(client::configuration(global)?.context().map(str::to_owned))
 }
 
 /// An audit of etcd if `etcd` names its servers, and otherwise through the API server.
@@ -122,6 +128,8 @@ fn without_user(url: &str) -> String {
 struct Commands {
     global: Global,
     server: Server,
+    /// The name of the server's context in the kubeconfig.
+    context: Option<String>,
     peer: Option<Server>,
     options: Options,
     audit: Audit,
@@ -182,6 +190,18 @@ impl Reports for Commands {
 
     async fn rotations(&self, namespace: &str) -> Result<serde_json::Value, Unavailable> {
         Ok(json!(super::rotate::list::read(&self.server, namespace).await?))
+    }
+
+    async fn installation(&self, namespace: &str) -> Result<serde_json::Value, Unavailable> {
+        Ok(check::without_dry_run(&self.global, &self.server, namespace).await?)
+    }
+
+    async fn operator_problem(&self) -> Option<String> {
+        check::notices::installation_problem(&self.server).await.map(str::to_owned)
+    }
+
+    fn context(&self) -> Option<String> {
+        self.context.clone()
     }
 
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable> {

@@ -11,7 +11,7 @@ use coffer_sim::peers::{
 use serde_json::{Value, json};
 
 const VALUE: &str = "marked0checked0value";
-const OVERVIEWS: [&[&str]; 1] = [&["store", "check", "-A"]];
+const OVERVIEWS: [&[&str]; 3] = [&["store", "check", "-A"], &["trace", "-A"], &["rotate", "--status", "-A"]];
 
 #[test]
 fn the_first_error_names_what_is_broken() {
@@ -35,9 +35,17 @@ fn the_first_error_names_what_is_broken() {
     first_error(&server, "externalSecrets", "set kind: ClusterSecretStore");
     kubectl.apply(&external_secret("ClusterSecretStore", "pasword"));
     first_error(&server, "externalSecrets", "exists, but has no property");
+    let overview = coffer(&server, &["trace", "-A"]).stdout;
+    assert!(
+        overview.contains("has no property \"pasword\"; check its spelling; the Secret does not"),
+        "{overview}"
+    );
     kubectl.apply(&external_secret("ClusterSecretStore", "password"));
     passes(&server, &format!("Coffer {} is running", env!("CARGO_PKG_VERSION")));
     assert_eq!(coffer(&server, &["check", "-n=defualt"]).code, 3);
+    for name in ["db", "secret/db"] {
+        assert_eq!(coffer(&server, &["refresh", name]).stdout, "ExternalSecret default/db has synced.\n");
+    }
 
     let denied = coffer(&server, &["check", "--as=nobody"]);
     server.roles().expect_denied(|denial| denial.user == "nobody");
@@ -66,7 +74,14 @@ fn the_first_error_names_what_is_broken() {
 }
 
 fn commands_blame_the_missing_crds(server: &KubeApiserver) {
-    let cases: [(&[&str], i32); 1] = [(&["store", "check", "shared"], 3)];
+    let cases: [(&[&str], i32); 6] = [
+        (&["store", "check", "shared"], 3),
+        (&["trace", "es/db"], 3),
+        (&["rotate", "es/db"], 1),
+        (&["refresh", "es/db"], 1),
+        (&["refresh", "db"], 1),
+        (&["rotate", "--status", "-A"], 0),
+    ];
     for (arguments, code) in cases {
         let output = coffer(server, arguments);
         let is_explained = output.stderr.contains("the cluster does not have the operator's CRDs");

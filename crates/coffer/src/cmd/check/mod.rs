@@ -41,6 +41,16 @@ pub(crate) async fn run(global: &Global, _flags: &Check) -> Result<Exit, Failure
     Ok(report.exit())
 }
 
+/// The JSON output for the console, which sends no request that writes, and so does not test the webhook.
+pub(super) async fn without_dry_run(
+    global: &Global,
+    server: &Server,
+    namespace: &str,
+) -> Result<serde_json::Value, Failure> {
+    let observed = observe(global, server, namespace).await?;
+    Ok(serde_json::json!(evaluate(&observed)))
+}
+
 /// Reads `namespace`, or all namespaces if that is empty.
 async fn observe(global: &Global, server: &Server, namespace: &str) -> Result<Observed, Failure> {
     let connection_flags = super::trace::defaults(global).quoted_connection_flags();

@@ -28,24 +28,26 @@ pub(crate) async fn blame_missing_crds(server: &Server, failure: Failure) -> Fai
 }
 
 /// Warns if the CRDs or the operator are missing, because an overview then shows only what was last recorded.
-/// It is silent if the user may not read the evidence.
 pub(crate) async fn warn_about_installation(global: &Global, server: &Server) {
-    let commands = Commands { connection_flags: trace::defaults(global).quoted_connection_flags() };
-    let problem = if lacks_crds(server).await {
-        NO_CRDS
-    } else if is_operator_stopped(server, &commands).await {
-        "found no running operator, so nothing is synced or rotated"
-    } else {
-        return;
-    };
-    say(&printable(&format!("coffer: warning: {problem}; run: coffer check{}", commands.connection_flags)));
+    if let Some(problem) = installation_problem(server).await {
+        let flags = trace::defaults(global).quoted_connection_flags();
+        say(&printable(&format!("coffer: warning: {problem}; run: coffer check{flags}")));
+    }
+}
+
+/// `None` also if the user may not read the evidence.
+pub(crate) async fn installation_problem(server: &Server) -> Option<&'static str> {
+    if lacks_crds(server).await {
+        return Some(NO_CRDS);
+    }
+    is_operator_stopped(server).await.then_some("found no running operator, so nothing is synced or rotated")
 }
 
 async fn lacks_crds(server: &Server) -> bool {
     crds::served(server, API_VERSION).await.is_ok_and(|served| !served.contains(EXTERNAL_SECRETS.plural))
 }
 
-async fn is_operator_stopped(server: &Server, commands: &Commands) -> bool {
+async fn is_operator_stopped(server: &Server) -> bool {
     let Ok(leases) = presence::leases(&Api::new(server.client.clone()), &SystemClock::new()).await else {
         return false;
     };
@@ -55,5 +57,5 @@ async fn is_operator_stopped(server: &Server, commands: &Commands) -> bool {
     }
     let operators =
         Operators { leases: Ok(leases), deployments: operator::deployments(&server.client).await };
-    operator::evaluate(&operators, commands).is_stopped
+    operator::evaluate(&operators, &Commands { connection_flags: String::new() }).is_stopped
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::cli::rotate::Rotate;
 use crate::cli::{Global, Output};
 use crate::client::{self, Server};
+use crate::cmd::check::notices;
 use crate::cmd::trace::failed;
 use crate::exit::{Exit, Failure};
 use crate::print::{self, document};
@@ -78,6 +79,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         Output::Table => print::rotations::list(&list.items, now),
         format => document(&list, format)?,
     })?;
+    notices::warn_about_installation(global, &server).await;
 
     let is_ready = |item: &Item| item.status.answer(Question::Ready) == Some(true) && !item.overdue;
     Ok(if list.items.iter().all(is_ready) { Exit::Done } else { Exit::Problem })

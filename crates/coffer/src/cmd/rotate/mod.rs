@@ -4,6 +4,7 @@ mod leftovers;
 pub(crate) mod list;
 mod plan;
 mod progress;
+mod reference;
 pub(super) mod refresh;
 mod remainder;
 mod subject;

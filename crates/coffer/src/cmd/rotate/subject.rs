@@ -24,8 +24,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::reference::Reference;
 use crate::cli::Global;
 use crate::client::{self, Server};
+use crate::cmd::check::notices;
 use crate::cmd::operator::presence;
 use crate::cmd::{restart, trace};
 use crate::exit::Failure;
@@ -66,14 +68,13 @@ impl Subject {
             Failure::usage(why).next(format!("write it as: coffer {command} es/NAME [-n NAMESPACE]"))
         };
         let targets = target::parse(arguments).map_err(|why| usage(&why))?;
-        let name = match targets.as_slice() {
-            [target] => target.external_secret(),
-            _ => None,
-        };
-        let name = name.ok_or_else(|| usage(&format!("{command} takes one ExternalSecret")))?;
+        let reference = Reference::of(&targets, arguments);
+        let reference =
+            reference.ok_or_else(|| usage(&format!("{command} takes one ExternalSecret, or its Secret")))?;
+
         let server = client::connect(global).await?;
-        let (api, key) =
-            (Api::new(server.client.clone()), ObjectKey::new(server.client.default_namespace(), name));
+        let api = Api::new(server.client.clone());
+        let key = reference.resolve(&server).await?;
         let scope =
             format!("{} -n {}", trace::defaults(global).quoted_connection_flags(), quote(&key.namespace));
         Ok(Self {
@@ -315,10 +316,13 @@ pub(super) fn unsynced(object: &ExternalSecret) -> Option<Pending> {
 
 async fn read(server: &Server, api: &Api, key: &ObjectKey) -> Result<ExternalSecret, Failure> {
     let object = api.get::<Object>(&EXTERNAL_SECRETS, key).await.map_err(|error| failed(server, &error))?;
-    object.and_then(|it| ExternalSecret::new(it, None, None)).ok_or_else(|| {
-        Failure::problem(format!("ExternalSecret {key} does not exist"))
-            .next("use -n to select another namespace")
-    })
+    if let Some(found) = object.and_then(|it| ExternalSecret::new(it, None, None)) {
+        return Ok(found);
+    }
+
+    let absent = Failure::problem(format!("ExternalSecret {key} does not exist"))
+        .next("use -n to select another namespace");
+    Err(notices::blame_missing_crds(server, absent).await)
 }
 
 fn failed(server: &Server, error: &ApiError) -> Failure {

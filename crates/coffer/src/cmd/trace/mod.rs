@@ -17,6 +17,7 @@ use coffer_trace::wait::{self, Progress};
 use coffer_trace::{AtRest, Course, Input, InputKind, Options, Value, ValueSearch, csi, gather};
 use coffer_types::SecretBytes;
 
+use super::check::notices;
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
@@ -60,7 +61,10 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     options.ignored_copies.clone_from(&flags.ignore_copy);
     let server = client::connect(global).await?;
     let (client, namespace) = (&server.client, server.client.default_namespace());
-    let course = Course::start(client, namespace, &targets).await.map_err(|error| failed(&server, &error))?;
+    let course = match Course::start(client, namespace, &targets).await {
+        Ok(course) => course,
+        Err(error) => return Err(unreadable_target(&server, &targets, &error).await),
+    };
     if !flags.old_value_file.is_empty() && !course.inputs().iter().any(|it| it.kind == InputKind::Secret) {
         return Err(Failure::usage("--old-value-file needs a Secret to trace, and no target is or uses one")
             .next(
@@ -88,9 +92,20 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         }
         return request.wait().await;
     }
+    if flags.targets.is_empty() {
+        return request.print_overview().await;
+    }
     let (text, progress) = request.attempt().await?;
     put(&text)?;
     Ok(progress.verdict.into())
+}
+
+async fn unreadable_target(server: &Server, targets: &[target::Target], error: &kube::Error) -> Failure {
+    let failure = failed(server, error);
+    if failure.status == 404 && targets.iter().any(|target| target.external_secret().is_some()) {
+        return notices::blame_missing_crds(server, failure).await;
+    }
+    failure
 }
 
 fn reject_flags_for_secrets(flags: &Trace) -> Result<(), Failure> {

@@ -9,10 +9,12 @@ use parking_lot::Mutex;
 
 use super::{Request, failed};
 use crate::cli::Output;
-use crate::exit::Failure;
+use crate::cmd::check::notices;
+use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
 use crate::print::trace::overview::{self, Layout};
 use crate::print::{Paint, document};
+use crate::put;
 
 impl Request<'_> {
     pub(super) async fn listing(&self) -> Result<Listing, Failure> {
@@ -32,8 +34,25 @@ impl Request<'_> {
         Ok(listing)
     }
 
+    /// Prints the overview once.
+    pub(super) async fn print_overview(&self) -> Result<Exit, Failure> {
+        let listing = self.listing().await?;
+        put(&self.render(&listing)?)?;
+
+        // A cluster that syncs nothing needs no operator.
+        if listing.secrets.iter().any(|listed| !listed.row.sync.is_empty()) {
+            notices::warn_about_installation(self.global, &self.server).await;
+        }
+        Ok(wait::Progress::from(&listing).verdict.into())
+    }
+
+    /// The printed form of one overview, and its result.
     pub(super) async fn overview(&self) -> Result<(String, wait::Progress), Failure> {
         let listing = self.listing().await?;
+        Ok((self.render(&listing)?, wait::Progress::from(&listing)))
+    }
+
+    fn render(&self, listing: &Listing) -> Result<String, Failure> {
         let is_terminal = std::io::stdout().is_terminal();
         let layout = Layout {
             has_problems: is_terminal,
@@ -41,15 +60,14 @@ impl Request<'_> {
             is_verbose: 0 < self.global.verbose,
             paint: Paint::new(self.global.color),
         };
-        let text = match self.global.output {
-            Output::Table => overview::render(&listing, &layout, &self.options),
+        Ok(match self.global.output {
+            Output::Table => overview::render(listing, &layout, &self.options),
             Output::Name => {
                 let affected =
                     listing.secrets.iter().map(|it| &it.row).filter(|row| row.verdict != Verdict::Current);
                 affected.map(|row| printable(&format!("{}/{}", row.namespace, row.name)) + "\n").collect()
             }
-            format => document(&listing, format)?,
-        };
-        Ok((text, wait::Progress::from(&listing)))
+            format => document(listing, format)?,
+        })
     }
 }

@@ -87,6 +87,9 @@ jobs:
       # The same container as in ci.yml, whose cache of the peers this job reads.
       image: rust:1.95-bookworm
       options: --privileged --shm-size=1g --init
+      # containerd keeps its overlays in the temporary folder, so that folder cannot be on the container's own overlay.
+      volumes:
+        - /tmp
     env:
       CARGO_INCREMENTAL: "0"
       COFFER_PEERS: /var/cache/coffer-peers
@@ -115,6 +118,20 @@ jobs:
         with:
           path: ${{ env.COFFER_PEERS }}
           key: peers-${{ hashFiles('.github/workflows/ci.yml', 'peers/install.py', 'peers/go/**') }}
+      # runc needs the controllers of cgroup v2, and only a cgroup without processes can pass them to its children.
+      # From then on, Docker starts each step in the cgroup of the container's first process.
+      - name: Let runc create cgroups in this container
+        run: |
+          cd /sys/fs/cgroup
+          mkdir job
+          processes=$(cat cgroup.procs)
+          for process in $processes; do
+            echo "$process" >job/cgroup.procs || test ! -e "/proc/$process"
+          done
+          read -r controllers <cgroup.controllers
+          for controller in $controllers; do
+            echo "+$controller" >cgroup.subtree_control
+          done
       - run: cargo xtask conformance ${{ matrix.suite }}
       - if: ${{ !cancelled() }}
         run: mkdir record && git ls-files --modified --others xtask/results | xargs -r cp -t record

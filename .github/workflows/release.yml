@@ -46,6 +46,11 @@ jobs:
           grep --line-regexp SHA256SUMS <<<"$assets" || echo is-new=true >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
+      - name: The release can still get its files
+        if: steps.release.outputs.is-new
+        run: .github/workflows/require-open-release.sh
+        env:
+          GH_TOKEN: ${{ github.token }}
 
   test:
     needs: check
@@ -176,6 +181,11 @@ jobs:
       - run: echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
         env:
           TOKEN: ${{ github.token }}
+      # Somebody may have published the release during the builds, and an image cannot be taken back.
+      - name: The release can still get its files
+        run: .github/workflows/require-open-release.sh
+        env:
+          GH_TOKEN: ${{ github.token }}
       - id: pushed
         run: |
           cargo xtask publish --packages target/packages --repository "$REPOSITORY" --tag "$GITHUB_REF_NAME" \

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{SUITES, Suite};
 
 pub(super) const PAGE: &str = "COMPATIBILITY.md";
-pub(super) const HEADER: &str = "| Suite | Peer or method | Date | Minutes | Result |\n";
+pub(super) const HEADER: &str = "| Suite | Peer or method | Result |\n";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -50,17 +50,15 @@ impl Record {
         replace(&path(root, suite), &(serde_json::to_string_pretty(self)? + "\n"))
     }
 
-    /// The cells of the date, the minutes and the result.
-    fn cells(&self) -> String {
-        let minutes =
-            self.seconds.map_or("–".to_owned(), |seconds| seconds.div_ceil(60).max(1).to_string());
+    /// The cell of the result. The date and the duration stay in the file.
+    fn cell(&self) -> String {
         let result = match self.result {
             Outcome::Passed => "Passed.",
             Outcome::Failed => "**Failed.**",
             Outcome::Incomplete => "**Incomplete.**",
         };
         let note = self.note.replace('\n', " ").replace('|', "\\|");
-        format!("{} | {minutes} | {result} {note}", self.date).trim_end().to_owned()
+        format!("{result} {note}").trim_end().to_owned()
     }
 }
 
@@ -73,11 +71,11 @@ pub(super) fn page(root: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(root.join(PAGE))?;
     let (before, rest) =
         text.split_once(HEADER).with_context(|| format!("{PAGE} lacks the line {HEADER}"))?;
-    let mut page = format!("{before}{HEADER}|---|---|---|---:|---|\n");
+    let mut page = format!("{before}{HEADER}|---|---|---|\n");
     for suite in SUITES {
-        let cells =
-            Record::read(root, suite)?.map_or("– | – | No run is recorded.".to_owned(), |it| it.cells());
-        page += &format!("| `{}` | {} | {cells} |\n", suite.arguments, suite.method);
+        let cell =
+            Record::read(root, suite)?.map_or("No run is recorded.".to_owned(), |record| record.cell());
+        page += &format!("| `{}` | {} | {cell} |\n", suite.arguments, suite.method);
     }
     page.extend(rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')));
     Ok(page)

@@ -312,6 +312,12 @@ impl<'a, 's> Evaluator<'a, 's> {
                 None => Finding::likely(State::Current, Evidence::Pod, &absent),
             };
         };
+        if !usage.covered.is_empty() && !self.keys.is_empty() && self.used_keys(usage).is_empty() {
+            return Finding::holds_nothing(
+                "it receives none of the keys, because other mounts cover their files",
+            );
+        }
+
         let reported =
             pod.reported(usage).filter(|reported| self.report_decides(reported, pod, usage, secret));
         let finding = match reported {

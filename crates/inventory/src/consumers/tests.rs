@@ -294,3 +294,23 @@ fn a_sub_path_of_a_dot_follows_changes_unless_the_node_reports_a_copy() {
     let copy = json!({"kind": "subPath", "place": "c", "volume": "v", "subPath": "./", "resourceVersion": "90", "state": "stale"});
     assert_eq!(verdict(with_report(whole, copy), &secret), "stale");
 }
+
+#[test]
+fn a_file_under_another_mount_does_not_reach_the_container() {
+    let mount = |volume: &str, path: &str| json!({"name": volume, "mountPath": path});
+    let secret = mount("v", "/etc/app/");
+    for (containers, expected) in [
+        (vec![vec![secret.clone(), mount("other", "/etc/app/a")]], vec!["b"]),
+        (vec![vec![secret.clone(), mount("other", "/etc/app/nested")]], vec!["a"]),
+        (vec![vec![secret.clone(), mount("other", "/etc/app/ab"), mount("outer", "/etc")]], vec!["a", "b"]),
+        (vec![vec![secret.clone(), mount("other", "/etc/app/a")], vec![secret.clone()]], vec!["a", "b"]),
+    ] {
+        let containers = Vec::from_iter(containers.iter().map(|mounts| json!({"volumeMounts": mounts})));
+        let items = json!([{"key": "a", "path": "a"}, {"key": "b", "path": "nested/b"}]);
+        let volume = json!({"name": "v", "secret": {"secretName": "s", "items": items}});
+        let spec = json!({"containers": containers, "volumes": [volume]});
+
+        let bindings = uses::of(&spec)[0].bindings(&["a", "b"], &OtherKeys::new());
+        assert_eq!(Vec::from_iter(bindings.into_values()), expected, "{containers:?}");
+    }
+}

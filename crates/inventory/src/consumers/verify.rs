@@ -101,6 +101,11 @@ impl Container<'_> {
         if bindings.is_empty() && stated.is_expression {
             return Err("subPathExpr selects none of the keys".to_owned());
         }
+        if bindings.is_empty() && !keys.is_empty() {
+            let message = "it receives none of the keys, so nothing was compared";
+            return Ok(Finding::certain(State::Current, Evidence::Exec, message));
+        }
+
         let mut differing = BTreeSet::new();
         for (target, key) in bindings {
             let held = match usage.kind {

@@ -1,6 +1,7 @@
 //! The uses of Secrets and ConfigMaps in a pod spec, key by key. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
@@ -63,6 +64,8 @@ pub struct Use {
     pub(crate) sub_path: String,
     /// Also set for a CSI mount, because there too it is unknown which keys `sub_path` selects.
     pub(crate) is_expression: bool,
+    /// The paths inside the volume at which its only reader has other mounts. They hide the volume's files.
+    pub(crate) covered: Box<[String]>,
     /// The definitions that can affect it. Later ones override earlier ones.
     parts: Vec<Part>,
 }
@@ -283,7 +286,10 @@ impl Use {
         }
         let (path, root) =
             (clean(&target), if self.is_expression { String::new() } else { clean(&self.sub_path) });
-        let below = std::path::Path::new(&path).strip_prefix(root).ok()?;
+        let below = Path::new(&path).strip_prefix(root).ok()?;
+        if self.covered.iter().any(|mount_point| below.starts_with(mount_point)) {
+            return None;
+        }
         Some(format!("/{}", clean(&format!("{}/{}", self.mount_path, below.display()))))
     }
 }
@@ -414,15 +420,31 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], u
                 mounts.push(mount);
                 let first =
                     if matches!(run, Some(Run::Initialized(_))) { &mut initialized } else { &mut whole };
-                first.get_or_insert(mounted);
+                let covered = mount_points_below(container, &mounted.mount_path);
+                first.get_or_insert(Use { covered, ..mounted });
             } else {
                 split(&Use { kind: UseKind::SubPath, mounts: [mount].into(), ..mounted }, &parts, uses);
             }
         }
     }
-    for usage in [whole.or(initialized.is_none().then_some(base)), initialized].into_iter().flatten() {
+    for mut usage in [whole.or(initialized.is_none().then_some(base)), initialized].into_iter().flatten() {
+        // One use stands for all whole mounts of the volume, and another of them may show the covered files.
+        if 1 < mounts.len() {
+            usage.covered = Box::default();
+        }
         split(&Use { mounts: mounts.as_slice().into(), ..usage }, &parts, uses);
     }
+}
+
+/// The paths of a container's mounts that are inside `directory`, relative to it.
+fn mount_points_below(container: &Json, directory: &str) -> Box<[String]> {
+    let directory = clean(directory);
+    let inside = |mount: &Json| {
+        let path = clean(string(&mount["mountPath"]));
+        let relative = Path::new(&path).strip_prefix(&directory).ok()?.to_str()?;
+        (!relative.is_empty()).then(|| relative.to_owned())
+    };
+    items(&container["volumeMounts"]).iter().filter_map(inside).collect()
 }
 
 /// The SecretProviderClass that a pod's volume mounts through the Secrets Store CSI driver.

@@ -102,8 +102,8 @@ pub(crate) fn config(
 pub(crate) fn check_unused(root: &Path) -> Result<(), Failure> {
     tmpfs::check_unused(&RealMounter, root).map_err(|error| match &error {
         InUse::Mounted(_) => Failure::usage(format!("cannot start without a container runtime: {error}")).next(format!(
-            "add --container-runtime-endpoint, as before; if the containers are gone, unmount their volumes: \
-             umount --recursive {}/*",
+            "add --container-runtime-endpoint, as before; stopping Coffer leaves containers running, so only if \
+             crictl ps lists none, unmount their volumes: umount --recursive {}/*",
             quote(&root.join(tmpfs::PODS).to_string_lossy())
         )),
         _ => Failure::problem(error),

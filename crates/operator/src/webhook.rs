@@ -6,9 +6,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_model::tree::{self, Tree};
-use coffer_providers::contract::Scope;
-use coffer_providers::registry;
-use coffer_resolver::stores::Store;
 use coffer_resolver::{Error, ErrorKind};
 use coffer_runtime::metrics::{DECADES, Family, Registry};
 use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
@@ -19,7 +16,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value as Json, json};
 
 use crate::context::mistakes::MAX_MISTAKES;
-use crate::validation::{Problem, check_names};
+use crate::validation::{Problem, admit_store, check_names};
 
 /// Room for two objects of the API server's largest size, as in controller-runtime.
 const BODY_LIMIT: usize = 7 * 1024 * 1024;
@@ -176,7 +173,7 @@ fn admit(kind: &str, request: Question<'_>) -> Json {
         _ if object["kind"] != kind => Err(invalid(format!("the object is not of kind {kind}"))),
         _ if let Err(problem) = tree::check(object) => Err(invalid(problem)),
         "ExternalSecret" => crate::validate_external_secret(object).map(|()| Vec::new()).map_err(invalid),
-        _ => validate_store(object, kind == "ClusterSecretStore"),
+        _ => admit_store(object, kind == "ClusterSecretStore"),
     };
     // A stored object that is invalid here must still be able to lose its finalizers.
     let same_spec = request.operation == "UPDATE"
@@ -194,19 +191,6 @@ fn admit(kind: &str, request: Question<'_>) -> Json {
     // The External Secrets Operator accepts any annotation, so even one that stops the refreshes is only a warning.
     warnings.extend(check_names(object).iter().take(MAX_MISTAKES).map(Problem::to_string));
     json!({"allowed": true, "status": {"code": 200}, "warnings": warnings})
-}
-
-/// Returns the warnings about a valid store.
-fn validate_store(object: &Json, cluster: bool) -> Result<Vec<String>, Error> {
-    let store = Store::parse(object, cluster).ok_or_else(|| invalid("the store has no name"))?;
-    store.check_conditions()?;
-    store.refresh_interval?;
-    let (key, spec) = store.provider?;
-    let scope = Scope { cluster, store: store.key.name, namespace: store.key.namespace };
-    registry::store(&key)
-        .ok_or_else(|| invalid(coffer_providers::catalog::unregistered(&key, &scope.store)))?
-        .check(&spec, &scope)
-        .map_err(|error| Error::caused_by(ErrorKind::InvalidSpec, "", error))
 }
 
 fn invalid(message: impl Into<String>) -> Error {

@@ -13,10 +13,15 @@
 //! ```
 
 mod names;
+mod spec;
+mod store;
+mod templates;
 
 use std::fmt;
 
 pub use self::names::check_names;
+pub use self::spec::check_spec;
+pub(crate) use self::store::admit_store;
 
 /// What a problem means for its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -53,6 +58,13 @@ impl Problem {
     /// A warning at `path`.
     pub fn warning(path: &[&str], message: impl fmt::Display) -> Self {
         Self { severity: Severity::Warning, ..Self::error(path, message) }
+    }
+
+    /// The same problem, for the manifest in which `parents` lead to the start of its path.
+    #[must_use]
+    pub fn under(mut self, parents: &[&str]) -> Self {
+        self.path.splice(..0, parents.iter().map(|step| (*step).to_owned()));
+        self
     }
 
     /// Adds what to do.

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails at that place")]
 
 mod access;
+mod agreement;
 mod api;
 mod bookkeeping;
 mod budget;

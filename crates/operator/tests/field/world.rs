@@ -14,6 +14,7 @@ use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
+use crate::agreement::Agreement;
 use crate::api::Server;
 use crate::remote::{Remote, Store};
 
@@ -29,6 +30,7 @@ pub(crate) struct World {
     pub(crate) api: Arc<Server>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) options: Options,
+    _agreement: Agreement,
 }
 
 pub(crate) struct Operator {
@@ -62,8 +64,10 @@ impl Operator {
 impl World {
     pub(crate) fn new() -> Self {
         let clock = SimClock::new("2026-01-02T03:04:05Z".parse().unwrap());
+        let api = Server::new(clock.clone());
         let world = Self {
-            api: Server::new(clock.clone()),
+            _agreement: Agreement(api.clone()),
+            api,
             clock,
             remote: Arc::default(),
             options: Options::default(),

@@ -165,7 +165,7 @@ pub(crate) enum Command {
     Node(Node),
     /// Run a command with Secrets as environment variables or files
     Run(run::Run),
-    /// Test an installation, and say why Secrets do not arrive
+    /// Test an installation or manifests, and say why Secrets do not arrive
     Check(check::Check),
     /// Trace a Secret from its source to its consumers and report problems
     Trace(Box<Trace>),

@@ -10,6 +10,7 @@ mod environment;
 mod exit;
 mod listen;
 mod logging;
+mod manifests;
 mod print;
 mod server_settings;
 mod signals;

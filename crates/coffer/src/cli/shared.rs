@@ -73,7 +73,7 @@ const EVERYWHERE: &[&[&str]] =
 
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
-    (&["check"], "namespace", "Check only this namespace's objects; defaults to all namespaces"),
+    (&["check"], "namespace", "Check only this namespace; with -f, that of the manifests without one"),
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
     (&["operator", "hand-back"], "namespace", "Prepare only this namespace; defaults to all namespaces"),

@@ -1,6 +1,7 @@
 //! The command line as a user meets it: transcripts that are run again, and what scripts rely on.
 #![allow(missing_docs, reason = "tests")]
 
+mod check_files;
 mod config;
 mod deep_rules;
 mod deterministic_keys;

@@ -11,7 +11,7 @@ use regex::Regex;
 use super::fixture::coffer;
 use super::readme;
 
-fn read(file: &Path) -> String {
+pub(super) fn read(file: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(file).unwrap_or_else(|why| panic!("{file:?}: {why}"))).into_owned()
 }
 
@@ -19,7 +19,7 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(directory).expect("a directory").map(|it| it.expect("an entry").path()).collect()
 }
 
-fn files_below(top: PathBuf) -> Vec<PathBuf> {
+pub(super) fn files_below(top: PathBuf) -> Vec<PathBuf> {
     if top.is_dir() { entries(&top).into_iter().flat_map(files_below).collect() } else { vec![top] }
 }
 

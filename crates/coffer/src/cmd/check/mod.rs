@@ -1,9 +1,10 @@
-//! `coffer check`: tests an installation.
+//! `coffer check`: tests an installation, or with `-f` the manifests in `files`.
 //!
 //! `observe` reads the cluster once. The other modules are pure, and each evaluates one part of what was read.
 
 mod crds;
 mod external_secrets;
+mod files;
 pub(super) mod notices;
 mod observe;
 mod operator;
@@ -25,7 +26,11 @@ use crate::exit::{Exit, Failure};
 use crate::print::{Paint, document};
 use crate::put;
 
-pub(crate) async fn run(global: &Global, _flags: &Check) -> Result<Exit, Failure> {
+pub(crate) async fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
+    if !flags.files.is_empty() {
+        return files::run(global, flags);
+    }
+
     let server = client::connect(global).await?;
     let mut observed = observe(global, &server, global.namespace.as_deref().unwrap_or_default()).await?;
     if observed.crds.has_required() {

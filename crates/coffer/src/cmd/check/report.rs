@@ -22,10 +22,20 @@ pub(super) struct Report {
 
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "camelCase")]
-enum Outcome {
+pub(super) enum Outcome {
     Passed,
     Failed,
     Unknown,
+}
+
+impl From<Outcome> for Exit {
+    fn from(outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Passed => Self::Done,
+            Outcome::Failed => Self::Problem,
+            Outcome::Unknown => Self::Undetermined,
+        }
+    }
 }
 
 /// One statement about a part of the installation.
@@ -150,11 +160,7 @@ impl Report {
     }
 
     pub(super) fn exit(&self) -> Exit {
-        match self.result {
-            Outcome::Passed => Exit::Done,
-            Outcome::Failed => Exit::Problem,
-            Outcome::Unknown => Exit::Undetermined,
-        }
+        self.result.into()
     }
 
     pub(super) fn table(&self, paint: Paint) -> String {

@@ -1,7 +1,6 @@
 //! `coffer template`: renders with the operator's code, without a cluster or a provider.
 
-mod input;
-mod schema;
+mod check;
 
 use std::sync::Arc;
 
@@ -16,10 +15,12 @@ use coffer_runtime::random::SystemRandom;
 use coffer_template::{Data, Engine};
 use serde_json::{Value as Json, json};
 
-use self::input::Input;
+use self::check::check_manifests;
 use crate::cli::template::Template;
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
+use crate::manifests::fields;
+use crate::manifests::input::Input;
 use crate::{print, put_secret};
 
 const GIVE_VALUES: &str = "give the fetched values with --data or --source-secret";
@@ -78,7 +79,7 @@ fn manifests(
     engine: &Engine,
     readable: bool,
 ) -> Result<Vec<Json>, Failure> {
-    input.check_manifests()?;
+    check_manifests(input)?;
     let mut sources = TemplateSources::default();
     add_sources(&mut sources, input)?;
     for path in &flags.template_from {
@@ -134,10 +135,10 @@ fn add_sources(sources: &mut TemplateSources, input: &Input) -> Result<(), Failu
 /// The key is not named, because a template may have rendered it from a value.
 fn with_valid_keys(object: Json) -> Result<Json, String> {
     let data = object["data"].as_object().filter(|_| object["kind"] == "Secret");
-    if data.into_iter().flatten().all(|(key, _)| schema::is_secret_key(key)) {
+    if data.into_iter().flatten().all(|(key, _)| fields::is_secret_key(key)) {
         return Ok(object);
     }
-    Err(format!("the result has an invalid key: {}", schema::KEY_RULE))
+    Err(format!("the result has an invalid key: {}", fields::KEY_RULE))
 }
 
 /// Moves the values that are valid UTF-8 from `data` to `stringData`.

@@ -1,4 +1,4 @@
-//! Reads the files of `coffer template`. Errors name files and keys, never values.
+//! Reads a file with manifests or values. Errors name files and keys, never values.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -7,44 +7,47 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coffer_operator::validation::{Problem, Severity, check_names};
 use coffer_providers::contract::SecretMap;
 use coffer_template::yaml;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use super::schema::{self, Mistake};
 use crate::exit::Failure;
 
 /// The largest input file, in bytes.
 const MAX_FILE: u64 = 16 << 20;
 
-pub(super) struct Input {
-    pub(super) name: String,
-    pub(super) content: SecretBytes,
+pub(crate) struct Input {
+    pub(crate) name: String,
+    pub(crate) content: SecretBytes,
 }
 
 impl Input {
-    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        Self::read_at_most(path, MAX_FILE)
+    }
+
+    /// `limit` is in bytes.
+    pub(crate) fn read_at_most(path: &Path, limit: u64) -> Result<Self, Failure> {
         let name = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error| Failure::unreachable(format!("cannot read {name}: {error}"));
         let reader: &mut dyn Read =
             if path == "-" { &mut std::io::stdin() } else { &mut File::open(path).map_err(unreadable)? };
         let mut bytes = Vec::new();
-        if MAX_FILE < reader.take(MAX_FILE + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 {
-            return Err(Failure::problem(format!("{name} is larger than {} MiB", MAX_FILE >> 20)));
+        if limit < reader.take(limit + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 {
+            return Err(Failure::problem(format!("{name} is larger than {} MiB", limit >> 20)));
         }
         let content = without_byte_order_mark(bytes)
             .ok_or_else(|| Failure::problem(format!("{name}: invalid UTF-16")))?;
         Ok(Self { name, content: content.into() })
     }
 
-    pub(super) fn invalid(&self, reason: impl Display) -> Failure {
+    pub(crate) fn invalid(&self, reason: impl Display) -> Failure {
         Failure::problem(format!("{}: {reason}", self.name))
     }
 
     /// Decided without parsing, so that a manifest with a syntax error is not rendered as a bare template.
-    pub(super) fn is_manifest(&self) -> bool {
+    pub(crate) fn is_manifest(&self) -> bool {
         let text = String::from_utf8_lossy(self.content.expose());
         let versions = text.split("apiVersion").skip(1);
         versions
@@ -53,36 +56,12 @@ impl Input {
             || text.lines().any(names_rendered_kind)
     }
 
-    /// Rejects an ExternalSecret or PushSecret with a misspelled field, value or version, or with a setting that would
-    /// stop its refreshes. A setting without an effect gets a warning.
-    pub(super) fn check_manifests(&self) -> Result<(), Failure> {
-        let (text, crds) = (self.text()?, coffer_operator::crd::all_serving_v1beta1());
-        for (index, document) in self.parse()?.iter().enumerate() {
-            let locate = |path: &[String]| {
-                let position =
-                    (1..=path.len()).rev().find_map(|steps| yaml::position(text, index, &path[..steps]));
-                position.unwrap_or_else(|| format!("document {}", index + 1))
-            };
-            if let Err(Mistake { path, cause }) = schema::check(document, &crds) {
-                return Err(self.invalid(format!("{}: {}: {cause}", locate(&path), path.join("."))));
-            }
-            for problem in setting_problems(document) {
-                let message = format!("{}: {problem}", locate(&problem.path));
-                if problem.severity == Severity::Error {
-                    return Err(self.invalid(message));
-                }
-                crate::say(&format!("coffer: warning: {}: {message}", self.name));
-            }
-        }
-        Ok(())
-    }
-
-    fn text(&self) -> Result<&str, Failure> {
+    pub(crate) fn text(&self) -> Result<&str, Failure> {
         str::from_utf8(self.content.expose())
             .map_err(|error| self.invalid(format!("invalid UTF-8 at byte {}", error.valid_up_to())))
     }
 
-    fn parse(&self) -> Result<Vec<Json>, Failure> {
+    pub(crate) fn parse(&self) -> Result<Vec<Json>, Failure> {
         let text = self.text()?;
         // JSON first: YAML has no surrogate pairs.
         let json = serde_json::from_str(text).map(|document| vec![document]);
@@ -91,7 +70,7 @@ impl Input {
     }
 
     /// All documents, with lists replaced by their items.
-    pub(super) fn documents(&self) -> Result<Vec<Json>, Failure> {
+    pub(crate) fn documents(&self) -> Result<Vec<Json>, Failure> {
         let documents = self.parse()?;
         let items = |document: Json| {
             document["items"]
@@ -104,7 +83,7 @@ impl Input {
     }
 
     /// The file as a map of strings.
-    pub(super) fn values(&self) -> Result<SecretMap, Failure> {
+    pub(crate) fn values(&self) -> Result<SecretMap, Failure> {
         match &self.documents()?[..] {
             [secret] if secret["kind"] == "Secret" && secret["metadata"].is_object() => {
                 Err(self.invalid("expected a map of strings, found a Secret").next("use --source-secret"))
@@ -115,7 +94,7 @@ impl Input {
     }
 
     /// The data of the file's only Secret.
-    pub(super) fn secret(&self) -> Result<SecretMap, Failure> {
+    pub(crate) fn secret(&self) -> Result<SecretMap, Failure> {
         let secrets: Vec<_> =
             self.documents()?.into_iter().filter(|document| document["kind"] == "Secret").collect();
         let [secret] = &secrets[..] else {
@@ -145,21 +124,6 @@ impl Input {
         });
         entries.collect()
     }
-}
-
-/// The problems with Coffer's names in an ExternalSecret or PushSecret, or in those of a list.
-fn setting_problems(document: &Json) -> Vec<Problem> {
-    if matches!(document["kind"].as_str(), Some("ExternalSecret" | "PushSecret")) {
-        return check_names(document);
-    }
-    let mut problems = Vec::new();
-    for (index, item) in document["items"].as_array().into_iter().flatten().enumerate() {
-        for mut problem in setting_problems(item) {
-            problem.path.splice(..0, ["items".to_owned(), index.to_string()]);
-            problems.push(problem);
-        }
-    }
-    problems
 }
 
 /// Whether `line` is the `kind` of a manifest that the command renders, whose `apiVersion` may be misspelled.

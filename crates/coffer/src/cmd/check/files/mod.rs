@@ -1,0 +1,102 @@
+//! `coffer check -f`: validates manifests without a cluster.
+//!
+//! `sources` finds the files, and `documents` splits and parses them. Each manifest is then compared with its CRD in
+//! `schemas`, and with the operator's own validator. `references` and `consumers` compare the manifests with each other.
+
+mod consumers;
+mod documents;
+mod index;
+mod overlays;
+mod references;
+mod report;
+mod schemas;
+mod sources;
+
+use std::sync::Arc;
+
+use coffer_model::annotations::names::is_meant_for_coffer;
+use coffer_operator::validation::{Problem, Severity, check_names, check_spec};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_template::Engine;
+
+use self::documents::{Manifest, Parsed};
+use self::index::Index;
+use self::overlays::Overlays;
+use self::report::{Findings, Report};
+use self::schemas::Schemas;
+use crate::cli::check::Check;
+use crate::cli::{Global, Output};
+use crate::exit::{Exit, Failure};
+use crate::manifests::fields::unquoted_metadata;
+use crate::print::{Paint, document};
+use crate::put;
+
+pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
+    let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
+        .with_delimiters(&flags.template_left_delimiter, &flags.template_right_delimiter);
+    let sources = sources::read(&flags.files)?;
+    let mut findings = Findings::default();
+    let Parsed { manifests, unparsed } = documents::parse(&sources.files, &mut findings);
+
+    let schemas = Schemas::new();
+    let index = Index::new(&manifests, global.namespace.as_deref().unwrap_or_default());
+    let overlays = Overlays::new(&manifests);
+    let mut checked = 0;
+    for manifest in &manifests {
+        let is_own_kind = schemas.is_responsible_for(&manifest.json);
+        let mut problems = if is_own_kind {
+            check_own_kind(manifest, &schemas, &engine)
+        } else {
+            check_other_kind(manifest)
+        };
+        problems.extend(
+            check_names(&manifest.json)
+                .into_iter()
+                .filter(|problem| !is_about_placeholder(manifest, problem)),
+        );
+        // A reference in a manifest that is itself invalid or incomplete may only be an effect of that.
+        if !manifest.is_patch && problems.iter().all(|problem| problem.severity != Severity::Error) {
+            problems.extend(references::check(manifest, &index, &engine));
+            problems.extend(consumers::check(manifest, &index, &engine));
+        }
+        overlays.excuse(manifest, &mut problems);
+        checked += usize::from(is_own_kind);
+        findings.add(manifest, problems);
+    }
+
+    let other = manifests.len() - checked + unparsed;
+    let report =
+        Report::new(findings, report::Counts { checked, other, charts: sources.charts }, flags.strict);
+    put(&match global.output {
+        Output::Table => report.table(Paint::new(global.color)),
+        Output::Name => report.names(),
+        format => document(&report, format)?,
+    })?;
+    Ok(report.exit())
+}
+
+/// Each step presumes that those before it have found no error, so a problem is a cause and not an effect.
+fn check_own_kind(manifest: &Manifest<'_>, schemas: &Schemas, engine: &Engine) -> Vec<Problem> {
+    let mut problems = schemas.check(manifest);
+    if !manifest.is_patch && problems.iter().all(|problem| problem.severity != Severity::Error) {
+        let of_spec = check_spec(&manifest.json, engine).into_iter();
+        problems.extend(of_spec.filter(|problem| !is_about_placeholder(manifest, problem)));
+    }
+    if let Some(path) = manifest.repeated_key() {
+        let steps = Vec::from_iter(path.iter().map(String::as_str));
+        let problem = Problem::warning(&steps, "the map has this key twice, and its first value is lost");
+        problems.push(problem.with_remedy("remove one of them, or put --- between two manifests"));
+    }
+    problems
+}
+
+fn check_other_kind(manifest: &Manifest<'_>) -> Vec<Problem> {
+    unquoted_metadata(&manifest.json, is_meant_for_coffer).into_iter().map(schemas::problem).collect()
+}
+
+/// Whether `problem` rejects a value that a deployment tool has yet to fill in.
+fn is_about_placeholder(manifest: &Manifest<'_>, problem: &Problem) -> bool {
+    // A problem at `spec` itself is about a rule among its fields.
+    problem.severity == Severity::Error && 1 < problem.path.len() && manifest.has_placeholder(&problem.path)
+}

@@ -17,6 +17,9 @@ use crate::peers::{cache, cargo, install, install_eso, run};
 const FIRST_FILE: Duration = Duration::from_secs(5);
 /// How much memory the demo may have used at most, in kB of 1,024 bytes.
 const DEMO_MEMORY: u64 = 55 * 1024;
+/// How long `coffer check -f` may take for [`MANIFESTS`].
+const CHECK_TIME: Duration = Duration::from_secs(5);
+const MANIFESTS: usize = 10_000;
 /// How long a quick build from nothing may take, on 2 cores that do nothing else.
 const COLD_BUILD: Duration = Duration::from_secs(6 * 60);
 
@@ -136,6 +139,68 @@ pub(crate) fn demo() -> anyhow::Result<()> {
     anyhow::ensure!(first_file <= FIRST_FILE, "the first file came too late");
     anyhow::ensure!(highest <= DEMO_MEMORY, "the demo used too much memory");
     Ok(())
+}
+
+/// `coffer check -f` on many ExternalSecrets, in a file each and in one stream. Every tenth has a mistyped annotation.
+pub(crate) fn check() -> anyhow::Result<()> {
+    let coffer = binary()?;
+    let directory = Scratch::make("check")?;
+    let folder = directory.0.join("folder");
+    let stream = directory.0.join("stream.yaml");
+    let manifests = Vec::from_iter((0..MANIFESTS).map(external_secret));
+    std::fs::create_dir(&folder)?;
+    for (index, manifest) in manifests.iter().enumerate() {
+        std::fs::write(folder.join(format!("{index}.yaml")), manifest)?;
+    }
+    std::fs::write(&stream, manifests.join("---\n"))?;
+
+    let expected = format!(
+        "Checked {MANIFESTS} manifests and 0 other documents: 0 errors, {} warnings.",
+        MANIFESTS / 10
+    );
+    let mut slowest = Duration::ZERO;
+    for (name, input) in [("folder", folder), ("one stream", stream)] {
+        let started = Instant::now();
+        let output = Command::new(&coffer).args(["check", "-f"]).arg(input).output()?;
+        let took = started.elapsed();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let summary = printed.lines().last().unwrap_or_default();
+        anyhow::ensure!(summary == expected, "the check ended with {}: {summary}", output.status);
+        println!("{name:<12} {:>6.2} s    limit {} s", took.as_secs_f64(), CHECK_TIME.as_secs());
+        slowest = slowest.max(took);
+    }
+    anyhow::ensure!(slowest <= CHECK_TIME, "the check took too long");
+    Ok(())
+}
+
+fn external_secret(index: usize) -> String {
+    let setting = if index.is_multiple_of(10) { "keepfor" } else { "keep-for" };
+    format!(
+        r#"apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata:
+  name: db-{index}
+  namespace: team-{team}
+  annotations:
+    coffer.dev/retire: when-unused
+    coffer.dev/{setting}: 7d
+spec:
+  refreshInterval: 1h
+  secretStoreRef:
+    kind: ClusterSecretStore
+    name: vault
+  target:
+    template:
+      data:
+        url: "postgres://{{{{ .username }}}}:{{{{ .password | urlquery }}}}@db/shop"
+  data:
+    - secretKey: username
+      remoteRef: {{key: db/{index}, property: username}}
+    - secretKey: password
+      remoteRef: {{key: db/{index}, property: password}}
+"#,
+        team = index % 100
+    )
 }
 
 /// The most memory that a process has used, in kB.

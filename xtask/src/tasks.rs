@@ -301,6 +301,8 @@ pub(crate) enum Bench {
     },
     /// Compare the audit of a 1 GiB snapshot with etcdutl
     Audit,
+    /// Time `coffer check -f` on 10,000 manifests
+    Check,
     /// Measure the demo's memory and the time to its first file
     Demo,
     /// Time a cold build for `cargo quick`
@@ -413,6 +415,7 @@ impl Bench {
             Self::Admission => bench::admission(),
             Self::Operator { sizes } => bench::operator(&sizes),
             Self::Audit => bench::audit(),
+            Self::Check => bench::check(),
             Self::Demo => bench::demo(),
             Self::Build => bench::build(),
         }

@@ -22,6 +22,7 @@ pub(crate) mod rotate;
 pub(crate) mod rotation;
 pub(crate) mod run;
 pub(crate) mod serving;
+pub(crate) mod setup;
 pub(crate) mod shared;
 pub(crate) mod storage;
 pub(crate) mod store;
@@ -171,6 +172,8 @@ pub(crate) enum Command {
     Trace(Box<Trace>),
     /// Restart the workloads that hold an old value, one at a time
     Restart(Restart),
+    /// Print the manifests that give an existing Secret a rotating database login
+    Setup(Box<setup::Setup>),
     /// Deliver a new credential, restart its holders, and revoke the old one if possible
     Rotate(rotate::Rotate),
     /// Sync an ExternalSecret now

@@ -8,6 +8,7 @@ mod names;
 mod restarts;
 mod search;
 mod trouble;
+mod workloads;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub use self::findings::unsearched;
 pub use self::names::holders;
 use self::restarts::Restarts;
 use self::search::Search;
+pub use self::workloads::workloads;
 
 /// Traces and restarts with one client.
 #[derive(Clone)]

@@ -58,6 +58,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["restart"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["trace"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["rotate"], &["namespace", "kubeconfig", "context", "output", "verbose"]),
+    (&["setup"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["refresh"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["restarter"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["monitor"], &["namespace", "kubeconfig", "context", "verbose"]),

@@ -24,6 +24,7 @@ mod restarter;
 pub(crate) mod rotate;
 #[cfg(target_os = "linux")]
 mod run;
+mod setup;
 mod store;
 mod stored;
 #[cfg(target_os = "linux")]
@@ -60,6 +61,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Check(flags) => check::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,
+        Command::Setup(flags) => setup::run(&cli.global, &flags).await,
         Command::Rotate(flags) => rotate::run(&cli.global, &flags).await,
         Command::Refresh(flags) => rotate::refresh::run(&cli.global, &flags).await,
         Command::Restarter(flags) => restarter::run(&cli.global, &flags).await,

@@ -1,0 +1,202 @@
+//! What the cluster has about one Secret. It is read once, and every decision is a pure function of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_model::Labels;
+use coffer_model::secret::Secret;
+use coffer_resolver::EXTERNAL_SECRETS;
+use coffer_resolver::login_keys::{Consumer, Container, Variable};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
+use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
+use coffer_runtime::pages::Pages;
+use coffer_trace::target::Target;
+use serde_json::Value as Json;
+
+use crate::client::{self, Server};
+use crate::exit::Failure;
+
+const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
+
+pub(super) struct Application {
+    pub(super) secret: Secret,
+    /// The manifest of the ExternalSecret that writes the Secret.
+    pub(super) external_secret: Option<Json>,
+    /// The names of all ExternalSecrets of the namespace.
+    pub(super) taken_names: BTreeSet<String>,
+    /// The workloads and pods that read the Secret.
+    pub(super) consumers: Vec<Consumer>,
+    /// Why the consumers are unknown.
+    pub(super) unlisted: Option<String>,
+    /// The data of the ConfigMaps from which the consumers take variables.
+    pub(super) config_maps: BTreeMap<String, Labels>,
+    /// The names of the namespace's Services.
+    pub(super) services: BTreeSet<String>,
+}
+
+impl Application {
+    pub(super) async fn read(server: &Server, target: &Target) -> Result<Self, Failure> {
+        let api = Api::new(server.client.clone());
+        let namespace = server.client.default_namespace();
+
+        // Without the CRD, there is no ExternalSecret.
+        let all = match list(server, &EXTERNAL_SECRETS).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
+            result => result.map_err(|error| client::unreachable(&server.url, &error))?,
+        };
+        let (name, external_secret) = select(&all, target, namespace)?;
+
+        let key = ObjectKey::new(namespace, name);
+        let secret = api.get::<Secret>(&SECRETS, &key).await.map_err(|error| failed(server, &error))?;
+        let secret = secret.ok_or_else(|| {
+            Failure::unreachable(format!("Secret {key} does not exist"))
+                .next("select another namespace with -n")
+        })?;
+
+        let mut application = Self::of(secret);
+        application.external_secret = external_secret.cloned();
+        application.taken_names = all.iter().filter_map(name_of).collect();
+        match coffer_holders::workloads(&server.client, namespace).await {
+            Ok(workloads) => application.select_consumers(&workloads),
+            Err(error) => application.unlisted = Some(error.message),
+        }
+
+        // These only save the user some flags, so a denied request is no failure.
+        application.services = list(server, &SERVICES).await.iter().flatten().filter_map(name_of).collect();
+        for name in application.config_map_names() {
+            if let Ok(Some(mut found)) =
+                api.get::<Json>(&CONFIG_MAPS, &ObjectKey::new(namespace, &name)).await
+            {
+                application
+                    .config_maps
+                    .insert(name, serde_json::from_value(found["data"].take()).unwrap_or_default());
+            }
+        }
+        Ok(application)
+    }
+
+    /// A Secret with nothing around it.
+    pub(super) fn of(secret: Secret) -> Self {
+        Self {
+            secret,
+            external_secret: None,
+            taken_names: BTreeSet::new(),
+            consumers: Vec::new(),
+            unlisted: None,
+            config_maps: BTreeMap::new(),
+            services: BTreeSet::new(),
+        }
+    }
+
+    /// Keeps the `workloads` that read any key of the Secret.
+    pub(super) fn select_consumers(&mut self, workloads: &[Json]) {
+        let keys = self.keys();
+        let reads = |it: &Consumer| it.containers().any(|it| !it.keys_read(self.name(), &keys).is_empty());
+        self.consumers = workloads.iter().filter_map(Consumer::of).filter(reads).collect();
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.secret.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.secret.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn keys(&self) -> Vec<&str> {
+        self.secret.data.keys().map(String::as_str).collect()
+    }
+
+    pub(super) fn list_keys(&self) -> String {
+        format!("its keys are: {}", self.keys().join(", "))
+    }
+
+    /// The values that are text, without the line break that `echo` adds.
+    pub(super) fn texts(&self) -> BTreeMap<&str, &str> {
+        let texts = self.secret.data.iter().filter_map(|(key, value)| {
+            Some((key.as_str(), str::from_utf8(value.expose()).ok()?.trim_end_matches(['\r', '\n'])))
+        });
+        texts.filter(|(_, text)| !text.is_empty()).collect()
+    }
+
+    /// `key`, and the names of the variables that get its value.
+    pub(super) fn names_of(&self, key: &str) -> BTreeSet<String> {
+        let variables = self.containers().flat_map(Container::variables);
+        let gets_key = |it: &Variable<'_>| matches!(*it, Variable::Secret(name, own) if name == self.name() && own == key);
+
+        let names = variables.filter(|(_, variable)| gets_key(variable)).map(|(name, _)| name);
+        names.chain([key]).map(str::to_owned).collect()
+    }
+
+    pub(super) fn containers_reading(&self, key: &str) -> Vec<Container<'_>> {
+        let keys = self.keys();
+        self.containers().filter(|it| it.keys_read(self.name(), &keys).contains(key)).collect()
+    }
+
+    /// `host` as a pod of any namespace can resolve it, because the operator runs in another one.
+    pub(super) fn qualified(&self, host: String) -> String {
+        if self.services.contains(&host) { format!("{host}.{}.svc", self.namespace()) } else { host }
+    }
+
+    fn containers(&self) -> impl Iterator<Item = Container<'_>> {
+        self.consumers.iter().flat_map(Consumer::containers)
+    }
+
+    fn config_map_names(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for container in self.containers() {
+            names.extend(container.imported_config_maps().map(|(name, _)| name));
+            for variable in container.variables().into_values() {
+                if let Variable::ConfigMap(name, _) = variable {
+                    names.insert(name);
+                }
+            }
+        }
+        names.into_iter().filter(|it| coffer_trace::target::is_name(it)).map(str::to_owned).collect()
+    }
+}
+
+/// The name of the Secret that `target` stands for, and the one of `all` ExternalSecrets that writes it.
+fn select<'a>(
+    all: &'a [Json],
+    target: &Target,
+    namespace: &str,
+) -> Result<(String, Option<&'a Json>), Failure> {
+    let mut parsed = all.iter().filter_map(|manifest| Some((ExternalSecret::parse(manifest)?, manifest)));
+
+    if let Some(name) = target.external_secret() {
+        let (object, manifest) = parsed.find(|(it, _)| it.key.name == name).ok_or_else(|| {
+            Failure::unreachable(format!("ExternalSecret {namespace}/{name} does not exist"))
+                .next(format!("for a Secret that was made by hand, write secret/{name}"))
+        })?;
+        return Ok((object.target().name, Some(manifest)));
+    }
+
+    let name = target.input().map(|it| it.name).unwrap_or_default();
+    let writes =
+        |it: &ExternalSecret| it.target().name == name && it.creation() != Some(CreationPolicy::None);
+    match Vec::from_iter(parsed.filter(|(it, _)| writes(it)))[..] {
+        [] => Ok((name, None)),
+        [(_, manifest)] => Ok((name, Some(manifest))),
+        _ => Err(Failure::usage(format!("several ExternalSecrets write Secret {name}"))
+            .next("name the one that has the login, as es/NAME")),
+    }
+}
+
+async fn list(server: &Server, resource: &Resource) -> Result<Vec<Json>, kube::Error> {
+    let path = resource.path(server.client.default_namespace(), "", "");
+    let mut pages = Pages::new(&server.client, format!("{path}?limit=500"));
+
+    let mut objects = Vec::new();
+    while let Some(object) = pages.next().await? {
+        objects.push(object);
+    }
+    Ok(objects)
+}
+
+fn name_of(object: &Json) -> Option<String> {
+    object["metadata"]["name"].as_str().map(str::to_owned)
+}
+
+fn failed(server: &Server, error: &ApiError) -> Failure {
+    Failure::unreachable(crate::print::escaped(&format!("{}: {}", server.url, error.message)))
+}

@@ -1,0 +1,89 @@
+//! What a proposal would do to the workloads that read the Secret. Pure.
+
+use coffer_resolver::login_keys::{Consumer, Container, LoginKeys, Outputs, PasswordOnly};
+use coffer_resolver::spec::ExternalSecret;
+
+use super::application::Application;
+use super::proposal::Proposal;
+
+const SERVER_IMAGES: [&str; 5] = ["postgres", "postgis", "mysql", "mariadb", "percona"];
+
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The consumers that would fail to log in.
+    pub(super) failing: Vec<PasswordOnly>,
+    /// The Jobs that would fail if they ran again.
+    pub(super) failing_later: Vec<PasswordOnly>,
+    /// The database servers that each rotation would restart, as `KIND/NAME`.
+    pub(super) servers: Vec<String>,
+    /// The other consumers that get the new login.
+    pub(super) following: Vec<String>,
+    /// Those of them whose restart takes their only pod down.
+    pub(super) interrupted: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn of(
+        application: &Application,
+        proposal: &Proposal,
+        engine: &coffer_template::Engine,
+    ) -> Self {
+        let secret = application.name();
+        let keys = application.keys();
+        let login_keys = login_keys(application, proposal, engine);
+        let reads_login = |container: Container<'_>| {
+            container.keys_read(secret, &keys).iter().any(|key| proposal.templates.by_key.contains_key(key))
+        };
+
+        let mut findings = Self::default();
+        let affected = |it: &&Consumer| !it.ignores(secret) && it.containers().any(reads_login);
+        for consumer in application.consumers.iter().filter(affected) {
+            if consumer.containers().any(|it| is_server(it, proposal)) {
+                findings.servers.push(consumer.to_string());
+                continue;
+            }
+            match login_keys.as_ref().and_then(|it| it.password_only(consumer)) {
+                Some(finding) if consumer.has_finished() => findings.failing_later.push(finding),
+                Some(finding) => findings.failing.push(finding),
+                None if consumer.has_finished() => {}
+                None => {
+                    findings.following.push(consumer.to_string());
+                    if consumer.stops_before_restart() {
+                        findings.interrupted.push(consumer.to_string());
+                    }
+                }
+            }
+        }
+        findings
+    }
+
+    /// Whether a workload has to change before the manifests are applied.
+    pub(super) fn has_problem(&self) -> bool {
+        !self.failing.is_empty() || !self.servers.is_empty()
+    }
+}
+
+/// `None` if the user name never changes.
+fn login_keys(
+    application: &Application,
+    proposal: &Proposal,
+    engine: &coffer_template::Engine,
+) -> Option<LoginKeys> {
+    let mut manifest = proposal.external_secret.clone();
+    // The consumers still read the present Secret, even if the proposal has a new one.
+    manifest["spec"]["target"]["name"] = application.name().into();
+    // The login's keys are in `data`, which takes precedence.
+    manifest["spec"]["target"]["template"].as_object_mut()?.remove("templateFrom");
+
+    let index = manifest["spec"]["dataFrom"].as_array()?.len() - 1;
+    let outputs = Outputs::of_generator("DatabaseLogin", &proposal.generator["spec"])?;
+    let keys = LoginKeys::of(&ExternalSecret::parse(&manifest)?, index, outputs, engine)?;
+    Some(keys.in_existing_secret(|key| application.secret.data.contains_key(key)))
+}
+
+/// Whether it runs the database itself. Clients use such images too, and poolers listen on that port.
+fn is_server(container: Container<'_>, proposal: &Proposal) -> bool {
+    let image = container.image();
+    container.has_port(proposal.login.engine.default_port())
+        && SERVER_IMAGES.iter().any(|it| image.contains(it))
+}

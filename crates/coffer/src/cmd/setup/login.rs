@@ -1,0 +1,295 @@
+//! Works out the present login from the flags, the Secret and the variables of its consumers. Pure.
+//!
+//! Each source gives clues of some strength. The strongest clues decide if they agree; otherwise a flag has to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coffer_resolver::login_keys::{Container, Variable};
+
+use super::application::Application;
+use super::connection::{ConnectionString, is_host, split_port};
+use super::names::{self, Part};
+use crate::cli::setup::{Engine, Setup, TlsMode};
+use crate::exit::Failure;
+
+/// The login that an application has now.
+pub(super) struct Login {
+    pub(super) engine: Engine,
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) database: String,
+    pub(super) user: String,
+    /// `None` if nothing shows how the application connects.
+    pub(super) tls: Option<TlsMode>,
+    pub(super) password: String,
+    /// The key from which the password was taken.
+    pub(super) password_key: String,
+}
+
+/// From the weakest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Strength {
+    /// The name mentions another account or service, as `root-password` does.
+    OtherLogin,
+    /// The name is only that of the part, such as `password`.
+    Unspecific,
+    /// The name mentions a database, as `DB_PASSWORD` does.
+    Named,
+    /// A connection string in the Secret has it.
+    ConnectionString,
+}
+
+struct Clue {
+    part: Part,
+    value: String,
+    strength: Strength,
+    /// The name of its key or variable.
+    origin: String,
+}
+
+impl Login {
+    pub(super) fn find(application: &Application, flags: &Setup) -> Result<Self, Failure> {
+        let (password_key, password) = find_password(application, flags)?;
+        let clues = Clues::gather(application, &password_key, &password, flags);
+
+        let port = match flags.port {
+            Some(port) => Some(port),
+            None => clues.optional(Part::Port, "--port")?.and_then(|it| it.parse().ok()),
+        };
+        let engine = flags.engine.or_else(|| clues.engine(port)).ok_or_else(|| {
+            Failure::usage("nothing shows the kind of the server")
+                .next("add --engine postgresql or --engine mysql")
+        })?;
+        let tls = match flags.tls_mode {
+            Some(mode) => Some(mode),
+            None => clues.optional(Part::TlsMode, "--tls-mode")?.and_then(|it| tls_mode(&it)),
+        };
+
+        let host = clues.required(Part::Host, "--host", flags.host.as_deref())?;
+        if !is_host(&host) {
+            return Err(
+                Failure::usage("--host must be one DNS name or IP address").next("give a port with --port")
+            );
+        }
+        Ok(Self {
+            engine,
+            host: if flags.host.is_some() { host } else { application.qualified(host) },
+            port: port.unwrap_or(engine.default_port()),
+            database: clues.required(Part::Database, "--database", flags.database.as_deref())?,
+            user: clues.required(Part::User, "--user", flags.user.as_deref())?,
+            tls,
+            password,
+            password_key,
+        })
+    }
+}
+
+/// The key with the database's password, and that password.
+fn find_password(application: &Application, flags: &Setup) -> Result<(String, String), Failure> {
+    let secret = application.name();
+    let values = application.texts();
+    let in_connection_string = |text| Some(ConnectionString::parse(text)?.field(Part::Password)?.value());
+
+    if let Some(key) = &flags.password_key {
+        let text = values.get(key.as_str()).ok_or_else(|| {
+            Failure::usage(format!("Secret {secret} has no key {key} with a text"))
+                .next(application.list_keys())
+        })?;
+        return Ok((key.clone(), in_connection_string(text).unwrap_or_else(|| (*text).to_owned())));
+    }
+
+    let mut clues = Clues::default();
+    for (key, text) in values.iter().filter(|(key, _)| !flags.keep_key.iter().any(|it| it == *key)) {
+        let labels = application.names_of(key);
+        let labels = Vec::from_iter(labels.iter().filter(|it| names::part(it) == Some(Part::Password)));
+
+        let (value, strength) = match in_connection_string(text) {
+            Some(password) => (password, Strength::ConnectionString),
+            None if labels.is_empty() => continue,
+            None if labels.iter().any(|it| names::mentions_database(it)) => {
+                ((*text).to_owned(), Strength::Named)
+            }
+            None => ((*text).to_owned(), Strength::Unspecific),
+        };
+        let strength = if names::mentions_other_login(key) { Strength::OtherLogin } else { strength };
+        clues.add(Part::Password, value, strength, key);
+    }
+
+    match clues.decide(Part::Password, "--password-key")? {
+        Some(clue) => Ok((clue.origin.clone(), clue.value.clone())),
+        None => Err(Failure::usage(format!("no key of Secret {secret} looks like a database's password"))
+            .next(format!("add --password-key KEY; {}", application.list_keys()))),
+    }
+}
+
+/// A mode that only prefers TLS, or that needs a CA, leaves the choice to the user.
+fn tls_mode(text: &str) -> Option<TlsMode> {
+    match text.to_ascii_lowercase().as_str() {
+        "verify-full" | "verifyfull" | "verify_identity" => Some(TlsMode::VerifyFull),
+        "require" | "required" => Some(TlsMode::Require),
+        "disable" | "disabled" => Some(TlsMode::Disable),
+        _ => None,
+    }
+}
+
+#[derive(Default)]
+struct Clues {
+    all: Vec<Clue>,
+    /// Those that connection strings and the names of variables mention.
+    engines: BTreeSet<Engine>,
+}
+
+impl Clues {
+    /// All clues but those of the password.
+    fn gather(application: &Application, password_key: &str, password: &str, flags: &Setup) -> Self {
+        let mut clues = Self::default();
+        let values = application.texts();
+
+        for (key, text) in values.iter().filter(|(key, _)| !flags.keep_key.iter().any(|it| it == *key)) {
+            match ConnectionString::parse(text) {
+                Some(found) => match found.field(Part::Password) {
+                    Some(field) if field.is(password) => {
+                        clues.add_fields(&found, Strength::ConnectionString, key)
+                    }
+                    Some(_) => {}
+                    None => clues.add_fields(&found, Strength::Named, key),
+                },
+                None if *key == password_key || names::mentions_other_login(key) => {}
+                None => {
+                    application.names_of(key).iter().for_each(|name| clues.add_variable(name, text));
+                    if let Some(part) = names::exact_part(key) {
+                        clues.add(part, (*text).to_owned(), Strength::Unspecific, key);
+                    }
+                }
+            }
+        }
+
+        for container in application.containers_reading(password_key) {
+            for (name, text) in plain_variables(application, container) {
+                clues.add_variable(&name, text);
+            }
+        }
+        clues
+    }
+
+    fn add_variable(&mut self, name: &str, text: &str) {
+        if !names::mentions_database(name) || names::mentions_other_login(name) || text.contains("$(") {
+            return;
+        }
+        if let Some(found) = ConnectionString::parse(text) {
+            return self.add_fields(&found, Strength::Named, name);
+        }
+
+        self.engines.extend(names::engine(name));
+
+        // A variable such as `KC_DB` names the kind of the server, and not a database.
+        let is_engine = ["postgres", "postgresql", "mysql", "mariadb"].contains(&text);
+        match names::part(name) {
+            Some(Part::Database) if is_engine && !name.to_ascii_lowercase().ends_with("name") => {}
+            Some(part) => self.add(part, text.to_owned(), Strength::Named, name),
+            None => {}
+        }
+    }
+
+    fn add_fields(&mut self, found: &ConnectionString<'_>, strength: Strength, origin: &str) {
+        self.engines.extend(found.engine);
+        for field in &found.fields {
+            if let Some(part) = field.part {
+                self.add(part, field.value(), strength, origin);
+            }
+        }
+    }
+
+    /// Drops a value that cannot be that part, and takes a port out of a host.
+    fn add(&mut self, part: Part, mut value: String, strength: Strength, origin: &str) {
+        if part == Part::Host
+            && let (host, Some(port)) = split_port(&value)
+        {
+            self.add(Part::Port, port.to_owned(), strength, origin);
+            value = host.to_owned();
+        }
+
+        let is_possible = match part {
+            Part::Host => is_host(&value),
+            Part::Port => value.parse::<u16>().is_ok(),
+            _ => !value.is_empty(),
+        };
+        if is_possible {
+            self.all.push(Clue { part, value, strength, origin: origin.to_owned() });
+        }
+    }
+
+    /// One of the strongest clues for `part`. If they disagree, the error names their origins, and never a value.
+    fn decide(&self, part: Part, flag: &str) -> Result<Option<&Clue>, Failure> {
+        let clues = self.all.iter().filter(|it| it.part == part);
+        let greatest = clues.clone().map(|it| it.strength).max();
+        let strongest = Vec::from_iter(clues.filter(|it| Some(it.strength) == greatest));
+
+        if strongest.iter().all(|it| it.value == strongest[0].value) {
+            return Ok(strongest.first().copied());
+        }
+        let origins = Vec::from_iter(BTreeSet::from_iter(strongest.iter().map(|it| it.origin.as_str())));
+        Err(Failure::usage(format!("found more than one {}, in {}", noun(part), origins.join(", ")))
+            .next(format!("choose with {flag}")))
+    }
+
+    fn optional(&self, part: Part, flag: &str) -> Result<Option<String>, Failure> {
+        Ok(self.decide(part, flag)?.map(|it| it.value.clone()))
+    }
+
+    /// The value that the user has `given` with `flag`, or else that of the clues.
+    fn required(&self, part: Part, flag: &str, given: Option<&str>) -> Result<String, Failure> {
+        if let Some(value) = given {
+            return Ok(value.to_owned());
+        }
+        self.optional(part, flag)?.ok_or_else(|| {
+            Failure::usage(format!(
+                "neither the Secret nor a variable of its consumers shows the {}",
+                noun(part)
+            ))
+            .next(format!("add {flag}"))
+        })
+    }
+
+    fn engine(&self, port: Option<u16>) -> Option<Engine> {
+        match Vec::from_iter(&self.engines)[..] {
+            [engine] => Some(*engine),
+            _ => [Engine::Postgresql, Engine::Mysql].into_iter().find(|it| Some(it.default_port()) == port),
+        }
+    }
+}
+
+fn noun(part: Part) -> &'static str {
+    match part {
+        Part::Host => "host",
+        Part::Port => "port",
+        Part::Database => "database",
+        Part::User => "user",
+        Part::Password => "password",
+        Part::TlsMode => "TLS mode",
+    }
+}
+
+/// The variables that `container` gets from its manifest and from ConfigMaps.
+fn plain_variables<'a>(application: &'a Application, container: Container<'a>) -> BTreeMap<String, &'a str> {
+    let mut variables = BTreeMap::new();
+    for (name, prefix) in container.imported_config_maps() {
+        let data = application.config_maps.get(name).into_iter().flatten();
+        variables.extend(data.map(|(key, value)| (format!("{prefix}{key}"), value.as_str())));
+    }
+
+    for (name, variable) in container.variables() {
+        let value = match variable {
+            Variable::Literal(text) => Some(text),
+            Variable::ConfigMap(map, key) => {
+                application.config_maps.get(map).and_then(|data| data.get(key)).map(String::as_str)
+            }
+            _ => None,
+        };
+        match value {
+            Some(value) => variables.insert(name.to_owned(), value),
+            None => variables.remove(name),
+        };
+    }
+    variables
+}

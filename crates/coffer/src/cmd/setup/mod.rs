@@ -1,0 +1,150 @@
+//! `coffer setup`: prints the manifests that give an existing Secret a rotating database login. It changes nothing.
+//!
+//! `application` reads the cluster. From that, `login` works out the present login, `templates` and `proposal` build
+//! the manifests, `findings` checks the workloads against them, and `advice` says what a person has to do.
+
+mod advice;
+mod application;
+mod connection;
+mod findings;
+mod login;
+mod names;
+mod proposal;
+mod templates;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use coffer_model::secret::Secret;
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_runtime::clock::SystemClock;
+use coffer_runtime::random::SystemRandom;
+use coffer_trace::gather;
+use coffer_trace::target::{self, Target};
+use coffer_trace::text::quote;
+
+use self::advice::{Advice, Surroundings};
+use self::application::Application;
+use self::findings::Findings;
+use self::proposal::Proposal;
+use crate::cli::setup::Setup;
+use crate::cli::{Global, Output};
+use crate::client::{self, Server};
+use crate::cmd::operator::presence;
+use crate::cmd::trace;
+use crate::exit::{Exit, Failure};
+use crate::{print, put, say};
+
+pub(crate) async fn run(global: &Global, flags: &Setup) -> Result<Exit, Failure> {
+    let target = parse_target(&flags.target)?;
+    let server = client::connect(global).await?;
+    let application = Application::read(&server, &target).await?;
+    check_flags(&application, flags)?;
+
+    let proposal = Proposal::new(&application, flags).map_err(escaped)?;
+    let findings = Findings::of(&application, &proposal, &template_engine());
+    let surroundings = read_surroundings(global, &server, &application, &proposal).await;
+
+    let generator = print::document(&proposal.generator, Output::Yaml)?;
+    let external_secret = print::document(&proposal.external_secret, Output::Yaml)?;
+    put(&format!("{generator}---\n{external_secret}"))?;
+    let advice = Advice {
+        application: &application,
+        proposal: &proposal,
+        findings: &findings,
+        surroundings: &surroundings,
+    };
+    say(&advice.text());
+
+    Ok(if findings.has_problem() {
+        Exit::Problem
+    } else if application.unlisted.is_some() {
+        Exit::Undetermined
+    } else {
+        Exit::Done
+    })
+}
+
+fn parse_target(arguments: &[String]) -> Result<Target, Failure> {
+    let usage = |why: &str| Failure::usage(why).next("write it as: coffer setup secret/NAME [-n NAMESPACE]");
+    match target::parse(arguments).map_err(|why| usage(&why))?.as_slice() {
+        [target] if target.external_secret().is_some() || target.to_string().starts_with("secret/") => {
+            Ok(target.clone())
+        }
+        _ => Err(usage("setup takes one Secret or ExternalSecret")),
+    }
+}
+
+/// Fails for a flag that names something that cannot exist, so that a typing mistake does not reach the manifests.
+fn check_flags(application: &Application, flags: &Setup) -> Result<(), Failure> {
+    if let Some(key) = flags.keep_key.iter().find(|it| !application.secret.data.contains_key(*it)) {
+        let message = format!("--keep-key: Secret {} has no key {key:?}", application.name());
+        return Err(Failure::usage(message).next(application.list_keys()));
+    }
+    match &flags.admin_secret {
+        Some(name) if !target::is_name(name) => {
+            Err(Failure::usage(format!("--admin-secret: {name:?} is no name")))
+        }
+        Some(name) if name == application.name() => Err(Failure::usage(
+            "--admin-secret must name another Secret, because a rotation replaces the login in this one",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// An error can quote the names of variables and parameters, which come from the cluster.
+fn escaped(failure: Failure) -> Failure {
+    Failure { message: print::escaped(&failure.message), next: print::escaped(&failure.next), ..failure }
+}
+
+fn template_engine() -> coffer_template::Engine {
+    coffer_template::Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
+}
+
+/// A request that fails here only makes the advice less complete, which the advice then says.
+async fn read_surroundings(
+    global: &Global,
+    server: &Server,
+    application: &Application,
+    proposal: &Proposal,
+) -> Surroundings {
+    let api = Api::new(server.client.clone());
+    let namespace = application.namespace();
+    let scope = format!("{} -n {}", trace::defaults(global).quoted_connection_flags(), quote(namespace));
+    let mut found = Surroundings { scope, ..Surroundings::default() };
+    found.not_checked.extend(application.unlisted.iter().map(|why| format!("the workloads: {why}")));
+
+    match api.get::<Secret>(&SECRETS, &ObjectKey::new(namespace, &proposal.admin_secret)).await {
+        Ok(secret) => {
+            found.has_admin_secret = secret.is_some();
+            let name = secret.as_ref().and_then(|it| it.data.get("username"));
+            found.administrator = name.map(|it| String::from_utf8_lossy(it.expose()).into_owned());
+        }
+        Err(error) => found.not_checked.push(format!("the administrator's Secret: {}", error.message)),
+    }
+    match presence::is_served(&api, namespace, &SystemClock::new()).await {
+        Ok(is_served) => found.lacks_operator = !is_served,
+        Err(error) => found.not_checked.push(format!("whether an operator rotates here: {}", error.message)),
+    }
+    match other_holders(global, server, application).await {
+        Ok(holders) => found.other_holders = holders,
+        Err(error) => found.not_checked.push(format!("copies of the Secret: {}", error.message)),
+    }
+    found
+}
+
+/// What a rotation's search finds besides the consumers, as in `coffer rotate --dry-run`.
+async fn other_holders(
+    global: &Global,
+    server: &Server,
+    application: &Application,
+) -> Result<Vec<String>, ApiError> {
+    let options = coffer_holders::searching(trace::defaults(global), application.name(), false);
+    let names = [application.name().to_owned()];
+    let traces = gather::report(&server.client, application.namespace(), &names, &options).await?;
+
+    let consumers = Vec::from_iter(application.consumers.iter().map(ToString::to_string));
+    let holders = traces.items.iter().flat_map(|it| coffer_holders::holders(it, |_| true));
+    Ok(holders.filter(|it| !consumers.contains(it)).collect())
+}

@@ -1,0 +1,88 @@
+//! What the name of a key, a variable or a parameter says about its value. Pure.
+
+use crate::cli::setup::Engine;
+
+/// A part of a database login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    Host,
+    Port,
+    Database,
+    User,
+    Password,
+    TlsMode,
+}
+
+/// The words with which the name of each part ends.
+const ENDINGS: [(Part, &[&str]); 6] = [
+    (Part::Host, &["host", "hostname", "server", "addr"]),
+    (Part::Port, &["port", "portnumber"]),
+    (Part::Database, &["database", "databasename", "dbname", "db"]),
+    (Part::User, &["user", "username", "userid", "uid"]),
+    (Part::Password, &["password", "passwd", "pass", "pwd"]),
+    (Part::TlsMode, &["sslmode"]),
+];
+const DATABASE_WORDS: [&str; 6] = ["db", "database", "sql", "postgres", "datasource", "jdbc"];
+/// These words show that a value belongs to another account or another service.
+const OTHER_WORDS: [&str; 14] = [
+    "admin",
+    "root",
+    "superuser",
+    "replication",
+    "amqp",
+    "broker",
+    "cache",
+    "elastic",
+    "ldap",
+    "mongo",
+    "proxy",
+    "rabbit",
+    "redis",
+    "smtp",
+];
+/// In Bitnami's charts, this key has the superuser's password, and `password` the application's.
+const SUPERUSER_KEY: &str = "postgres-password";
+const SECRET_WORDS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "credential", "signature"];
+
+/// The part that `name` ends with, as `DB_USER` does.
+pub(super) fn part(name: &str) -> Option<Part> {
+    let name = squashed(name);
+    ENDINGS.iter().find(|(_, words)| words.iter().any(|word| name.ends_with(word))).map(|(part, _)| *part)
+}
+
+/// The part that `name` stands for without any prefix, as `user` does.
+pub(super) fn exact_part(name: &str) -> Option<Part> {
+    let name = squashed(name);
+    ENDINGS.iter().find(|(_, words)| words.contains(&name.as_str())).map(|(part, _)| *part)
+}
+
+pub(super) fn mentions_database(name: &str) -> bool {
+    let name = squashed(name);
+    name.starts_with("pg") || DATABASE_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// The kind of server that `name` mentions, as `PGHOST` and `MARIADB_HOST` do.
+pub(super) fn engine(name: &str) -> Option<Engine> {
+    let name = squashed(name);
+    if name.starts_with("pg") || name.contains("postgres") {
+        Some(Engine::Postgresql)
+    } else {
+        (name.contains("mysql") || name.contains("mariadb")).then_some(Engine::Mysql)
+    }
+}
+
+/// Whether `name` mentions an account or a service other than the application's database login.
+pub(super) fn mentions_other_login(name: &str) -> bool {
+    let letters = squashed(name);
+    name == SUPERUSER_KEY || OTHER_WORDS.iter().any(|word| letters.contains(word))
+}
+
+pub(super) fn mentions_secret(name: &str) -> bool {
+    let name = squashed(name);
+    SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// Only the letters and digits of `name`, in lower case, so that `DB_USER`, `db-user` and `dbUser` are alike.
+fn squashed(name: &str) -> String {
+    name.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_lowercase()).collect()
+}

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::FailedRevocation;
-use coffer_model::annotations::rotation::{REVOKE, ROTATE, Rotation};
+use coffer_model::annotations::rotation::{RETIRE, REVOKE, ROTATE, Rotation};
 use coffer_model::rotation_status::{Emergency, Question, Shortfall};
 use coffer_operator::rotation_status;
 use coffer_trace::text::{printable, quote};
@@ -115,6 +115,12 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     ending?.map_or(Ok(Exit::Done), |ending| conclude(&subject, &progress, &ending))
 }
 
+/// Whether the operator has yet to act on a first request, or on a manifest that was applied just before a wait.
+fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
+    let annotations = &subject.object.annotations;
+    annotations.contains_key(ROTATE) || flags.wait && annotations.contains_key(RETIRE)
+}
+
 /// Sends the request. `None` after a dry run.
 async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<Option<Request>, Failure> {
     match subject.open_emergency().await {
@@ -126,8 +132,7 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     loop {
         let companion = subject.companion().await?;
         let mut plan = match &companion {
-            // The first request may still be waiting for the operator.
-            found if flags.status && (found.is_some() || subject.object.annotations.contains_key(ROTATE)) => {
+            found if flags.status && (found.is_some() || awaits_first_record(flags, subject)) => {
                 let versions = subject.object.source_versions.clone();
                 return Ok(Some(Request::Status(Before { versions, ..Before::default() })));
             }

@@ -20,6 +20,7 @@ from urllib.parse import unquote, urlsplit
 import leftovers
 import replicas
 import role_settings
+import takeover
 from databases import MANAGER, SERVERS, Server, certify
 from processes import until
 from relay import Relay
@@ -285,7 +286,8 @@ def away(api: str, server: Server) -> None:
 CASES = {it.__name__: it for it in [turns, untraced, recreated, held, sessions, pushed, tenants, rights, killed, away]}
 # The cases that exist for only one engine.
 ENGINES = {it.__name__: "postgresql" for it in role_settings.CASES} | {it.__name__: "mysql" for it in replicas.CASES}
-CASES |= {it.__name__: it for it in [*leftovers.CASES, *role_settings.CASES, *replicas.CASES]}
+ENGINES["fixed_name"] = "postgresql"
+CASES |= {it.__name__: it for it in [*leftovers.CASES, *role_settings.CASES, *replicas.CASES, *takeover.CASES]}
 
 
 def run(name: str, logs: Path, cases: list[str]) -> None:

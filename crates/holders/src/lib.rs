@@ -120,6 +120,10 @@ impl Holders for Tracer {
         Ok(names::copies(&trace, |_| true).map(|it| names::name(it, &secret.namespace)).collect())
     }
 
+    async fn workloads(&self, namespace: &str) -> Result<Vec<serde_json::Value>, ApiError> {
+        workloads(&self.client, namespace).await
+    }
+
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
         Box::new(Work {
             clock: self.clock.clone(),

@@ -103,6 +103,11 @@ pub trait Holders: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// The manifests of the workloads in `namespace`, and of the pods that belong to none, each with its `kind`.
+    async fn workloads(&self, _namespace: &str) -> Result<Vec<serde_json::Value>, ApiError> {
+        Ok(Vec::new())
+    }
+
     /// Whether anything but its own pods may have a present or earlier value of `secret`. A failure counts as a copy.
     #[deprecated(note = "the operator calls `inspect` with `Inquiry::is_deleted` instead")]
     async fn has_copies(&self, _secret: &ObjectKey) -> bool {

@@ -230,6 +230,8 @@ pub(crate) enum Ending {
     LoginRejected,
     /// New values are not allowed until a person acts.
     Held,
+    /// A workload could not log in with the first credential. No event tells when it has changed.
+    ConsumerWouldFail,
     /// New values wait for an unfinished rotation. The target has working ones.
     AwaitsRotation,
     /// The API server denied a request that the refresh or the deletion has to wait for.
@@ -371,6 +373,7 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             row(false, REJECTED, "the server rejects the credential in the secret", true, Next::AtInterval)
         }
         Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
+        Ending::ConsumerWouldFail => row(false, SYNC_ERROR, "the first delivery waits", false, Next::BackOff),
         Ending::AwaitsRotation => row(true, WAITING, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Denied => row(false, SYNC_ERROR, "the operator's request was denied", false, Next::BackOff),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },

@@ -12,6 +12,7 @@
 
 mod act;
 mod check;
+mod consumers;
 pub(crate) mod controller;
 pub(crate) mod decide;
 mod deletion;

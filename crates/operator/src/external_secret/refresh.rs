@@ -100,6 +100,7 @@ impl Controller {
                         }
                         Ending::FetchFailed
                         | Ending::Held
+                        | Ending::ConsumerWouldFail
                         | Ending::AwaitsRotation
                         | Ending::TemplateFailed => {
                             let rejection = self.rejected_login(object, spec, &stored).boxed().await;
@@ -212,6 +213,13 @@ impl Refresh<'_> {
                 restored::obstacle(&controller.shared, object, spec, stored).boxed().await?.map(Into::into)
             }
         };
+        if refusal.is_none()
+            && next.issues(spec)
+            && standing.retirement == Retirement::WhenUnused
+            && let Some(hold) = controller.check_consumers(object, spec, stored, next).boxed().await
+        {
+            return Ok(Some(refused(&object.target().name, &hold.into())));
+        }
         Ok(refusal.map(|it| refused(&object.target().name, &it)))
     }
 

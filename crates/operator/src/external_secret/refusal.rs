@@ -1,6 +1,7 @@
 //! Why a target is left as it is. A message names only keys of the existing target, because a template may have
 //! rendered the name of a new key from a secret value.
 
+use coffer_resolver::login_keys::PasswordOnly;
 use coffer_resolver::spec::CreationPolicy;
 
 use super::machine::Ending;
@@ -59,6 +60,9 @@ pub(crate) enum Hold {
         "it would bring back the values that were undone. Correct the store, or run coffer refresh to deliver them anyway"
     )]
     Undone,
+    /// `others` are the further consumers with that problem.
+    #[error("{first}{}. To let it log in, {}", likewise(.others), .first.remedy())]
+    PasswordOnly { first: Box<PasswordOnly>, others: Vec<String> },
 }
 
 /// Who else manages a target, and would write it again.
@@ -85,8 +89,13 @@ impl Refusal {
             Self::Held(Hold::Rival { .. } | Hold::Forbidden(_) | Hold::ExistingValue(_)) => Ending::Guarded,
             Self::Held(Hold::UntriedSource(_)) => Ending::FetchFailed,
             Self::Held(Hold::Opaque(_) | Hold::AwaitsRestore(_) | Hold::Undone) => Ending::Held,
+            Self::Held(Hold::PasswordOnly { .. }) => Ending::ConsumerWouldFail,
         }
     }
+}
+
+fn likewise(others: &[String]) -> String {
+    if others.is_empty() { String::new() } else { format!(" (likewise: {})", named(others)) }
 }
 
 pub(crate) fn named(keys: &[String]) -> String {

@@ -18,6 +18,11 @@ fn logins_outlast_holders_rebuilds_and_prunes() {
 }
 
 #[test]
+fn the_output_of_setup_takes_a_hand_made_secret_over() {
+    run("database_login.py", &["postgres", "hand_made", "fixed_name"]);
+}
+
+#[test]
 fn two_passwords_of_an_account_take_turns() {
     run("accounts.py", &["mariadb", "slots"]);
 }

@@ -103,6 +103,10 @@ pub(crate) struct Outside {
     pub(crate) issues_tokens: bool,
     /// What its generator returns beside the token.
     pub(crate) other_values: SecretMap,
+    /// The kind as which its generator is known, unless that is `Token`.
+    pub(crate) kind: Option<&'static str>,
+    /// What a list of the namespace's workloads returns.
+    pub(crate) manifests: Vec<Json>,
     pub(crate) renewals: u64,
     /// The number of the lease whose renewals are denied.
     pub(crate) denied: Option<usize>,
@@ -330,7 +334,7 @@ fn index(lease: &Json) -> usize {
 #[async_trait]
 impl Generator for Services {
     fn kind(&self) -> &'static str {
-        "Token"
+        self.outside.lock().kind.unwrap_or("Token")
     }
 
     async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
@@ -503,6 +507,10 @@ impl Holders for Services {
         let has_pod = |it: &Workload| it.running.is_some() || it.failing.is_some();
         let found = self.call(SEARCH, |outside, _| outside.workloads.iter().any(has_pod)).await;
         found.unwrap_or(true) && self.mistake != Some(Mistake::IgnoresPodsOfDeletedSecret)
+    }
+
+    async fn workloads(&self, _: &str) -> Result<Vec<Json>, coffer_runtime::api::ApiError> {
+        Ok(self.outside.lock().manifests.clone())
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {

@@ -7,6 +7,7 @@ use coffer_model::annotations::credentials::{self, Credentials};
 use coffer_model::annotations::rotation::{RECORD, RETIRE, REVOKE, Rotation, UNDO, WHEN_UNUSED};
 use coffer_operator::holders::Rotations;
 use coffer_operator::rotation_requests::{NotRevocable, Scope};
+use coffer_providers::contract::Generator;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::metrics::Registry;
 use coffer_sim::random::SeededRandom;
@@ -102,7 +103,7 @@ impl Site {
             rotations.namespace_selector = Some(LabelSelector::parse(selector).unwrap());
         }
         self.world.options.rotations = Some(rotations);
-        self.world.options.generators.retain(|generator| generator.kind() != "Token");
+        self.world.options.generators.retain(|generator| generator.kind() != Generator::kind(&services));
         self.world.options.generators.push(Arc::new(services.clone()));
         let interceptor =
             Arc::new(move |method: &_, place: &_, body: &mut _| services.request(method, place, body));

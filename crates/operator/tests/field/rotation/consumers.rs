@@ -1,0 +1,64 @@
+//! A consumer that reads the password of a login, but not its name.
+
+use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
+
+use super::*;
+use crate::world::generated;
+
+fn deployment(keys: &[&str]) -> Json {
+    let variable =
+        |key: &&str| json!({"name": key, "valueFrom": {"secretKeyRef": {"name": NAME, "key": key}}});
+    let container = json!({"name": "app", "env": keys.iter().map(variable).collect::<Json>()});
+    json!({"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"template": {"spec": {"containers": [container]}}}})
+}
+
+/// A DatabaseLogin with this `spec` is to write a Secret of which a Deployment reads only the password.
+async fn with_fixed_name(spec: Json, has_secret: bool) -> Site {
+    let mut site = Site::new(rotated(generated("DatabaseLogin", "db", "24h")), LONG, 0, None);
+    site.world.api.put("databaselogins", "ns", "db", json!({"spec": spec}));
+    if has_secret {
+        site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"password": encode("by hand")}}));
+    }
+    site.outside().kind = Some("DatabaseLogin");
+    site.outside().manifests = vec![deployment(&["password"])];
+    site.start().await;
+    site.pass(100).await;
+    site
+}
+
+#[tokio::test]
+async fn a_fixed_name_holds_the_first_delivery_until_it_is_corrected_or_acknowledged() {
+    for is_acknowledged in [false, true] {
+        let site = with_fixed_name(json!({"role": "shop"}), true).await;
+        assert_eq!((site.live(), &*site.world.secret(NAME).unwrap()["password"]), (vec![], "by hand"));
+        assert!(
+            site.message().contains("Deployment/web (container app) reads the password"),
+            "{}",
+            site.message()
+        );
+
+        if is_acknowledged {
+            site.annotate(PASSWORD_ONLY_CONSUMERS, "Deployment/web".into());
+        } else {
+            site.outside().manifests = vec![deployment(&["username", "password"])];
+        }
+        site.pass(430).await;
+        assert_eq!((site.live(), &*site.ready()), (vec![1], READY));
+    }
+}
+
+#[tokio::test]
+async fn a_fixed_name_only_causes_a_warning_once_a_credential_was_delivered() {
+    let mut site = with_fixed_name(json!({"role": "shop"}), false).await;
+    assert_eq!(site.live(), [1], "a Secret that does not exist has nothing to lose");
+
+    site.rotate_and_pass(100).await;
+    assert_eq!(site.live(), [2]);
+    assert!(site.world.events(NAME).contains("but not the user name"), "{}", site.world.events(NAME));
+}
+
+#[tokio::test]
+async fn an_account_that_keeps_its_name_is_not_held() {
+    let site = with_fixed_name(json!({"user": "shop"}), true).await;
+    assert_eq!((site.live(), &*site.ready()), (vec![1], READY));
+}

@@ -105,6 +105,11 @@ impl Rotator<'_> {
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| self.refreshes.is_intact || companion.undone(it).is_some());
         let is_followed = self.follow(&mut companion, target.as_mut(), is_delivered).await?;
+        let mut next_check = None;
+        if let Some(target) = target.as_mut().filter(|_| is_followed) {
+            let check = owner.check_predecessor(&self.searches.predecessor_checks, &mut companion, target);
+            next_check = Box::pin(check).await.map_err(Failure::Passing)?;
+        }
         let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
         let credentials = target.as_ref().and_then(|it| Credentials::of(&it.metadata, &object.key.name));
         let named = credentials.as_ref();
@@ -178,7 +183,7 @@ impl Rotator<'_> {
             terms: ledger.terms(),
             record: Some(ledger.companion.record),
             undone,
-            deadlines: next.wake,
+            deadlines: next.wake.into_iter().chain(next_check).collect(),
             hold: next.hold,
             is_blocked: false,
             reserved: next.reserved,

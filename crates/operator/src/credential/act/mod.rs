@@ -5,6 +5,7 @@ pub(crate) mod follow;
 pub(crate) mod issue;
 pub(crate) mod lease;
 pub(crate) mod notes;
+mod predecessor;
 pub(crate) mod restart;
 pub(crate) mod revoke;
 pub(crate) mod searches;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::copies::Follower;
+use super::predecessor::AllChecks;
 use super::restart::{Visit, Visitor};
 use crate::credential::holders::{Inquiry, Rotations};
 use crate::credential::ledger::owner::Owner;
@@ -24,6 +25,8 @@ pub(crate) struct Searches {
     queue: Arc<WorkQueue<ObjectKey, u64>>,
     stop: CancellationToken,
     running: Mutex<HashMap<ObjectKey, Visit>>,
+    /// They end with the search, because only a credential with holders is checked.
+    pub(crate) predecessor_checks: AllChecks,
 }
 
 /// The number of the current generation, and what is searched for. A task ends when either changes.
@@ -31,11 +34,12 @@ pub(crate) type Subject = (u64, Inquiry);
 
 impl Searches {
     pub(crate) fn new(queue: Arc<WorkQueue<ObjectKey, u64>>, stop: CancellationToken) -> Self {
-        Self { queue, stop, running: Mutex::default() }
+        Self { queue, stop, running: Mutex::default(), predecessor_checks: Mutex::default() }
     }
 
     pub(crate) fn end(&self, owner: &ObjectKey) {
         self.running.lock().remove(owner);
+        self.predecessor_checks.lock().remove(owner);
     }
 
     /// The UIDs of the workloads that were restarted for the current generation of `record`.

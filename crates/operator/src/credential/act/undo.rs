@@ -111,7 +111,7 @@ impl Owner<'_> {
         let values = companion.values(generation).filter(|values| !values.is_empty());
         let replaced = record.current().and_then(|current| companion.values(current));
         let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
-        let outcomes = Box::pin(self.try_earlier(generation, values)).await;
+        let outcomes = Box::pin(self.try_generation(generation, values)).await;
         if outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_))) {
             return Ok(None);
         }
@@ -120,7 +120,7 @@ impl Owner<'_> {
     }
 
     /// Runs the annotation's check, and that of each generator whose output the `values` contain.
-    async fn try_earlier(&self, generation: &Generation, values: &SecretMap) -> Vec<Outcome> {
+    pub(super) async fn try_generation(&self, generation: &Generation, values: &SecretMap) -> Vec<Outcome> {
         let Self { object, spec, .. } = *self;
         let context = LoginContext::new(self.shared, object);
         let mut outcomes = Vec::new();

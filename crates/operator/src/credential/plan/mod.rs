@@ -13,6 +13,7 @@ mod forecast;
 pub(crate) mod history;
 mod hold;
 mod keep;
+pub(crate) mod predecessor;
 pub(crate) mod revocation;
 pub(crate) mod scope;
 mod server;

@@ -1,7 +1,7 @@
 //! The login check, and rotations that need a person.
 
 use coffer_model::annotations::login::{CHECK, RESULT};
-use coffer_model::annotations::rotation::{RETIRE_AFTER, Stage};
+use coffer_model::annotations::rotation::{PAUSED, RETIRE_AFTER, Stage};
 use serde_json::{Value as Json, json};
 
 use super::outside::{LOGIN, SERVER, value};
@@ -131,6 +131,47 @@ async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
         site.rotate_and_pass(0).await;
         assert!(site.annotation(RESULT).starts_with("cut-over"));
         assert_eq!(site.outside().workloads[0].running, Some(value(running)));
+    }
+}
+
+/// A workload that cannot restart yet has the first credential, and the rotation to the second is under way.
+async fn waiting_for_a_restart() -> Site {
+    let mut site = Site::checking(rotated(leased("24h"))).await;
+    site.outside().workloads[0].is_pinned = true;
+    site.rotate_and_pass(100).await;
+    assert!(site.annotation(RESULT).starts_with("accepted"));
+    site
+}
+
+#[tokio::test]
+async fn a_predecessor_that_dies_while_it_has_holders_is_a_cut_over_after_two_rejections() {
+    let site = waiting_for_a_restart().await;
+    site.outside().leases[0].works = false;
+    site.pass(215).await;
+    assert_eq!((site.outside().rejections, site.record().current().unwrap().cut_over), (1, false));
+
+    site.pass(30).await;
+    assert!(site.annotation(RESULT).starts_with("cut-over") && site.record().current().unwrap().cut_over);
+    assert!(site.world.events(NAME).contains("the server rejects generation 1"));
+    site.pass(3600).await;
+    assert_eq!(site.outside().rejections, 2, "further checks could lock the account");
+}
+
+#[tokio::test]
+async fn a_predecessor_is_not_given_up_for_one_rejection_a_general_one_or_in_a_pause() {
+    for cause in ["one rejection", "both are rejected", "a pause"] {
+        let site = waiting_for_a_restart().await;
+        site.outside().leases[0].works = false;
+        match cause {
+            "one rejection" => {
+                site.pass(215).await;
+                site.outside().leases[0].works = true;
+            }
+            "both are rejected" => site.outside().leases[1].works = false,
+            _ => site.annotate(PAUSED, "true".into()),
+        }
+        site.pass(1000).await;
+        assert!(!site.record().current().unwrap().cut_over, "{cause}");
     }
 }
 

@@ -1,0 +1,79 @@
+//! Tries the credential that a rotation replaces while it has holders, and records a cut-over if it has ended.
+
+use std::collections::HashMap;
+
+use coffer_model::annotations::login::Checked;
+use coffer_model::annotations::rotation::Generation;
+use coffer_model::secret::Secret;
+use coffer_resolver::managed;
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_runtime::events::Severity;
+use coffer_types::time::Timestamp;
+use parking_lot::Mutex;
+
+use crate::credential::ledger::companion::Companion;
+use crate::credential::ledger::owner::{Owner, check_interval};
+use crate::credential::plan::predecessor::{Checks, Evidence, are_accepted, relied_on};
+
+/// By the ExternalSecret, the checks of its unfinished rotation.
+pub(crate) type AllChecks = Mutex<HashMap<ObjectKey, Checks>>;
+
+impl Owner<'_> {
+    /// Makes the check that is due, and returns the time of the next. `target` has the companion's current values.
+    pub(crate) async fn check_predecessor(
+        &self,
+        all: &AllChecks,
+        companion: &mut Companion,
+        target: &mut Secret,
+    ) -> Result<Option<Timestamp>, ApiError> {
+        let interval = check_interval(self.shared, Some(self.object));
+        let record = &companion.record;
+        let is_active = self.policy.rotates() && !self.policy.pauses(record) && !interval.is_zero();
+        let Some((earlier, current)) = relied_on(record).zip(record.current()).filter(|_| is_active) else {
+            return Ok(None);
+        };
+
+        let key = &self.object.key;
+        let known = all.lock().get(key).copied().filter(|it| it.generation == current.number);
+        let checks = known.unwrap_or_else(|| Checks::new(current, interval));
+        if self.shared.clock.now() < checks.due {
+            return Ok(Some(checks.due));
+        }
+
+        let evidence = self.try_both(companion, earlier, current).await;
+        if let Some(next) = checks.after(evidence, interval, self.shared.clock.now()) {
+            all.lock().insert(key.clone(), next);
+            return Ok(Some(next.due));
+        }
+
+        let number = earlier.number;
+        self.record_cut_over(companion, target).await?;
+        let text = format!("the server rejects generation {number}, so all its holders restart at once");
+        self.event(Severity::Warning, "PredecessorRejected", text);
+        Ok(None)
+    }
+
+    /// A missing database or a rule of the server rejects every login, so the current one has to work first.
+    async fn try_both(&self, companion: &Companion, earlier: &Generation, current: &Generation) -> Evidence {
+        let Some((old, new)) = companion.values(earlier).zip(companion.values(current)) else {
+            return Evidence::Nothing;
+        };
+        if !are_accepted(&self.try_generation(current, new).await) {
+            return Evidence::Nothing;
+        }
+        Evidence::of(&self.try_generation(earlier, old).await)
+    }
+
+    /// The restarts of other controllers read the target's annotation, and this rotation reads its record.
+    async fn record_cut_over(&self, companion: &mut Companion, target: &mut Secret) -> Result<(), ApiError> {
+        let mut wanted = target.clone();
+        Checked::CutOver.write(&mut wanted.metadata);
+        let manager = managed::field_manager(self.object, Some(target));
+        *target = self.shared.api.update(&SECRETS, &self.object.target(), &wanted, &manager).await?;
+
+        if let Some(current) = companion.record.generations.last_mut() {
+            current.cut_over = true;
+        }
+        Ok(())
+    }
+}

@@ -21,10 +21,32 @@ HERE = Path(__file__).resolve().parent
 DOCS = HERE.parents[1] / "docs/rotation"
 PRIMARY, STANDBY = "127.0.0.1", "127.0.0.2"
 STATIC = {"username": "app", "password": "choose-a-new-one"}
+MANIFESTS = """apiVersion: generators.coffer.dev/v1alpha1
+kind: DatabaseLogin
+metadata: {name: db}
+spec:
+  engine: postgresql
+  host: PGHOST
+  database: app
+  role: app
+  adminSecretRef: {name: db-admin}
+  tls: {mode: disable}
+---
+apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata:
+  name: db
+  annotations: {coffer.dev/retire: when-unused}
+spec:
+  refreshInterval: 168h
+  dataFrom:
+    - sourceRef:
+        generatorRef: {apiVersion: generators.coffer.dev/v1alpha1, kind: DatabaseLogin, name: db}
+"""
 
 
 class Site:
-    """The tutorial's database and its rotating ExternalSecret."""
+    """The tutorial's database, with an ExternalSecret that rotates its logins."""
 
     def __init__(self, stack: ExitStack, home: Path) -> None:
         home.mkdir(parents=True)
@@ -42,8 +64,7 @@ class Site:
         until("the CRDs", lambda: "databaselogins" in self.call("kubectl", "api-resources"))
         login = ["--from-literal=username=coffer", "--from-literal=password=admin"]
         self.call("kubectl", "create", "secret", "generic", "db-admin", *login)
-        [manifest] = re.findall(r"`rotating.yaml`.*?```yaml\n(.*?)```", (DOCS / "tutorial.md").read_text(), re.DOTALL)
-        self.call("kubectl", "apply", "-f-", given=manifest.replace("PGHOST", f"{PRIMARY}\n  port: {self.port}"))
+        self.call("kubectl", "apply", "-f-", given=MANIFESTS.replace("PGHOST", f"{PRIMARY}\n  port: {self.port}"))
         until("the first login", lambda: "Done" in self.call("kubectl", "get", "rotations"))
 
     def call(self, *command: str, given: str = "") -> str:

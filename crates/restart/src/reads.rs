@@ -44,7 +44,8 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
     let containers = pod.containers.iter().filter(|(_, run)| !matches!(run, Run::Initialized(_)));
     let implied =
         Vec::from_iter(containers.flat_map(|(name, _)| named.iter().map(|it| Use::implicit(it, name))));
-    let stated = pod.uses.iter().filter(|it| it.is_read_by_container()).map(|it| (it, true));
+    let stated =
+        pod.uses.iter().filter(|it| it.is_read_by_container() && !pod.ignores(it)).map(|it| (it, true));
     let (is_coming, mut reads) = (symptoms::is_coming(pod, now), Vec::new());
     for (usage, is_stated) in stated.chain(implied.iter().map(|it| (it, false))) {
         let Some((input, history)) = record.inputs.get_key_value(&usage.input()) else { continue };

@@ -50,6 +50,8 @@ pub struct Inventory {
     pub controllers: HashMap<ObjectRef, Controller>,
     /// The inputs that a restart has marked on each workload.
     pub unverified: HashMap<ObjectRef, BTreeSet<Input>>,
+    /// The Secrets whose new values each workload does not need.
+    ignored_secrets: HashMap<ObjectRef, Vec<String>>,
     replica_set_owners: HashMap<ObjectRef, Option<ObjectRef>>,
     /// Each node, with the reason if it is not ready.
     nodes: HashMap<String, Option<String>>,
@@ -168,7 +170,8 @@ impl Inventory {
         self.insert(Reduced::with_uses(inputs, resource, object, self.now));
     }
 
-    fn insert(&mut self, Reduced { role, mentions, loan }: Reduced) {
+    fn insert(&mut self, Reduced { role, mentions, loan, ignored_secrets }: Reduced) {
+        self.ignored_secrets.extend(ignored_secrets.map(|it| *it));
         if let Some(loan) = loan {
             self.borrowers.entry(loan.lender).or_default().push(loan.borrower);
         }
@@ -199,13 +202,14 @@ impl Inventory {
         self.pods.push(pod);
     }
 
-    /// Completes each pod with its ReplicaSet's owner and its node's state.
+    /// Completes each pod with its ReplicaSet's owner, the Secrets that its workload ignores, and its node's state.
     fn link_pods(&mut self, has_nodes: bool) {
         for (index, pod) in self.pods.iter_mut().enumerate() {
             let listed = self.replica_set_owners.get(&pod.workload);
             if let Some(owner) = listed.cloned().unwrap_or_else(|| pod.deployment.take()) {
                 pod.workload = owner;
             }
+            pod.ignored_secrets = self.ignored_secrets.get(&pod.workload).cloned().unwrap_or_default();
             let controller = (pod.workload.kind != kinds::PODS.kind).then(|| pod.workload.clone());
             for workload in controller.into_iter().chain(pod.cron_job()) {
                 self.members.entry(workload).or_default().push(index);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
+use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::time::Timestamp;
 
@@ -19,6 +20,8 @@ pub struct Reduced {
     pub role: Role,
     pub(super) mentions: Vec<Mention>,
     pub(crate) loan: Option<Box<Loan>>,
+    /// A workload with the names in its annotation [`IGNORED_SECRETS`].
+    pub(super) ignored_secrets: Option<Box<(ObjectRef, Vec<String>)>>,
 }
 
 /// An Argo Rollout that takes its template from the workload in its `workloadRef`.
@@ -114,7 +117,12 @@ impl Reduced {
         };
         let mut mentions = references::of(resource, object, inputs);
         mentions.shrink_to_fit();
-        Self { role, mentions, loan: Loan::of(resource, object).map(Box::new) }
+
+        let ignored_secrets = filled(&object.metadata.annotations[IGNORED_SECRETS]).map(|list| {
+            let names = list.split(',').map(|name| name.trim().to_owned()).collect();
+            Box::new((object.reference(kinds::owner_kind(resource)), names))
+        });
+        Self { role, mentions, loan: Loan::of(resource, object).map(Box::new), ignored_secrets }
     }
 
     pub fn pod(&self) -> Option<&Pod> {
@@ -125,7 +133,12 @@ impl Reduced {
     pub(crate) fn about(&self, secret: &ObjectKey) -> Self {
         let may_select = |it: &Mention| it.secret.name.is_empty() && it.secret.namespace == secret.namespace;
         let mentions = self.mentions.iter().filter(|it| it.secret == *secret || may_select(it));
-        Self { role: self.role.clone(), mentions: mentions.cloned().collect(), loan: self.loan.clone() }
+        Self {
+            role: self.role.clone(),
+            mentions: mentions.cloned().collect(),
+            loan: self.loan.clone(),
+            ignored_secrets: self.ignored_secrets.clone(),
+        }
     }
 
     /// The Secrets that it uses, writes or names, with repetitions. Mentions that match in every namespace are left

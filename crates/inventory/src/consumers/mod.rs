@@ -12,6 +12,7 @@ pub mod verify;
 
 use std::collections::BTreeSet;
 
+use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_model::annotations::report::{self, ConsumerState};
 use coffer_runtime::api::ObjectKey;
 use futures::StreamExt as _;
@@ -178,7 +179,8 @@ impl<'a, 's> Evaluator<'a, 's> {
     pub async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Holder<'a> {
         let (pod, usage) = self.uses[index];
         let inferred = self.find(pod, usage);
-        let applies = self.settings.verify && !pod.finished && inferred.state != State::Missing;
+        let applies =
+            self.settings.verify && !pod.finished && !pod.ignores(usage) && inferred.state != State::Missing;
         // The variables and files that the spec names can be left over from a Secret that no longer exists.
         let empty = Secret::default();
         let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
@@ -296,6 +298,9 @@ impl<'a, 's> Evaluator<'a, 's> {
                 _ => "a start or restart would fail",
             };
             return Finding::certain(State::Missing, Evidence::Pod, format!("{fault}: {effect}"));
+        }
+        if pod.ignores(usage) {
+            return Finding::holds_nothing(&format!("its workload names the Secret in {IGNORED_SECRETS}"));
         }
         if pod.node.is_empty() && pod.containers.is_empty() {
             return Finding::holds_nothing("the pod is not scheduled yet");

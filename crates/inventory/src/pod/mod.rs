@@ -44,6 +44,8 @@ pub struct Pod {
     pub health: Health,
     pub containers: Vec<(String, Run)>,
     pub uses: Vec<Use>,
+    /// The Secrets whose new values its workload does not need, according to an annotation.
+    pub ignored_secrets: Vec<String>,
     report: Option<Report>,
 }
 
@@ -110,8 +112,14 @@ impl Pod {
                 .then(|| "its node no longer reports".to_owned()),
             containers,
             uses,
+            ignored_secrets: Vec::new(),
             report: report.and_then(|text| serde_json::from_str(text).ok()),
         }
+    }
+
+    /// Whether `usage` needs no new value. Its Secret still has to exist, or the pod could not start.
+    pub fn ignores(&self, usage: &Use) -> bool {
+        usage.from == InputKind::Secret && self.ignored_secrets.contains(&usage.secret)
     }
 
     /// The CronJob that the name of its Job implies. That name ends in the scheduled time, in minutes since 1970.

@@ -572,6 +572,17 @@ pub(super) fn a_successor_of_a_mutable_secret_is_rolled_out(ns: &Namespace<'_>) 
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted"]);
 }
 
+pub(super) fn a_workload_that_ignores_a_secret_is_neither_restarted_nor_awaited(ns: &Namespace<'_>) {
+    deploy(ns, &["a"], &json!({}));
+    let ignoring = json!({"metadata": {"annotations": {"coffer.dev/ignored-secrets": "other, db"}}});
+    ns.workload("deployments/server", &["secrets/db/a"], ignoring);
+    ns.settle();
+
+    ns.rotate(NEW);
+    ns.restart("secret/db --wait", 0);
+    assert!(ns.holds("a", NEW) && !ns.holds("server", NEW));
+}
+
 pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
     ns.input("secrets/other");
     deploy(ns, &["a", "b"], &json!({}));

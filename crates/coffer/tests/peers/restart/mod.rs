@@ -107,6 +107,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("immutable", command::an_immutable_secret_that_was_created_again_restarts_nothing),
     ("thawed", command::a_mutable_successor_of_an_immutable_secret_is_no_success),
     ("thawed-seen", automatic::a_mutable_successor_of_an_immutable_secret_restarts_nothing),
+    ("ignoring", command::a_workload_that_ignores_a_secret_is_neither_restarted_nor_awaited),
     ("successor", command::a_successor_of_a_mutable_secret_is_rolled_out),
     ("continued", command::evictions_that_a_command_continues_count_as_its_restart),
     ("removed", command::removing_a_key_repairs_the_restart_that_it_broke),
@@ -154,7 +155,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
 /// `cargo xtask conformance long` runs the others.
 const IN_CI: &str = "fleet,cut-over,reverts,probation,downtime,refused,cooling,quoted,unsynced,lasting,immutable,\
     failure,reverted,same,windows,config-maps,csi,selectors,annotations,operator-role,advice,missing,budget,waves,\
-    dry-run,chosen,everywhere,only-pod,terminating,argo,status,limits";
+    dry-run,chosen,everywhere,only-pod,terminating,argo,status,limits,ignoring";
 
 /// More would only lengthen each step, and with it the risk of a timeout.
 const AT_ONCE: usize = 8;

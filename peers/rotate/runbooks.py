@@ -6,7 +6,6 @@ It needs no cluster, so it also runs by itself, with COFFER_BINARY set and the p
 import base64
 import json
 import os
-import re
 import shutil
 import subprocess
 import tempfile

@@ -19,6 +19,7 @@ use super::target::{self, Wanted};
 use crate::api::denial::without_rendered_text;
 use crate::context::shared::FIELD_MANAGER;
 use crate::credential::act::issue::Delivery;
+use crate::credential::ledger::owner::is_annotated;
 use crate::generated::{Generation, Location, Stored};
 use crate::internal::{self, replaced};
 
@@ -34,11 +35,13 @@ impl Controller {
     ) -> End {
         let resource = target.generic.as_ref().map(|(resource, _)| resource);
         let (mut end, mut uid) = (End::from(ending), String::new());
+        let copy_severity =
+            if is_plain_takeover(object, spec, &actions) { Severity::Normal } else { Severity::Warning };
         for action in actions {
             let result = match action {
                 Action::Copy { subject, keys, data } => {
                     let what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
-                    self.keep_copy(object, &subject, &data, ("ValuesReplaced", &what))
+                    self.keep_copy(object, &subject, &data, (copy_severity, "ValuesReplaced", &what))
                         .await
                         .map_err(End::from)
                 }
@@ -90,20 +93,20 @@ impl Controller {
         end
     }
 
-    /// Keeps the way back, and says so in a warning that starts with `what`.
+    /// Keeps the way back, and says so in an event that starts with `what`.
     pub(super) async fn keep_copy(
         &self,
         object: &ExternalSecret,
         subject: &ObjectKey,
         data: &SecretMap,
-        (reason, what): (&str, &str),
+        (severity, reason, what): (Severity, &str, &str),
     ) -> Result<(), internal::Error> {
         let text =
             match replaced::keep(&self.shared, subject, data, &self.shared.own_labels_for(object)).await? {
                 Some(copy) => format!("{what}. Secret {copy} has the earlier values for seven days"),
                 None => format!("{what}. There is no copy, because the API server has denied it"),
             };
-        self.event(object, Severity::Warning, reason, text);
+        self.event(object, severity, reason, text);
         Ok(())
     }
 
@@ -224,4 +227,18 @@ impl Controller {
         }
         Ok(())
     }
+}
+
+/// Whether the `actions` are the first delivery of a rotation's generator, and drop no key.
+///
+/// Replacing a hand-made credential is then the purpose of the manifest, and the rotation can undo it.
+fn is_plain_takeover(object: &ExternalSecret, spec: &Spec, actions: &[Action]) -> bool {
+    let is_written = |key: &String| {
+        actions.iter().any(|it| matches!(it, Action::Write(wanted) if wanted.secret.data.contains_key(key)))
+    };
+    let drops_key =
+        |action: &Action| matches!(action, Action::Copy { keys, .. } if !keys.iter().all(is_written));
+    let issues = spec.generators().any(|(_, generator)| !crate::generator::is_local(&generator.kind));
+
+    issues && is_annotated(object) && !object.is_bound() && !actions.iter().any(drops_key)
 }

@@ -140,15 +140,20 @@ impl Controller {
                 object,
                 &writer::subject(object),
                 &stored.overwritten,
-                ("GeneratedValueEdited", &what),
+                (Severity::Warning, "GeneratedValueEdited", &what),
             )
             .await?;
         }
         if !stored.left_behind.is_empty() {
             let names = named(&Vec::from_iter(stored.left_behind.keys().cloned()));
             let what = format!("the generated {names} of a deleted ExternalSecret is not used again");
-            self.keep_copy(object, &writer::subject(object), &stored.left_behind, ("Regenerated", &what))
-                .await?;
+            self.keep_copy(
+                object,
+                &writer::subject(object),
+                &stored.left_behind,
+                (Severity::Warning, "Regenerated", &what),
+            )
+            .await?;
         }
         if stored.delivered().is_some() || !stored.left_behind.is_empty() {
             stored.save(&self.shared, object).await?;

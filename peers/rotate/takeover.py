@@ -22,7 +22,9 @@ class Application(Team):
         self.passwords |= {self.original["password"], quote(self.original["password"], safe=""), OTHER_SECRET}
 
         if server.engine == "postgresql":
-            server.query(f"ALTER ROLE {self.role} LOGIN PASSWORD '{self.original['password']}'")
+            server.query(
+                f"SET log_statement = none; ALTER ROLE {self.role} LOGIN PASSWORD '{self.original['password']}'"
+            )
         else:
             server.query(f"""SET sql_log_off = 1; CREATE USER {self.role} IDENTIFIED BY '{self.original["password"]}';
                 GRANT ALL ON {self.role}.* TO {self.role}""")
@@ -110,6 +112,9 @@ def from_a_store(api: str, server: Server) -> None:
         until("the first sync", team.login)
 
         manifests, advice = team.set_up("secret/db")
+        # This store has its values in its spec, where the old password would hold the rotation.
+        data = [{"key": "db", "value": json.dumps({"DB_USER": team.role, "API_TOKEN": OTHER_SECRET})}]
+        team.send("PATCH", "SecretStore", "team", {"spec": {"provider": {"fake": {"data": data}}}})
         team.create_administrator(advice)
         team.check_two_rotations(manifests)
 

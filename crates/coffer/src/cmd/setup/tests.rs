@@ -11,6 +11,9 @@ const PASSWORD: &str = "p@ss/w:rd #1+é%";
 const ENCODED: &str = "p%40ss%2Fw%3Ard%20%231%2B%C3%A9%25";
 const SERVER: &str = "--engine postgresql --host pg --database shop --user shop";
 
+/// The keys of a Secret with their values.
+type Values<'a> = &'a [(&'a str, &'a str)];
+
 fn flags(words: &str) -> Setup {
     match Cli::parse_from(["coffer", "setup", "db"].into_iter().chain(words.split_whitespace())).command {
         Command::Setup(flags) => *flags,
@@ -124,7 +127,7 @@ fn a_name_and_a_password_are_escaped_only_inside_a_url() {
 #[test]
 fn only_the_keys_of_the_applications_login_change() {
     let reader = "postgresql://reader:hunter2-hunter2@pg/shop";
-    let cases: [(&[(&str, &str)], &str, &str); 6] = [
+    let cases: [(Values<'_>, &str, &str); 6] = [
         (&[("database", "shop"), ("password", "shop"), ("username", "shop")], SERVER, "password username"),
         (&[("password", PASSWORD), ("postgres-password", PASSWORD)], SERVER, "password username"),
         (&[("DB_PASS", PASSWORD), ("DB_USER", "shop"), ("password", "hunter2")], SERVER, "DB_PASS DB_USER"),
@@ -194,7 +197,7 @@ fn the_server_is_taken_from_the_variables_of_those_who_read_the_password() {
 #[test]
 fn what_is_missing_or_ambiguous_names_its_flag() {
     let two_hosts = format!("postgresql://shop:{ENCODED}@one,two/shop");
-    let cases: [(&[(&str, &str)], &str, &str); 6] = [
+    let cases: [(Values<'_>, &str, &str); 6] = [
         (&[("token", "hunter2")], SERVER, "add --password-key KEY; its keys are: token"),
         (
             &[("a-pass", "hunter2"), ("b-pass", PASSWORD)],

@@ -176,6 +176,10 @@ impl Clues {
         if !names::mentions_database(name) || names::mentions_other_login(name) || text.contains("$(") {
             return;
         }
+        // A switch such as `POSTGRESQL_LOG_HOSTNAME` only ends like a setting.
+        if ["true", "false", "yes", "no", "on", "off"].contains(&text) {
+            return;
+        }
         if let Some(found) = ConnectionString::parse(text) {
             return self.add_fields(&found, Strength::Named, name);
         }

@@ -181,7 +181,8 @@ fn the_server_is_taken_from_the_variables_of_those_who_read_the_password() {
     let workloads = [workload("Deployment", "web", container), workload("Deployment", "other", unrelated)];
 
     let mut application = application(&[("p", PASSWORD), ("token", "hunter2"), ("u", "shop")], &workloads);
-    let settings = [("HOST", "pg:5432"), ("DATABASE", "orders"), ("SSLMODE", "disable")];
+    let settings =
+        [("HOST", "pg:5432"), ("DATABASE", "orders"), ("SSLMODE", "disable"), ("LOG_HOSTNAME", "false")];
     application
         .config_maps
         .insert("settings".to_owned(), settings.map(|(a, b)| (a.to_owned(), b.to_owned())).into());

@@ -5,8 +5,7 @@ use super::*;
 use crate::render::test_engine;
 
 fn external_secret(template: Json, rewrite: Json) -> Json {
-    let generator =
-        json!({"apiVersion": "generators.coffer.dev/v1alpha1", "kind": "DatabaseLogin", "name": "db"});
+    let generator = json!({"kind": "DatabaseLogin", "name": "db"});
     let entry = json!({"sourceRef": {"generatorRef": generator}, "rewrite": rewrite});
     json!({"metadata": {"name": "db"}, "spec": {"dataFrom": [entry], "target": {"template": template}}})
 }

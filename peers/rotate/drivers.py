@@ -18,7 +18,9 @@ from team import Team, start_api
 HERE = Path(__file__).resolve().parent
 PAGE = (HERE.parents[1] / "docs/rotation/drivers.md").read_text()
 SECTIONS = dict(re.findall(r"^### (.*?)\n(.*?)(?=^##)", PAGE, re.MULTILINE | re.DOTALL))
-EXTERNAL_SECRET, PATCH = re.findall(r"```yaml\n(apiVersion.*?)```", PAGE, re.DOTALL)
+MANIFEST = re.compile(r"```yaml\n(apiVersion.*?)```", re.DOTALL)
+(EXTERNAL_SECRET,) = MANIFEST.findall(PAGE)
+(PATCH,) = MANIFEST.findall((HERE.parents[1] / "docs/rotation/charts.md").read_text())
 
 PYTHON = ["python-drivers", f"{HERE}/drivers_clients/query.py"]
 NODE = ["node-drivers", f"{HERE}/drivers_clients/query.cjs"]

@@ -4,7 +4,7 @@ use clap::{Arg, Command};
 
 /// Every command, in the order of the help.
 const JOBS: &[(&str, &[&str])] = &[
-    ("Everyday", &["trace", "setup", "rotate", "restart", "refresh", "check", "ui", "demo"]),
+    ("Everyday", &["trace", "rotate", "restart", "refresh", "setup", "check", "ui", "demo"]),
     ("Store and template", &["store", "template", "providers"]),
     ("Controller", &["operator", "restarter", "monitor", "webhook", "certcontroller"]),
     ("Encryption and recovery", &["audit", "inspect", "keys", "kms-plugin", "sync"]),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::spelling::{intended_setting, is_meant_for_coffer};
+use super::spelling::{intended_setting, is_meant_for_coffer, setting_without_domain};
 use super::{Form, Kind, Name, Writer, find};
 use crate::Labels;
 
@@ -46,11 +46,7 @@ pub fn mistakes(kind: Kind, labels: &Labels, annotations: &Labels) -> Vec<Mistak
     let annotations =
         annotations.iter().map(|(name, value)| Entry { kind, form: Form::Annotation, name, value });
     let labels = labels.iter().map(|(name, value)| Entry { kind, form: Form::Label, name, value });
-    annotations
-        .chain(labels)
-        .filter(|entry| is_meant_for_coffer(entry.name))
-        .filter_map(Entry::mistake)
-        .collect()
+    annotations.chain(labels).filter_map(Entry::mistake).collect()
 }
 
 /// One label or annotation of an object.
@@ -64,6 +60,9 @@ struct Entry<'a> {
 
 impl Entry<'_> {
     fn mistake(self) -> Option<Mistake> {
+        if !is_meant_for_coffer(self.name) {
+            return self.lacks_domain();
+        }
         let Some(row) = find(self.name) else {
             let remedy =
                 self.suggestion().unwrap_or_else(|| "remove it, or use a domain of your own".to_owned());
@@ -85,6 +84,12 @@ impl Entry<'_> {
             message: format!("{} must be {}", self.subject(), syntax.expected),
             remedy: None,
         })
+    }
+
+    fn lacks_domain(self) -> Option<Mistake> {
+        let is_place_of_settings = self.kind == Kind::ExternalSecret && self.form == Form::Annotation;
+        let setting = setting_without_domain(self.name).filter(|_| is_place_of_settings)?;
+        Some(self.without_effect("has no effect", format!("did you mean {}?", setting.name)))
     }
 
     /// Coffer keeps its records on objects of many kinds, so one is out of place only where people set the settings.
@@ -188,6 +193,19 @@ mod tests {
         ] {
             assert_eq!(only_mistake(kind, name, value), None, "{name}");
         }
+    }
+
+    #[test]
+    fn a_setting_without_its_domain_requests_nothing_and_is_named() {
+        for name in ["paused", "external-secrets.io/paused"] {
+            let (is_error, message) = only_mistake(Kind::ExternalSecret, name, "true").expect(name);
+            assert!(!is_error && message.ends_with("did you mean coffer.dev/paused?"), "{message}");
+            assert!(!super::super::requests_value(name), "{name}");
+            assert_eq!(only_mistake(Kind::Workload, name, "true"), None, "{name}");
+        }
+        assert!(
+            ["force-sync", "external-secrets.io/force-sync"].into_iter().all(super::super::requests_value)
+        );
     }
 
     #[test]

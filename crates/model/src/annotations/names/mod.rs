@@ -143,5 +143,8 @@ pub fn find(name: &str) -> Option<&'static Name> {
 /// Other people's annotations do, as in the External Secrets Operator. A name that is meant for Coffer does only if its
 /// row says so, which makes a typing mistake harmless.
 pub fn requests_value(name: &str) -> bool {
-    !is_meant_for_coffer(name) || find(name).is_some_and(|row| row.requests_value)
+    if is_meant_for_coffer(name) {
+        return find(name).is_some_and(|row| row.requests_value);
+    }
+    spelling::setting_without_domain(name).is_none()
 }

@@ -20,6 +20,15 @@ pub fn is_meant_for_coffer(name: &str) -> bool {
     is_in_domain || intended_setting(name, Kind::Other).is_some()
 }
 
+/// The setting of an ExternalSecret that `name` spells without a domain, or under that of the External Secrets Operator.
+///
+/// Such a name can have a meaning of its own on other objects, so it does not count as meant for Coffer in general.
+pub(super) fn setting_without_domain(name: &str) -> Option<&'static Name> {
+    let bare = name.strip_prefix("external-secrets.io/").unwrap_or(name);
+    let mut settings = SETTINGS.iter().filter(|setting| setting.kinds.contains(&Kind::ExternalSecret));
+    settings.find(|setting| setting.name.split_once('/').is_some_and(|(_, rest)| rest == bare))
+}
+
 /// The setting that is nearest to `name`. Among equally near ones, those that apply to `kind` come first.
 pub(super) fn intended_setting(name: &str, kind: Kind) -> Option<&'static Name> {
     if MAX_COMPARED_BYTES < name.len() {

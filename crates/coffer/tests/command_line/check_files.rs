@@ -127,6 +127,18 @@ const WARNINGS: &[(&str, &str, &str, &str)] = &[
         "generatorRef",
         "the namespace tools",
     ),
+    (
+        ".password |",
+        "index . \\\"pasword\\\" |",
+        "pasword",
+        "so index gives an empty value\n  fix: use a secretKey",
+    ),
+    (
+        "      templateFrom:\n        - configMap: {name: templates, items: [{key: config}]}",
+        "      type: kubernetes.io/ssh-auth",
+        "ssh-auth",
+        "needs the key ssh-privatekey",
+    ),
     (".password |", ".pasword |", "pasword", "no entry for key \"pasword\"\n  fix: use a secretKey"),
     ("key: session-key", "key: sesion-key", "sesion-key", "fix: did you mean session-key?"),
     (

@@ -6,13 +6,13 @@ use coffer_model::duration;
 use coffer_model::eso::generator::ClusterSpec;
 use coffer_model::eso::{self, validate_external_secret};
 use coffer_resolver::render::check_rewrites;
-use coffer_resolver::spec::{ExternalSecret, Source, Spec};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Source, Spec};
 use coffer_template::{Engine, Meter};
 use serde_json::{Value as Json, json};
 
 use super::Problem;
 use super::store::check_store;
-use super::templates::check_template;
+use super::templates::{check_required_keys, check_template};
 use crate::push_record::object::parse_spec;
 
 /// Checks what the schema of a CRD cannot: the rules among the fields, the durations, and the templates.
@@ -62,7 +62,11 @@ fn of_external_secret(spec: &Json, engine: &Engine) -> Vec<Problem> {
         // Only the store knows the keys of a `dataFrom`.
         let keys = BTreeSet::from_iter(parsed.data.iter().map(|entry| &*entry.secret_key));
         let known_keys = parsed.data_from.is_empty().then_some(&keys);
-        let of_template = check_template(template, known_keys, engine);
+        let mut of_template = check_template(template, known_keys, engine);
+        // Under another policy, the Secret can have the required keys from elsewhere.
+        if targets_secret && parsed.target.creation == CreationPolicy::Owner {
+            of_template.extend(check_required_keys(template));
+        }
         problems.extend(of_template.into_iter().map(|problem| problem.under(&["target", "template"])));
     }
     problems

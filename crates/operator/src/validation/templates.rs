@@ -44,6 +44,15 @@ fn check_text(
     }
 
     let placeholders = placeholders.filter(|_| engine.calls(text.as_bytes(), is_expensive) == Ok(false))?;
+    let use_known_key = || {
+        let keys = Vec::from_iter(placeholders.keys().take(MAX_NAMED_KEYS).map(String::as_str));
+        format!("use a secretKey of the entries, such as {}", keys.join(", "))
+    };
+    if let Some(key) = indexed_keys(text).find(|key| !placeholders.contains_key(*key)) {
+        let message = format!("no entry has the key {key:?}, so index gives an empty value");
+        return Some(Problem::warning(path, message).with_remedy(use_known_key()));
+    }
+
     let render = |engine: &Engine| engine.render(name, text.as_bytes(), Data::Flat(placeholders)).err();
     let error = render(engine)?;
     // A function may only have rejected a placeholder. That error stays the same when missing keys are allowed.
@@ -51,8 +60,37 @@ fn check_text(
         return None;
     }
     // The real values may take another branch, so this is no error.
-    let keys = Vec::from_iter(placeholders.keys().take(MAX_NAMED_KEYS).map(String::as_str)).join(", ");
-    Some(Problem::warning(path, error).with_remedy(format!("use a secretKey of the entries, such as {keys}")))
+    Some(Problem::warning(path, error).with_remedy(use_known_key()))
+}
+
+/// The keys that `text` reads as `index . "KEY"`, which does not fail for a missing key.
+///
+/// A text that provides for a missing key, or in which the dot can be another value, has none.
+fn indexed_keys(text: &str) -> impl Iterator<Item = &str> {
+    const PROVISIONS: [&str; 7] = ["coalesce", "default", "empty", "if", "or", "range", "with"];
+    let mut words = text.split(|character: char| !character.is_ascii_alphabetic());
+    let is_plain = !words.any(|word| PROVISIONS.contains(&word));
+
+    let arguments = text.split("index . \"").skip(1).filter(move |_| is_plain);
+    arguments.filter_map(|rest| Some(rest.split_once('"')?.0))
+}
+
+/// The keys that the API server requires for the template's type of Secret, and that the template does not write.
+pub(super) fn check_required_keys(template: &Template) -> Vec<Problem> {
+    let writes_only_data =
+        !template.data.is_empty() && template.template_from.is_empty() && template.merge_policy != "Merge";
+    let required: &[&str] = match template.secret_type.as_str() {
+        _ if !writes_only_data => &[],
+        "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],
+        "kubernetes.io/dockercfg" => &[".dockercfg"],
+        "kubernetes.io/ssh-auth" => &["ssh-privatekey"],
+        "kubernetes.io/tls" => &["tls.crt", "tls.key"],
+        _ => &[],
+    };
+
+    let missing = required.iter().filter(|key| !template.data.contains_key(**key));
+    let problem = |key| Problem::warning(&["type"], format!("a Secret of this type needs the key {key}"));
+    missing.map(|key| problem(key).with_remedy("add it to the template's data")).collect()
 }
 
 const MAX_NAMED_KEYS: usize = 8;

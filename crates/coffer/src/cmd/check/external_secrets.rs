@@ -88,8 +88,9 @@ impl Cause {
     fn of_store(key: StoreKey, object: &ExternalSecret, observed: &Observed) -> Option<Self> {
         let namespace = &object.key.namespace;
         let Some(found) = observed.store(&key).ok()? else {
-            let other_kind = observed.store(&StoreKey::new(!key.cluster, namespace, &key.name));
-            let has_other_kind = other_kind.is_ok_and(|store| store.is_some());
+            // If the other kind may not be read, the operator's own message says more.
+            let has_other_kind =
+                observed.store(&StoreKey::new(!key.cluster, namespace, &key.name)).ok()?.is_some();
             return Some(if has_other_kind { Self::WrongStoreKind(key) } else { Self::MissingStore(key) });
         };
 

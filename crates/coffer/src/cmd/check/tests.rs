@@ -338,3 +338,15 @@ fn what_may_not_be_read_is_unknown() {
         assert_eq!(evaluate(&observed).exit(), Exit::Undetermined, "{}", table(&observed));
     }
 }
+
+#[test]
+fn a_store_is_not_called_missing_while_the_other_kind_may_not_be_read() {
+    let mut cluster = Cluster::working();
+    cluster.external_secrets.push(failing("app", "shared"));
+    let mut observed = cluster.observed();
+    observed.cluster_stores = Err(rejection(403, "forbidden"));
+
+    let table = table(&observed);
+
+    assert!(table.contains("the operator reports") && !table.contains("shared does not exist"), "{table}");
+}

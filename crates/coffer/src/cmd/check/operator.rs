@@ -122,28 +122,39 @@ fn is_operator(container: &Container) -> bool {
 
 pub(super) fn evaluate(operators: &Operators, commands: &Commands) -> Evaluation {
     let leases = operators.leases.as_deref().unwrap_or_default();
-    let deployments = operators.deployments.as_deref().unwrap_or_default();
     let mut findings = Vec::from_iter(leases.iter().filter(|lease| lease.is_held).map(running));
-    let is_any_held = !findings.is_empty();
-    let is_ok = |finding: &Finding| finding.severity == Severity::Ok;
-
-    let of_deployments = deployments.iter().filter_map(|it| Some((it, it.finding(leases, commands)?)));
-    let of_deployments = Vec::from_iter(of_deployments);
-    let is_running = is_any_held || of_deployments.iter().any(|(_, finding)| is_ok(finding));
-    for (deployment, finding) in of_deployments {
-        // After a switch between ESO and Coffer, the other one stays at zero as the way back.
-        if !is_running || 0 < deployment.wanted_pods {
-            findings.push(finding);
-        }
-    }
-    if !findings.is_empty() {
-        return Evaluation { findings, is_stopped: !is_running };
+    findings.extend(of_deployments(operators, commands));
+    if findings.is_empty() {
+        return without_signs(operators);
     }
 
+    let is_stopped = findings.iter().all(|finding| finding.severity != Severity::Ok);
+    Evaluation { findings, is_stopped }
+}
+
+/// After a switch between ESO and Coffer, the other one stays at zero as the way back. So a Deployment without
+/// replicas has a finding only if no operator runs.
+fn of_deployments(operators: &Operators, commands: &Commands) -> Vec<Finding> {
+    let leases = operators.leases.as_deref().unwrap_or_default();
+    let deployments = operators.deployments.iter().flatten();
+    let (wanted, scaled_down): (Vec<_>, Vec<_>) = deployments.partition(|it| 0 < it.wanted_pods);
+    let finding = |deployment: &OperatorDeployment| deployment.finding(leases, commands);
+
+    let mut findings = Vec::from_iter(wanted.into_iter().filter_map(finding));
+    let is_running =
+        leases.iter().any(|lease| lease.is_held) || findings.iter().any(|it| it.severity == Severity::Ok);
+    if !is_running {
+        findings.extend(scaled_down.into_iter().filter_map(finding));
+    }
+    findings
+}
+
+/// Neither a held Lease nor a Deployment was found. That proves something only if both could be listed.
+fn without_signs(operators: &Operators) -> Evaluation {
     let (finding, is_stopped) = match (&operators.leases, &operators.deployments) {
         (Err(error), _) => (Finding::unreadable(Part::Operator, "the operator's Lease", error), false),
         (_, Err(error)) => (Finding::unreadable(Part::Operator, "the operator's Deployment", error), false),
-        _ => (absent(leases), true),
+        (Ok(leases), Ok(_)) => (absent(leases), true),
     };
     Evaluation { findings: vec![finding], is_stopped }
 }

@@ -24,7 +24,9 @@ OFFLINE = ["--disable-background-networking", "--disable-component-update", "--d
 def scenarios(stage: Stage) -> None:
     flags = stage.flags
     roles.install_crds()
-    account = Path(roles.install("operator", "default", roles.one_namespace("shop") | {"leaderElectionID": "shop"}))
+    # Outside a pod, the operator keeps its Lease in the namespace that it serves.
+    stage.cluster.create("", "namespaces", "shop")
+    account = Path(roles.install("operator", "shop", roles.one_namespace("shop") | {"leaderElectionID": "shop"}))
     election = "--enable-leader-election --leader-election-id=shop"
     arguments = "ui --refresh=1s --source-refresh=1s --kubelet-sync-period=1s"
     with (

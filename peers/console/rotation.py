@@ -27,7 +27,6 @@ def write_password(stage: Stage, version: int) -> None:
 def install(stage: Stage) -> None:
     cluster = stage.cluster
     write_password(stage, 1)
-    cluster.create("", "namespaces", "shop")
     cluster.create("shop", "secrets", "vault-token", stringData={"token": "root"})
     auth = {"tokenSecretRef": {"name": "vault-token", "key": "token"}}
     vault = {"server": stage.flags.openbao, "path": "secret", "version": "v2", "auth": auth}

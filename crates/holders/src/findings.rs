@@ -5,25 +5,25 @@ use std::ops::RangeInclusive;
 use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_trace::text::printable;
-use coffer_trace::{Acknowledgement, Finding, Outlook, Part, Severity, Trace, TracedCopy};
+use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 
 /// A finding that holds the rotation.
 struct Hold<'a> {
     finding: &'a Finding,
     outlook: Outlook,
+    /// The acknowledgement that would end the hold.
+    waiver: Option<&'a Waiver>,
     /// The copy that it is about.
     copy: Option<&'a TracedCopy>,
 }
 
-/// The operator knows the state of the sync itself, and encryption at rest keeps no credential in use.
 fn holds(trace: &Trace) -> Vec<Hold<'_>> {
     let mut holds = Vec::new();
     for (index, (finding, &outlook)) in trace.life.findings.iter().zip(&trace.outlooks).enumerate() {
-        if finding.severity != Severity::Warning
-            && !matches!(finding.part, Part::Store | Part::Sync | Part::AtRest)
-        {
+        if finding.holds_revocation() {
+            let waiver = trace.details.get(index).and_then(|it| it.waiver.as_ref());
             let copy = trace.copies.iter().find(|it| it.finding == Some(index));
-            holds.push(Hold { finding, outlook, copy });
+            holds.push(Hold { finding, outlook, waiver, copy });
         }
     }
     holds
@@ -32,46 +32,52 @@ fn holds(trace: &Trace) -> Vec<Hold<'_>> {
 /// Describes the first of the holds that are least likely to pass. While a deployment tool `may_render` the new value,
 /// that can end any hold in another object.
 pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
-    let rated = holds(trace).into_iter().map(|it| match it.finding.part {
-        Part::Elsewhere if may_render => (it.finding, Outlook::Passing),
-        _ => (it.finding, it.outlook),
-    });
-    let (finding, outlook) =
-        rated.rev().max_by_key(|(it, outlook)| (*outlook, it.severity == Severity::Problem))?;
+    let mut holds = holds(trace);
+    for hold in holds.iter_mut().filter(|it| may_render && it.finding.part == Part::Elsewhere) {
+        hold.outlook = Outlook::Passing;
+    }
+    let worst = holds.iter().rev().max_by_key(|it| (it.outlook, it.finding.severity == Severity::Problem))?;
 
-    // The operator has an annotation in the place of trace's flag.
-    let obstacle = match finding.fix.strip_prefix("--acknowledge ") {
-        Some(name) if trace.life.secret.is_none() && waiver(finding).is_some() => {
-            format!(
-                "{}; to go on without it, add {name} to the operator's --rotation-acknowledged-holders",
-                finding.message
-            )
-        }
-        Some(name) if trace.life.secret.is_none() => format!("{}; edit or delete {name}", finding.message),
-        Some(name) => format!(
-            "{}; to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}, or to \
-             the operator's --rotation-acknowledged-holders",
-            finding.message, trace.life.name
-        ),
-        None => finding.message.clone(),
+    let message = &worst.finding.message;
+    let obstacle = match worst.waiver {
+        Some(waiver) => format!("{message}; {}", advice(waiver, trace)),
+        None => message.clone(),
     };
-    Some((printable(&obstacle), outlook))
+    Some((printable(&obstacle), worst.outlook))
+}
+
+/// How a person gives the operator a `waiver`. A deleted Secret has no annotation, and its holders get no new value.
+fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
+    if trace.life.secret.is_some() {
+        format!(
+            "to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}, or to \
+             the operator's --rotation-acknowledged-holders",
+            trace.life.name
+        )
+    } else if *subject == Waived::Holder {
+        format!("edit or delete {name}")
+    } else {
+        format!("to go on without it, add {name} to the operator's --rotation-acknowledged-holders")
+    }
 }
 
 /// The lists that have failed and would hold a rotation: the acknowledgement that waives each, and the cause.
 pub fn unsearched(trace: &Trace) -> impl Iterator<Item = (&str, &str)> {
-    trace.life.findings.iter().filter_map(|it| Some((waiver(it)?, it.message.as_str())))
+    failed_lists(trace).map(|(waiver, cause)| (waiver.name.as_str(), cause))
 }
 
-fn waiver(finding: &Finding) -> Option<&str> {
-    let name = finding.fix.strip_prefix("--acknowledge ")?;
-    name.parse().is_ok_and(|it: Acknowledgement| it.is_of_list()).then_some(name)
+/// Like [`unsearched`], with the type of each acknowledgement.
+pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
+    trace.details.iter().zip(&trace.life.findings).filter_map(|(detail, finding)| {
+        let waiver = detail.waiver.as_ref().filter(|it| it.subject != Waived::Holder)?;
+        Some((waiver, finding.message.as_str()))
+    })
 }
 
 /// See [`coffer_operator::holders::Inspection::stale_reads`].
 pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     let mut reads = trace.stale_reads.clone()?;
-    for Hold { finding, outlook, copy } in holds(trace) {
+    for Hold { finding, outlook, copy, .. } in holds(trace) {
         // A failed list and an unhealthy pod have another outlook.
         let is_stale_pod = finding.part == Part::Workload && outlook == Outlook::Passing;
         if !is_stale_pod {

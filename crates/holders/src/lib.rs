@@ -25,7 +25,7 @@ use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSea
 use coffer_types::time::Clock;
 use kube::Client;
 
-pub use self::findings::unsearched;
+pub use self::findings::{failed_lists, unsearched};
 pub use self::names::holders;
 use self::restarts::Restarts;
 use self::search::Search;

@@ -51,12 +51,13 @@ pub use coffer_inventory::words::{Confidence, names_credential};
 pub use coffer_restart::RestartListener;
 
 pub use self::course::Course;
-pub use self::evaluate::facts::{Trace, Traces};
-pub use self::evaluate::judge::summarize;
+pub use self::evaluate::facts::{FindingDetail, Trace, Traces};
 pub use self::evaluate::problem::{Problem, ProblemKind};
+pub use self::evaluate::totals::summarize;
 pub use self::evaluate::under_way::UnderWay;
 pub use self::output::links::Link;
 pub use self::output::standing::{Outlook, Standing};
+pub use self::output::waiver::{Waived, Waiver};
 pub use self::output::{
     AtRest, Finding, Life, Overview, Part, Row, SecretFacts, Severity, ValueCopy, Workload,
 };

@@ -350,7 +350,7 @@ function remarks(row) {
     row.underWay.some((it) => it.standing === "stale" && it.title === text);
   return row.findings.filter((finding) => !isVerdict(finding)).map((finding, index) => [
     index > 0 && "; ",
-    // A row has only the text of its findings. This one comes from `certificate` in trace/src/evaluate/judge.rs.
+    // A row has only the text of its findings. This one comes from `certificate` in trace/src/evaluate/judge.
     finding.startsWith("the certificate expires") ? badge("warning", finding) : prose(finding),
   ]);
 }

@@ -191,7 +191,7 @@ function progress(links) {
 function ownFindings({ findings, findingStandings, underWay }) {
   /** @type {(message: string, standing: Tone) => Tone} */
   const tone = (message, standing) => {
-    // A finding has no kind. These words come from `consumers` in trace/src/evaluate/judge.rs.
+    // A finding has no kind. These words come from `Replacement` in trace/src/evaluate/cause.rs.
     if (standing === "stale" && message.includes(") holds an older value")) return "behind";
     return standing === "current" ? "warning" : standing;
   };

@@ -21,11 +21,12 @@ use coffer_restart::Action;
 use coffer_restart::advice::Decision;
 use serde::Serialize;
 
-use super::judge::Conclusion;
 use super::under_way::{self, UnderWay};
 use crate::csi::Mount;
 use crate::output::standing::{Outlook, Standing};
-use crate::output::{AtRest, Life, SecretFacts, Severity, Workload};
+use crate::output::summary::OLD_VALUE_NOT_FOUND;
+use crate::output::waiver::Waiver;
+use crate::output::{AtRest, Finding, Life, SecretFacts, Severity, Workload};
 use crate::search::copies::values::ValueSearch;
 use crate::search::copies::{OtherCopy, TracedCopy};
 use crate::search::holders::Match;
@@ -85,14 +86,43 @@ impl Facts<'_> {
         self.broken.contains(&pod.workload.to_string())
     }
 
+    /// Whether a restart would help `workload`, and which command does it.
+    pub(crate) fn decision_on(&self, workload: &ObjectRef) -> Option<&Decision<'_>> {
+        let index = self.decisions.binary_search_by(|it| it.workload.cmp(workload)).ok()?;
+        Some(&self.decisions[index])
+    }
+
     /// In progress if the stale pods of `workload` are being replaced or wait for their turn, and stale if their
     /// restart is withheld. Nobody is advised to restart it in either case.
     pub(crate) fn restart_of(&self, workload: &ObjectRef) -> Option<Standing> {
-        let index = self.decisions.binary_search_by(|it| it.workload.cmp(workload)).ok();
         let is_rolling = |it: &Decision<'_>| it.action == Action::InProgress && it.obstacle.is_none();
         under_way::restart_of(&self.under_way, workload)
-            .or_else(|| is_rolling(&self.decisions[index?]).then_some(Standing::InProgress))
+            .or_else(|| is_rolling(self.decision_on(workload)?).then_some(Standing::InProgress))
     }
+}
+
+/// The result of evaluating the [`Facts`].
+#[derive(Default)]
+pub(crate) struct Conclusion {
+    pub(crate) standing: Standing,
+    pub(crate) finding_standings: Vec<Standing>,
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) details: Vec<FindingDetail>,
+    pub(crate) outlooks: Vec<Outlook>,
+    pub(crate) copies: Vec<TracedCopy>,
+    pub(crate) not_checked: Vec<String>,
+    pub(crate) verdict: Verdict,
+    pub(crate) summary: String,
+}
+
+/// What a caller may decide by, for which a [`Finding`] has only words.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FindingDetail {
+    /// The acknowledgement that lets a wait pass the finding, if there is one.
+    pub waiver: Option<Waiver>,
+    /// Whether the finding repeats an item of [`Trace::under_way`] that needs a person.
+    pub is_stuck_change: bool,
 }
 
 /// The report on one Secret or ConfigMap: a [`Life`], and the typed facts for which that has no field.
@@ -112,6 +142,9 @@ pub struct Trace {
     /// The outlook of each item of `life.findings`.
     #[serde(skip)]
     pub outlooks: Vec<Outlook>,
+    /// The typed facts about each item of `life.findings`.
+    #[serde(skip)]
+    pub details: Vec<FindingDetail>,
     /// Its unfinished rotations and restarts.
     #[serde(rename = "underWay")]
     pub under_way: Vec<UnderWay>,
@@ -149,6 +182,9 @@ pub struct Trace {
     kinds: Vec<UseKind>,
     #[serde(skip)]
     verify: bool,
+    /// Whether an old value from a file has been found nowhere.
+    #[serde(skip)]
+    pub(super) has_unfound_value: bool,
 }
 
 impl Trace {
@@ -161,6 +197,7 @@ impl Trace {
             findings,
             finding_standings,
             outlooks,
+            details,
             copies,
             not_checked,
             verdict,
@@ -229,6 +266,7 @@ impl Trace {
             standing,
             finding_standings,
             outlooks,
+            details,
             under_way: facts.under_way,
             stale_reads,
             copies,
@@ -246,6 +284,7 @@ impl Trace {
             unchecked_holders: facts.unchecked,
             kinds,
             verify: facts.verify,
+            has_unfound_value: facts.has_unfound_value,
         }
     }
 
@@ -257,6 +296,7 @@ impl Trace {
         let mut texts = Vec::from_iter(lists.into_iter().flatten().chain([&mut life.summary]));
         texts.extend(life.findings.iter_mut().flat_map(|it| [&mut it.message, &mut it.fix]));
         texts.extend(life.references.iter_mut().flat_map(|it| [&mut it.usage, &mut it.missing]));
+        texts.extend(self.details.iter_mut().filter_map(|it| Some(&mut it.waiver.as_mut()?.name)));
         texts.extend(self.under_way.iter_mut().map(|it| &mut it.message));
         texts.extend(self.unchecked_holders.iter_mut().map(|it| &mut it.usage));
         for it in &mut life.copies {
@@ -310,7 +350,18 @@ impl From<Life> for Trace {
         };
         let kinds = life.consumers.iter().map(|it| kind(it).unwrap_or(UseKind::Environment)).collect();
         let finding_standings = life.findings.iter().map(|it| it.severity.into()).collect();
-        Self { standing: Standing::of(life.verdict, true), finding_standings, life, kinds, ..Self::default() }
+        let details = vec![FindingDetail::default(); life.findings.len()];
+        // A `Life` has only the sentences.
+        let has_unfound_value = life.findings.iter().any(|it| it.message.starts_with(OLD_VALUE_NOT_FOUND));
+        Self {
+            standing: Standing::of(life.verdict, true),
+            finding_standings,
+            details,
+            has_unfound_value,
+            life,
+            kinds,
+            ..Self::default()
+        }
     }
 }
 

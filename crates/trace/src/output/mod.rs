@@ -5,6 +5,7 @@
 pub(crate) mod links;
 pub(crate) mod standing;
 pub(crate) mod summary;
+pub(crate) mod waiver;
 
 use std::collections::BTreeMap;
 use std::fmt;

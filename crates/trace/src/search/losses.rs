@@ -5,13 +5,17 @@
 
 use std::collections::BTreeMap;
 
+use coffer_inventory::cluster::Inventory;
 use coffer_inventory::credentials::{self, Clue};
+use coffer_inventory::input::InputKind;
+use coffer_inventory::references::{Referrer, Usage};
 use coffer_inventory::secret::Subject;
 use coffer_inventory::words::names_credential;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
 use super::copies::memory::{Memory, Versions};
+use super::options::Options;
 
 /// What shells, jq, JavaScript and Go's templates print for a value that is missing.
 const BLANKS: [&[u8]; 4] = [b"", b"null", b"undefined", b"<no value>"];
@@ -42,7 +46,7 @@ impl Loss {
 
 /// What the present version of `subject` lacks, by key. If a person `revokes` a value, that includes the empty
 /// credentials that can have had one.
-pub(crate) fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, Loss> {
+fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, Loss> {
     let Some(Versions { present, earlier }) = memory.versions(subject, revokes) else {
         return BTreeMap::new();
     };
@@ -105,6 +109,36 @@ pub(crate) fn has_empty_login(text: &[u8]) -> bool {
         let mut authorities = text[at + 3..].split(|it| *it == b'/' || it.is_ascii_whitespace());
         authorities.next().is_some_and(|it| memmem::find(it, b":@").is_some())
     })
+}
+
+/// The losses that get a finding. Only a revocation makes more than an emptied Secret worth one.
+pub(crate) fn worth_reporting(
+    subject: &Subject,
+    options: &Options,
+    local: &Inventory,
+    referrers: &[Referrer<'_>],
+) -> BTreeMap<String, Loss> {
+    let revokes = options.mode().has_given_value();
+    let mut losses = find(subject, &options.copies, revokes);
+    losses.retain(|key, loss| match loss {
+        Loss::Emptied => revokes || subject.kind == InputKind::Secret,
+        Loss::Removed => revokes && is_taken(key, subject, local, referrers),
+        Loss::Inner | Loss::Padded | Loss::Quoted => revokes,
+    });
+    losses
+}
+
+/// Whether a pod or a pod template would take `key` if `subject` had it.
+fn is_taken(key: &str, subject: &Subject, local: &Inventory, referrers: &[Referrer<'_>]) -> bool {
+    let pods = local.users_of(subject.kind, &subject.key);
+    let mut uses = pods.iter().flat_map(|pod| pod.uses_of(subject.kind, &subject.key.name));
+    let is_in_pod = uses.any(|it| it.takes_any_key() || it.named_keys().any(|(name, _)| name == key));
+
+    let is_in_template = referrers.iter().any(|referrer| match referrer.usage {
+        Usage::PodTemplate(stated) => stated.takes_any_key || stated.keys.iter().any(|it| it.0 == key),
+        _ => false,
+    });
+    is_in_pod || is_in_template
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use coffer_operator::rotation_requests::{NotRestorable, Scope};
 use coffer_operator::rotation_status::unrevocable_sources;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_trace::text::printable;
-use coffer_trace::{Verdict, gather};
+use coffer_trace::{Verdict, Waived, gather};
 use coffer_types::time::Clock as _;
 use serde::Serialize;
 
@@ -183,8 +183,9 @@ impl Plan {
                 self.unrevocable.extend(behind.into_iter().filter(|it| !unchecked.contains(it)));
             }
             // A user who may list little says nothing about the operator's search.
-            let unsearched = coffer_holders::unsearched(&trace).filter(|(name, _)| *name != "List/forbidden");
-            self.unsearched.extend(unsearched.map(|(name, cause)| (name.to_owned(), cause.to_owned())));
+            let unsearched =
+                coffer_holders::failed_lists(&trace).filter(|(it, _)| it.subject != Waived::ForbiddenLists);
+            self.unsearched.extend(unsearched.map(|(waiver, cause)| (waiver.name.clone(), cause.to_owned())));
             let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }

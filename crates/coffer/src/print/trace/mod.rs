@@ -4,7 +4,7 @@ pub(crate) mod overview;
 
 use std::cmp::Reverse;
 
-use coffer_trace::text::{count, printable, span};
+use coffer_trace::text::{NOT_CHECKED, count, printable, span};
 use coffer_trace::{
     AtRest, Entry, InputKind, Life, Locations, Part, SearchResult, Severity, Source, Standing, Trace, Traces,
     UnderWay, UseKind, Verdict,
@@ -17,7 +17,6 @@ use crate::print::{Paint, columns};
 const CURRENT_COPIES: usize = 5;
 /// The columns of a last line, unless the report is verbose.
 const LINE: usize = 120;
-const NOT_CHECKED: &str = " Not checked: ";
 
 /// The report on one Secret or ConfigMap. A `verbose` one has every copy and every list request.
 pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool) -> String {
@@ -216,9 +215,9 @@ impl Page {
             self.line("");
         }
         trace.under_way.iter().for_each(|change| self.change("", change));
-        let mut findings = Vec::from_iter(trace.life.findings.iter().zip(&trace.finding_standings));
+        let all = trace.life.findings.iter().zip(&trace.finding_standings).zip(&trace.details);
         // A change that needs a person is a finding too.
-        findings.retain(|(it, _)| !trace.under_way.iter().any(|change| it.message.starts_with(change.title)));
+        let mut findings = Vec::from_iter(all.filter(|(_, detail)| !detail.is_stuck_change).map(|it| it.0));
         findings.sort_by_key(|(_, standing)| Reverse(**standing));
         findings.into_iter().for_each(|(finding, standing)| self.finding(*standing, &finding.to_string()));
         if trace.needs_verification() {

@@ -10,9 +10,10 @@ use kube::Client;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
-use super::pass::{self, Case};
+use super::tracer;
 use crate::evaluate::facts::Trace;
 use crate::search::options::Options;
+use crate::search::pass::Case;
 
 /// The traces of one pass. Each keeps its Secret and its earlier values in memory.
 const MAX_SHARED: usize = 256;
@@ -71,7 +72,7 @@ async fn serve(client: &Client, requests: Vec<Request>) {
         for (key, options) in &wanted {
             reads.push(Case::read(client, key.clone(), options).await.map(|it| cases.push(it)));
         }
-        (reads, pass::run(client, cases).await.into_iter())
+        (reads, tracer::trace_all(client, cases).await.into_iter())
     };
     let (reads, mut traces) = tokio::select! {
         biased;

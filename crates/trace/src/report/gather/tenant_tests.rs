@@ -1,6 +1,8 @@
 //! What the objects of the namespace `far` mean for a rotation of `ns/db`.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_inventory::text;
+use coffer_inventory::verdict::Verdict;
 use serde_json::{Value as Json, json};
 
 use super::*;

@@ -23,7 +23,7 @@ use self::closer_look::Draft;
 use super::row::{ListedSecret, Listing, Records, row};
 use crate::evaluate::judge;
 use crate::evaluate::under_way::{self, UnderWay};
-use crate::output::Overview;
+use crate::output::{Overview, summary};
 use crate::search::copies::lag::{Mirroring, Mirrors};
 use crate::search::holders::unchecked::{self, Acknowledged, Gap};
 use crate::search::holders::{self, Matches};
@@ -192,16 +192,20 @@ fn conclude(
     not_checked.extend(unchecked::phrase(holders.collect::<BTreeSet<_>>()));
     not_checked.extend(list::unsearched(&searched).into_iter().chain(matches.gaps));
     let mut verdict = secrets.iter().map(|it| it.row.verdict).max().unwrap_or(Verdict::Current);
-    let mut summary = judge::tally(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)), &not_checked);
+    let mut summary =
+        summary::of_listing(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)), &not_checked);
     let acknowledged = Acknowledged::new(options, namespace, None);
     let mut gaps = acknowledged.failures(&searched, options.mode().waits());
     if options.mode().waits() {
         gaps.extend(acknowledged.gaps(&searched, &matches.searched));
     }
-    if let Some(Gap { message, flag }) = gaps.first() {
-        let remedy = if flag.is_empty() { "" } else { "; to pass without that, add " };
+    if let Some(Gap { cause, waiver }) = gaps.first() {
+        let remedy = waiver
+            .as_ref()
+            .map(|it| format!("; to pass without that, add {}", it.flag()))
+            .unwrap_or_default();
         verdict = verdict.max(Verdict::Unknown);
-        summary = format!("Unknown: {message}{remedy}{flag}. {summary}");
+        summary = format!("Unknown: {cause}{remedy}. {summary}");
     }
     searched.extend(matches.searched);
     Listing { verdict, summary, not_checked, searched, secrets, unread_stores: 0 }

@@ -1,17 +1,14 @@
-//! Other locations of a Secret's values.
+//! Finds the other locations of a Secret's values. `checks` and `holds` say what they mean for a revocation.
 //!
-//! A wait is held only by evidence about this credential:
-//!
-//! 1. An object or container with the old value is stale. `scan` compares the `values` with the decoded `views` of
-//!    the objects, and `containers` reads the containers. `predecessors` and `manifests` supply old values.
-//! 2. Every copy that is declared, or that the wait has seen, stays tracked, and its consumers must be current and
-//!    healthy. `remote` and `follow` find the copies, and `memory` keeps them. `caches` and `forced` cover the
-//!    consumers that the list of pods misrepresents.
-//! 3. An object that names the Secret, and that cannot be evaluated, needs an acknowledgement. [`crate::search::holders`]
-//!    finds those, and `readers` the pods that name its remote key.
-//!
-//! An edit of another object, which might once have had the value, is no evidence.
-//! Outside waits, `locate` finds one value, and `lag` compares mirrors with their sources.
+//! | Modules | Job |
+//! |---|---|
+//! | `values`, `predecessors`, `manifests` | which old and current values are searched for |
+//! | `scan`, `views` | the built-in objects that contain a value, also in an encoding |
+//! | `remote`, `follow` | the declared copies, and one verdict for each copy |
+//! | `memory` | the copies that a wait has seen, which stay tracked because their pods keep a value |
+//! | `containers`, `forced`, `readers` | the pods that may have a value although no list shows it |
+//! | `isolation` | what a search for an isolated namespace may compare |
+//! | `locate`, `lag` | outside waits: where one value is, and whether mirrors lag behind their sources |
 
 pub(crate) mod containers;
 mod fields;
@@ -36,6 +33,7 @@ use coffer_runtime::api::{ObjectKey, SECRETS};
 use crate::output::ValueCopy;
 
 /// Another location of the value, or of an earlier value.
+#[derive(Clone)]
 pub(crate) struct OtherCopy {
     pub(crate) kind: CopyKind,
     /// The object that contains it, or pushes it.

@@ -41,11 +41,13 @@ pub(crate) struct Match {
 /// Whether something other than a pod's variables and files has the value because of a [`Match`], from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holds {
+    /// The object writes or owns the Secret, or only its pods get the value.
     Nothing,
     /// A deployment tool passes the name on to the objects that it creates.
     Passed,
     /// An old value was found where normally nothing reads it.
     Record,
+    /// A controller may have read the value, and trace cannot see which one it has.
     Possibly,
     /// A deployment tool reads it at each run, and writes the values into other objects of this cluster.
     Rendered,

@@ -55,7 +55,7 @@ async fn search_in(apis: Json, acknowledged: &[&str]) -> (Matches, Vec<String>) 
     )
     .await;
     let gaps = Acknowledged::new(&options, "shop", None).gaps(&[], &matches.searched);
-    (matches, gaps.into_iter().map(|it| it.flag.replace("--acknowledge ", "")).collect())
+    (matches, gaps.into_iter().map(|it| it.waiver.map(|waiver| waiver.name).unwrap_or_default()).collect())
 }
 
 #[tokio::test]

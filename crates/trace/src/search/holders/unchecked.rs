@@ -4,19 +4,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use coffer_inventory::cluster::Inventory;
+use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Search, SearchResult};
 use coffer_inventory::references::{Referrer, Usage};
 use coffer_inventory::secret::Secret;
 use coffer_inventory::words::Confidence;
-use coffer_inventory::workload::Controller;
-use coffer_inventory::{kinds, text};
 use coffer_model::ObjectRef;
 use coffer_model::annotations::names::values;
 use serde::Serialize;
 
 use super::{Holds, Match};
-use crate::search::copies::values::replaces_weak;
+use crate::output::waiver::{FORBIDDEN, LIST, Waiver};
+use crate::search::holds;
 use crate::search::options::Options;
 
 /// The annotation of a Secret with acknowledgements, separated by commas.
@@ -25,10 +24,6 @@ pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
 const NAMED: usize = 3;
 /// The reasons that a holder states.
 const REASONS: usize = 4;
-/// The kind under which a list that has failed is acknowledged.
-const LIST: &str = "List";
-/// The name that stands for all forbidden lists.
-const FORBIDDEN: &str = "forbidden";
 /// The most forbidden lists that are reported one by one.
 const NAMED_LISTS: usize = 8;
 
@@ -135,7 +130,7 @@ impl Acknowledged {
     }
 
     /// For an object in which an old value was found. A wildcard was written without knowing that.
-    fn names(&self, object: &ObjectRef) -> bool {
+    pub(crate) fn names(&self, object: &ObjectRef) -> bool {
         let is_exact = |it: &&Acknowledgement| it.name != "*" && it.namespace.as_deref() != Some("*");
         self.ignores(object)
             || self.deliberate.iter().filter(is_exact).any(|it| it.covers(object, &self.home))
@@ -150,11 +145,14 @@ impl Acknowledged {
         self.ignored.iter().any(|it| it.covers(copy, &self.home))
     }
 
-    /// The lists of an inventory that failed. Only one that a wait can do without has a flag, and can be acknowledged.
+    /// The lists of an inventory that failed. Only one that a wait can do without can be acknowledged.
     pub(crate) fn failures(&self, inventory: &[Search], is_waiting: bool) -> Vec<Gap> {
-        let gap = |search: &Search| match is_waiting && search.resource != kinds::PODS.plural {
-            true => self.gap(failure(search), search.resource),
-            false => Some(Gap { message: failure(search), flag: String::new() }),
+        let gap = |search: &Search| {
+            if is_waiting && search.resource != kinds::PODS.plural {
+                self.failure(search)
+            } else {
+                Some(Gap { cause: ListGap::Failed(search.clone()), waiver: None })
+            }
         };
         list::failed(inventory).filter_map(gap).collect()
     }
@@ -163,7 +161,7 @@ impl Acknowledged {
     /// `inventory`. A few forbidden custom kinds are each named, so that one can be waived alone. Otherwise the
     /// forbidden lists share a name, because a user of one namespace has many.
     pub(crate) fn gaps(&self, inventory: &[Search], wide: &[Search]) -> Vec<Gap> {
-        let mut gaps = Vec::from_iter(list::failed(wide).filter_map(|it| self.gap(failure(it), it.resource)));
+        let mut gaps = Vec::from_iter(list::failed(wide).filter_map(|it| self.failure(it)));
         let is_custom = |it: &Search| it.resource.contains('.');
         let is_waived = |name: &str| self.covers(&ObjectRef::new(LIST, "", name));
 
@@ -176,29 +174,26 @@ impl Acknowledged {
         let Some(first) = forbidden.first().filter(|_| !is_waived(FORBIDDEN)) else { return gaps };
 
         if forbidden.len() <= NAMED_LISTS && forbidden.iter().all(|it| is_custom(it)) {
-            gaps.extend(forbidden.iter().filter_map(|it| self.gap(failure(it), it.resource)));
+            gaps.extend(forbidden.iter().filter_map(|it| self.failure(it)));
         } else {
-            let scope = if first.namespace.is_empty() { "all namespaces" } else { &first.namespace };
-            let message = format!(
-                "you may not list everything that can hold the value, such as {} in {scope}",
-                first.resource
-            );
-            gaps.extend(self.gap(message, FORBIDDEN));
+            let cause = ListGap::ManyForbidden { example: (*first).clone() };
+            gaps.push(Gap { cause, waiver: Some(Waiver::of_list(FORBIDDEN)) });
         }
         gaps
     }
 
-    /// `None` if the list of this name is acknowledged.
-    fn gap(&self, message: String, name: &str) -> Option<Gap> {
-        let list = ObjectRef::new(LIST, "", name);
-        let flag = format!("--acknowledge {}", text::quote(&list.to_string()));
-        (!self.covers(&list)).then_some(Gap { message, flag })
+    /// The gap that an incomplete list leaves, or `None` if that list is acknowledged.
+    fn failure(&self, search: &Search) -> Option<Gap> {
+        if self.covers(&ObjectRef::new(LIST, "", search.resource)) {
+            return None;
+        }
+        Some(Gap { cause: ListGap::Failed(search.clone()), waiver: Some(Waiver::of_list(search.resource)) })
     }
 
     /// One item for each object that holds the value. An acknowledgement waives all its reasons, so it has them all,
     /// the gravest first.
     pub(crate) fn holders(&self, matches: impl IntoIterator<Item = Match>) -> Vec<UncheckedHolder> {
-        let mut all: Vec<Match> = matches.into_iter().filter(|it| Holds::Possibly <= it.holds).collect();
+        let mut all: Vec<Match> = matches.into_iter().filter(|it| holds::is_holder(it.holds)).collect();
         all.sort_by(|one, other| {
             (&one.object, other.holds, other.confidence).cmp(&(&other.object, one.holds, one.confidence))
         });
@@ -213,11 +208,7 @@ impl Acknowledged {
                 usages.push(more);
             }
             UncheckedHolder {
-                acknowledged: match holds {
-                    Holds::OldValue => self.names(object),
-                    Holds::Doubted => self.waives(object),
-                    _ => self.covers(object),
-                },
+                acknowledged: holds::is_acknowledged(object, *holds, self),
                 object: object.to_string(),
                 namespace: object.namespace.clone().unwrap_or_default(),
                 usage: usages.join("; "),
@@ -230,13 +221,31 @@ impl Acknowledged {
 
 /// An incomplete list that makes the verdict unknown.
 pub(crate) struct Gap {
-    pub(crate) message: String,
-    /// The flag that lets a wait pass it, or "".
-    pub(crate) flag: String,
+    pub(crate) cause: ListGap,
+    /// What lets a wait pass it.
+    pub(crate) waiver: Option<Waiver>,
 }
 
-fn failure(search: &Search) -> String {
-    format!("the list of {} failed: {}", search.resource, search.message)
+pub(crate) enum ListGap {
+    Failed(Search),
+    ManyForbidden { example: Search },
+}
+
+impl fmt::Display for ListGap {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(Search { resource, message, .. }) => {
+                write!(formatter, "the list of {resource} failed: {message}")
+            }
+            Self::ManyForbidden { example: Search { resource, namespace, .. } } => {
+                let scope = if namespace.is_empty() { "all namespaces" } else { namespace };
+                write!(
+                    formatter,
+                    "you may not list everything that can hold the value, such as {resource} in {scope}"
+                )
+            }
+        }
+    }
 }
 
 /// The known references through which a controller, rather than a pod, receives the value.
@@ -249,43 +258,6 @@ pub(crate) fn among<'a>(referrers: &'a [Referrer<'_>]) -> impl Iterator<Item = M
         confidence: Confidence::Certain,
         holds: Holds::Possibly,
     })
-}
-
-/// The paused Deployments without pods. They start pods from the template that they had before the pause.
-pub(crate) fn parked(inventory: &Inventory, referrers: &[Referrer<'_>]) -> Vec<Match> {
-    let is_parked =
-        |it: &&Referrer<'_>| inventory.controllers.get(it.object).is_some_and(Controller::is_parked);
-    let parked = referrers.iter().filter(is_parked).map(|it| Match {
-        object: it.object.clone(),
-        usage: "it is paused, so its next pod may have an earlier template".to_owned(),
-        confidence: Confidence::Possible,
-        holds: Holds::Possibly,
-    });
-    parked.collect()
-}
-
-/// The credentials that a rotation has replaced and that no search can find, as `Key/NAME`.
-pub(crate) fn weak_keys(secret: &Secret) -> impl Iterator<Item = Match> + '_ {
-    let replaced = secret.lifetimes.retained.iter().flatten();
-    let weak = replaced.filter(|(key, old)| replaces_weak(key, old, secret.data.get(*key)));
-    weak.map(|(key, _)| Match {
-        object: ObjectRef::new("Key", "", key),
-        usage: "its earlier credential is too short or too plain to search for its copies".to_owned(),
-        confidence: Confidence::Certain,
-        holds: Holds::Possibly,
-    })
-}
-
-/// Stands for the parts of a given file that are not searched for alone.
-pub(crate) fn unclear_file() -> Match {
-    Match {
-        object: ObjectRef::new("File", "", "fields"),
-        usage: "the old value's file has several fields or lines, and not each is searched for alone; give only the \
-                credential, unless the whole text is one"
-            .to_owned(),
-        confidence: Confidence::Possible,
-        holds: Holds::Doubted,
-    }
 }
 
 /// Names the first holders for the last line of a report.

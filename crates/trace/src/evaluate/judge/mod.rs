@@ -1,0 +1,171 @@
+//! Turns the evidence into findings, from source to consumer, and into one verdict. Pure.
+//!
+//! The modules here choose each finding's severity, [`Cause`] and [`Remedy`]. The sentences are rendered last.
+
+mod elsewhere;
+mod secret;
+mod source;
+mod workloads;
+
+use coffer_inventory::cluster::Inventory;
+use coffer_inventory::list;
+use coffer_inventory::secret::Subject;
+use coffer_inventory::verdict::Verdict;
+
+pub(crate) use self::secret::certificate;
+use super::cause::Cause;
+use super::facts::{Conclusion, Facts, FindingDetail};
+use super::remedy::Remedy;
+use crate::output::standing::{Outlook, Standing};
+use crate::output::{Finding, Part, Severity, summary};
+use crate::search::copies::TracedCopy;
+use crate::search::holders::unchecked::Gap;
+use crate::search::options::Options;
+
+pub(crate) const SOURCE_VALUE: &str = "the source's value";
+pub(crate) const AT_REST: &str = "encryption at rest";
+
+pub(crate) struct Judge<'a> {
+    pub(crate) subject: &'a Subject,
+    pub(crate) inventory: &'a Inventory,
+    pub(crate) options: &'a Options,
+}
+
+/// A finding before it is put into words.
+struct TypedFinding<'a> {
+    part: Part,
+    severity: Severity,
+    cause: Cause<'a>,
+    remedy: Option<Remedy<'a>>,
+    standing: Standing,
+    outlook: Outlook,
+}
+
+#[derive(Default)]
+struct Findings<'a> {
+    /// The part to which new findings belong.
+    part: Part,
+    all: Vec<TypedFinding<'a>>,
+    copies: Vec<TracedCopy>,
+    not_checked: Vec<String>,
+}
+
+impl<'a> Findings<'a> {
+    /// The finding has no remedy, the standing of its severity and an open outlook, until the caller sets others.
+    fn add(&mut self, severity: Severity, cause: Cause<'a>) -> &mut TypedFinding<'a> {
+        let standing = severity.into();
+        self.all.push_mut(TypedFinding {
+            part: self.part,
+            severity,
+            cause,
+            remedy: None,
+            standing,
+            outlook: Outlook::Open,
+        })
+    }
+
+    fn add_gap(&mut self, Gap { cause, waiver }: Gap) {
+        self.add(Severity::Undetermined, Cause::List(cause)).remedy = waiver.map(Remedy::AcceptGap);
+    }
+
+    fn skipped(&mut self, part: &str) {
+        if !self.not_checked.iter().any(|known| known == part) {
+            self.not_checked.push(part.to_owned());
+        }
+    }
+}
+
+impl<'a> Judge<'a> {
+    pub(crate) fn conclude(&self, facts: &'a Facts<'a>) -> Conclusion {
+        let Findings { all, copies, mut not_checked, .. } = self.find(facts);
+        not_checked.extend(facts.not_checked.iter().cloned());
+        not_checked.extend(list::unsearched(&facts.searched));
+
+        let verdicts = all.iter().map(|finding| match finding.severity {
+            Severity::Problem => Verdict::Stale,
+            Severity::Undetermined => Verdict::Unknown,
+            Severity::Warning => Verdict::Current,
+        });
+        let verdict = verdicts.max().unwrap_or(Verdict::Current);
+
+        let finding_standings = Vec::from_iter(all.iter().map(|it| it.standing));
+        let standing = finding_standings.iter().copied().fold(self.standing_of_changes(facts), Standing::max);
+        let result = summary::of_one(standing, &finding_standings, not_checked.is_empty());
+        let summary = summary::with_gaps(&summary::qualified(result, facts.has_unfound_value), &not_checked);
+
+        Conclusion {
+            findings: all.iter().map(|it| self.render(it)).collect(),
+            details: all.iter().map(detail).collect(),
+            outlooks: all.iter().map(|it| it.outlook).collect(),
+            finding_standings,
+            standing,
+            copies,
+            not_checked,
+            verdict,
+            summary,
+        }
+    }
+
+    fn find(&self, facts: &'a Facts<'a>) -> Findings<'a> {
+        let mut found = Findings { part: Part::Workload, ..Findings::default() };
+        self.stuck_changes(facts, &mut found);
+
+        found.part = Part::Sync;
+        self.sources(facts, &mut found);
+
+        found.part = Part::Secret;
+        self.secret(facts, &mut found);
+
+        found.part = Part::AtRest;
+        self.at_rest(&facts.at_rest, &mut found);
+
+        found.part = Part::Workload;
+        self.workloads(facts, &mut found);
+
+        found.part = Part::Elsewhere;
+        self.elsewhere(facts, &mut found);
+        found
+    }
+
+    /// A stuck rotation or restart holds no wait, because a rotation waits for that very trace.
+    fn stuck_changes(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
+        if self.options.mode().waits() {
+            return;
+        }
+        for change in facts.under_way.iter().filter(|it| it.standing == Standing::Stale) {
+            let finding = found.add(Severity::Problem, Cause::StuckChange(change));
+            if !change.fix.is_empty() {
+                finding.remedy = Some(Remedy::ContinueChange { command: &change.fix });
+            }
+        }
+    }
+
+    /// A report is in progress while a change is, even without a finding.
+    fn standing_of_changes(&self, facts: &Facts<'_>) -> Standing {
+        let is_changing = facts.under_way.iter().any(|it| it.standing != Standing::Current);
+        if is_changing && !self.options.mode().waits() { Standing::InProgress } else { Standing::Current }
+    }
+
+    /// Whether the caller knows that the Secret was deleted on purpose.
+    fn is_known_deleted(&self) -> bool {
+        self.options.deleted.as_ref() == Some(&self.subject.key)
+    }
+
+    fn render(&self, finding: &TypedFinding<'_>) -> Finding {
+        let remedy = finding.remedy.as_ref();
+        Finding {
+            severity: finding.severity,
+            part: finding.part,
+            message: finding.cause.to_string(),
+            action: remedy.map_or("", Remedy::purpose),
+            fix: remedy.map(|it| it.command(&self.subject.key, self.options)).unwrap_or_default(),
+        }
+    }
+}
+
+fn detail(finding: &TypedFinding<'_>) -> FindingDetail {
+    FindingDetail {
+        waiver: finding.remedy.as_ref().and_then(Remedy::waiver).cloned(),
+        is_stuck_change: matches!(finding.cause, Cause::StuckChange(_)),
+    }
+}

@@ -1,0 +1,48 @@
+//! The result of several reports in one line.
+
+use coffer_inventory::input::InputKind;
+use coffer_inventory::text::count;
+
+use super::facts::{Trace, Traces};
+use crate::csi::Mount;
+use crate::output::standing::Standing;
+use crate::output::{Life, summary};
+
+impl Traces {
+    /// The result of all reports in one line.
+    pub fn summary(&self) -> String {
+        let number = |kind| self.items.iter().filter(|trace| trace.kind == kind).count();
+        let [secrets, maps] = InputKind::ALL.map(number);
+        let kinds = [(secrets, "Secret"), (maps, "ConfigMap"), (self.csi_mounts.len(), "CSI mount")];
+
+        let named =
+            Vec::from_iter(kinds.into_iter().filter(|it| 0 < it.0).map(|(number, kind)| count(number, kind)));
+        let objects = if named.is_empty() { count(0, "Secret") } else { named.join(" and ") };
+        summarize_all(&objects, &self.items, &self.csi_mounts)
+    }
+}
+
+/// The result of several reports in one line.
+pub fn summarize(lives: &[Life]) -> String {
+    let traces = Vec::from_iter(lives.iter().cloned().map(Trace::from));
+    summarize_all(&count(lives.len(), "Secret"), &traces, &[])
+}
+
+fn summarize_all(objects: &str, traces: &[Trace], mounts: &[Mount]) -> String {
+    let mut not_checked = Vec::new();
+    for part in traces.iter().flat_map(|it| &it.life.not_checked) {
+        if !not_checked.contains(part) {
+            not_checked.push(part.clone());
+        }
+    }
+    if !mounts.is_empty() {
+        not_checked.push("the stores and pods of CSI mounts".to_owned());
+    }
+
+    let mut standings = Vec::from_iter(traces.iter().map(|it| it.standing));
+    standings.extend(mounts.iter().map(|it| Standing::of(it.verdict, true)));
+
+    let has_unfound_value = traces.iter().any(|it| it.has_unfound_value);
+    let result = summary::qualified(summary::of_several(objects, &standings), has_unfound_value);
+    summary::with_gaps(&result, &not_checked)
+}

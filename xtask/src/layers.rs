@@ -32,6 +32,11 @@ const HELD_TYPES: &[&str] = &[
 const OWNED_WORDS: &[(&[&str], &[&str], &str)] = &[
     (&["Edit::Revoke", "Revocable("], &["credential/plan/mod.rs"], "only the plan revokes"),
     (
+        &["= Retirement::", "Retirement::ByAge =>", "Retirement::WhenUnused =>"],
+        &["credential/plan/", "credential/ledger/"],
+        "only the plan and the ledger tell the policies apart by name",
+    ),
+    (
         &[".cleanup(", ".cleanup_urgently("],
         &["credential/act/revoke.rs"],
         "a revocation needs the plan's proof",

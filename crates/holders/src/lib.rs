@@ -8,6 +8,7 @@ mod names;
 mod restarts;
 mod search;
 mod trouble;
+mod values;
 mod workloads;
 
 use std::ops::RangeInclusive;
@@ -29,6 +30,7 @@ pub use self::findings::{failed_lists, unsearched};
 pub use self::names::holders;
 use self::restarts::Restarts;
 use self::search::Search;
+pub use self::values::SearchRules;
 pub use self::workloads::workloads;
 
 /// Traces and restarts with one client.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use coffer_model::annotations::rotation;
 use coffer_operator::holders::{Inquiry, Rollout};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::restart::{self, Action, Reports, Request};
@@ -149,7 +150,7 @@ fn rollout(reports: &Reports) -> (Rollout, Outlook) {
     let step = |actions: &[Action]| {
         let step =
             reports.items.iter().flat_map(|it| &it.workloads).find(|it| actions.contains(&it.action))?;
-        Some(printable(&format!("{}: {}", step.name, step.message)))
+        Some(printable(&rotation::about_workload(&step.name, &step.message)))
     };
     let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
     let obstacles = [

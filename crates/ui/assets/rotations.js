@@ -197,6 +197,7 @@ function stateOf(rotation) {
   switch (groupOf(rotation)) {
     case "stalled":
       if (rotation.overdue) return { tone: "stale", label: "overdue" };
+      if (reason === "Paused") return { tone: "warning", label: "paused" };
       if (reason === "WorkloadFailed") return { tone: "stale", label: "halted" };
       return { tone: "stale", label: stage === "Done" ? "failing" : "stuck" };
     case "reconciling":

@@ -4,28 +4,31 @@ use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{
     Fate, Generation, RETIRE, RETIRE_AFTER, Rotation, Stage, WHEN_UNUSED,
 };
+use coffer_operator::rotation_requests::request::Remainder;
 use coffer_trace::text::{count, printable, span};
 use coffer_types::time::{Timestamp, rfc3339};
 
-use crate::cmd::rotate::{Plan, Remainder, Untested};
+use crate::cmd::rotate::{Plan, Untested};
 use crate::print::columns;
 
 /// The lines of a dry run.
 pub(crate) fn plan(plan: &Plan) -> String {
+    let coverage = &plan.coverage;
     let mut steps = Vec::new();
     steps.extend(
-        plan.adds_annotation.then(|| format!("annotate the ExternalSecret with {RETIRE}={WHEN_UNUSED}")),
+        coverage.adds_annotation.then(|| format!("annotate the ExternalSecret with {RETIRE}={WHEN_UNUSED}")),
     );
-    steps.extend(plan.restores.map(|number| format!("restore the values of generation {number}")));
-    steps.extend((plan.reads_stores && plan.restores.is_none()).then(|| "read the stores".to_owned()));
-    steps.extend(plan.generators.iter().map(|it| format!("replace the values of {it}")));
+    steps.extend(coverage.restores.map(|number| format!("restore the values of generation {number}")));
+    steps
+        .extend((coverage.reads_stores && coverage.restores.is_none()).then(|| "read the stores".to_owned()));
+    steps.extend(coverage.generators.iter().map(|it| format!("replace the values of {it}")));
     steps.extend(
-        (plan.untested.is_none() && plan.restores.is_none())
+        (plan.untested.is_none() && coverage.restores.is_none())
             .then(|| "log in with the new values, and stop if that fails".to_owned()),
     );
-    steps.push(format!("write Secret/{}", plan.target));
-    let revoked = count(plan.revokes.len(), "credential");
-    steps.extend(plan.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
+    steps.push(format!("write Secret/{}", coverage.target));
+    let revoked = count(coverage.revokes.len(), "credential");
+    steps.extend(coverage.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
     steps.push(format!("restart the stale workloads, and wait for every holder: {}", holders(plan)));
     steps.extend(plan.unsearched.iter().map(|(name, cause)| {
         format!("wait unless the operator has --rotation-acknowledged-holders={name}, because {cause}")
@@ -34,19 +37,21 @@ pub(crate) fn plan(plan: &Plan) -> String {
         let names = plan.not_awaited.join(", ");
         format!("not wait for these, which lose their credential because the namespace is isolated: {names}")
     }));
-    steps.extend(match plan.revokes.is_empty() {
+    steps.extend(match coverage.revokes.is_empty() {
         true => Some(
             "revoke nothing, because the ExternalSecret has no credential that Coffer can revoke".to_owned(),
         ),
-        false => (!plan.emergency).then(|| format!("revoke {revoked} when nobody holds an earlier value")),
+        false => {
+            (!coverage.emergency).then(|| format!("revoke {revoked} when nobody holds an earlier value"))
+        }
     });
     steps.extend(
-        (!plan.unrevocable.is_empty())
-            .then(|| format!("not revoke the older leases of: {}", plan.unrevocable.join(", "))),
+        (!coverage.unrevocable.is_empty())
+            .then(|| format!("not revoke the older leases of: {}", coverage.unrevocable.join(", "))),
     );
     steps.extend(
-        (!plan.revokes.is_empty() && !plan.not_revoked.is_empty())
-            .then(|| format!("not revoke the values from: {}", plan.not_revoked.join(", "))),
+        (!coverage.revokes.is_empty() && !coverage.not_revoked.is_empty())
+            .then(|| format!("not revoke the values from: {}", coverage.not_revoked.join(", "))),
     );
     steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
         + &plan.untested.as_ref().map(|it| untested("would test", it)).unwrap_or_default()
@@ -72,22 +77,23 @@ fn holders(plan: &Plan) -> String {
 
 /// What a person has to know about a request.
 pub(crate) fn notices(plan: &Plan) -> Vec<String> {
+    let coverage = &plan.coverage;
     let notices = [
-        plan.adds_annotation.then(|| {
+        coverage.adds_annotation.then(|| {
             format!(
                 "the operator adds the annotation {RETIRE}={WHEN_UNUSED} when it accepts the request; while it stays, each new value is a rotation, so add it to your manifest"
             )
         }),
-        (!plan.unrecorded.is_empty())
+        (!coverage.unrecorded.is_empty())
             .then(|| "of the leases from before the annotation, only the present one is revoked".to_owned()),
-        plan.emergency
+        coverage.emergency
             .then(|| format!("holders that fail until they have the new value: {}", holders(plan))),
-        (plan.untested.is_some() && !plan.revokes.is_empty()).then(|| {
+        (plan.untested.is_some() && !coverage.revokes.is_empty()).then(|| {
             format!("nothing tests the new credential before the old one is revoked; the annotation {CHECK} adds a login check")
         }),
-        (plan.restores.is_some() && plan.reads_stores)
+        (coverage.restores.is_some() && coverage.reads_stores)
             .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
-        plan.has_other_spec.then(|| {
+        coverage.has_other_spec.then(|| {
             "the ExternalSecret was edited since that value; if the edit is the cause, undo it before the next refresh".to_owned()
         }),
     ];
@@ -187,7 +193,12 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
 }
 
 /// The generations and the result. `remainder` is `None` if a finished record is not what was asked for.
-pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Timestamp) -> String {
+pub(crate) fn report(
+    rotation: &Rotation,
+    remainder: Option<&Remainder>,
+    unchecked: Option<&Untested>,
+    now: Timestamp,
+) -> String {
     let mut text = match (rotation.stage, remainder) {
         (Stage::Finished, None) => return generations(rotation, now),
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
@@ -228,10 +239,7 @@ pub(crate) fn report(rotation: &Rotation, remainder: Option<&Remainder>, now: Ti
     if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
         text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
     }
-    let caution = remainder
-        .and_then(|it| it.untested.as_ref())
-        .map(|it| untested("has tested", it))
-        .unwrap_or_default();
+    let caution = unchecked.map(|it| untested("has tested", it)).unwrap_or_default();
     format!("{}\n{caution}{text}\n", generations(rotation, now))
 }
 
@@ -280,5 +288,41 @@ fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {
         None => "-".to_owned(),
         Some(..=0) => "expired".to_owned(),
         Some(left) => format!("in {}", span(left)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_holders::SearchRules;
+    use coffer_model::annotations::credentials;
+    use coffer_operator::rotation_requests::request::{Companion, Follower};
+    use coffer_resolver::spec::ExternalSecret;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_report_advises_no_revocation_of_a_restored_lease() {
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        let mut object =
+            ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": {}, "status": status}))
+                .unwrap();
+        object.status.synced = object.current();
+        let named = json!({"entries": {"0": {"since": "2026-01-01T00:00:00Z", "state": "restored"}}});
+        let annotations = json!({credentials::annotation("db"): named.to_string()});
+
+        for fate in ["unused", "revoked"] {
+            let generations = json!([{"number": 1, "fate": "unused", "annotations": annotations},
+                {"number": 2, "fate": fate}, {"number": 3}]);
+            let record =
+                json!({"synced": object.status.synced, "stage": "finished", "generations": generations});
+            let companion =
+                Companion { record: serde_json::from_value(record).unwrap(), ..Companion::default() };
+
+            let progress =
+                Follower::of_status(&object, None, true).observe(&object, Some(&companion), &SearchRules);
+            let text = report(&progress.rotation, Some(&progress.remainder), None, Timestamp::UNIX_EPOCH);
+            assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");
+        }
     }
 }

@@ -64,6 +64,45 @@ pub fn is_paused(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(PAUSED).is_some_and(|value| value == "true")
 }
 
+/// The stored form of a `reason` that concerns the workload `KIND/NAME`. [`Rotation::halted_kind`] reads it.
+pub fn about_workload(workload: &str, reason: &str) -> String {
+    format!("{workload}: {reason}")
+}
+
+/// An item of [`Rotation::holders`], which is stored as `[NAMESPACE:]KIND/NAME`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HolderName<'a> {
+    /// The namespace, if it is not that of the record.
+    pub namespace: Option<&'a str>,
+    /// The kind.
+    pub kind: &'a str,
+}
+
+impl<'a> HolderName<'a> {
+    /// Any text has a result, because a tenant can edit a record.
+    pub fn parse(text: &'a str) -> Self {
+        let start = text.split('/').next().unwrap_or_default();
+        match start.split_once(':') {
+            Some((namespace, kind)) => Self { namespace: Some(namespace), kind },
+            None => Self { namespace: None, kind: start },
+        }
+    }
+
+    /// Whether it only stores a value.
+    pub fn is_copy(self) -> bool {
+        matches!(self.kind, "Secret" | "ConfigMap")
+    }
+
+    /// Whether it runs with a value.
+    pub fn is_workload(self) -> bool {
+        matches!(
+            self.kind,
+            "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "Job" | "CronJob" | "Rollout"
+        )
+    }
+}
+
 /// The first stage of a rotation that has not ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -314,7 +353,8 @@ pub struct Rotation {
     /// What that stage waits for, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub obstacle: String,
-    /// Why the operator restarts nothing more for the current generation, or "".
+    /// Why the operator restarts nothing more for the current generation, or "". If a workload is the cause, it has the
+    /// form of [`about_workload`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub halt: String,
     /// Whether the rotation cannot end until a person acts.
@@ -365,7 +405,10 @@ pub struct Rotation {
     /// Why no emergency could run now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emergency_obstacle: Option<EmergencyObstacle>,
-    /// The message of the Rotation if that is stalled although no stage is left, for those who read only this record.
+    /// Whether a stage is left while the ExternalSecret is paused.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
+    /// The message of the Rotation if that needs a person although no stage is stuck, for those who read only this record.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stalled: String,
     /// The latest rotations, from the oldest.
@@ -408,6 +451,11 @@ impl Rotation {
     /// Whether the operator has nothing to do, except to revoke what it keeps for a time.
     pub fn is_at_rest(&self) -> bool {
         self.stage == Stage::Finished || self.stage == Stage::Retiring && self.kept_until.is_some()
+    }
+
+    /// The kind of the workload that has caused the halt. It is meaningless if the halt has another cause.
+    pub fn halted_kind(&self) -> Option<&str> {
+        Some(self.halt.split_once('/')?.0)
     }
 
     /// When the first generation that is not verified was delivered.

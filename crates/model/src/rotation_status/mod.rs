@@ -5,6 +5,7 @@
 mod answer;
 mod emergency;
 mod reason;
+mod verdict;
 
 use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
@@ -14,6 +15,7 @@ use self::answer::Detail;
 pub use self::answer::Question;
 pub use self::emergency::{Emergency, Shortfall};
 use self::reason::Reason;
+pub use self::verdict::Verdict;
 use crate::annotations::credentials::Leftover;
 use crate::annotations::rotation::{Fate, Generation, Rotation, Stage};
 use crate::annotations::{history, time};

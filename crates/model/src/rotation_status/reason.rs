@@ -4,13 +4,9 @@ use coffer_types::time::rfc3339;
 
 use super::{Owner, STALLED, Shortfall};
 use crate::annotations::login::{DELAYED, EXPIRED, REJECTED, WAITING};
-use crate::annotations::rotation::{KEEP_FOR, REVOKE, Rotation, Stage};
+use crate::annotations::rotation::{HolderName, KEEP_FOR, REVOKE, Rotation, Stage};
 use crate::annotations::server::EmergencyObstacle;
 use crate::eso::Condition;
-
-const WORKLOADS: [&str; 8] =
-    ["Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job", "CronJob", "Rollout"];
-const COPIES: [&str; 2] = ["Secret", "ConfigMap"];
 
 /// The names of the variants are the reasons of the conditions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,15 +32,15 @@ pub(super) enum Reason {
 impl Reason {
     pub(super) fn of(owner: &Owner<'_>, record: &Rotation, stage: Stage) -> Self {
         let failure = owner.ready.filter(|it| !it.holds()).map(|it| it.reason.as_str());
-        let has_holder = |kinds: &[&str]| record.holders.iter().any(|it| kinds.contains(&parse_holder(it).1));
+        let holders = || record.holders.iter().map(|it| HolderName::parse(it));
         let is_at_rest = record.is_at_rest() && stage != Stage::Issuing;
         match failure {
             Some(REJECTED) => Self::LoginRejected,
             Some(EXPIRED) => Self::CredentialExpired,
             _ if !record.halt.is_empty() => Self::WorkloadFailed,
             _ if record.stuck && stage == Stage::Retiring => Self::RevocationFailed,
-            _ if record.stuck && has_holder(&COPIES) => Self::CopyHasOldValue,
-            _ if record.stuck && has_holder(&WORKLOADS) => Self::PodHasOldValue,
+            _ if record.stuck && holders().any(HolderName::is_copy) => Self::CopyHasOldValue,
+            _ if record.stuck && holders().any(HolderName::is_workload) => Self::PodHasOldValue,
             _ if !record.unconfirmed.is_empty() => Self::RevocationUnconfirmed,
             _ if owner.shortfall.is_some() => Self::EmergencyIncomplete,
             Some(reason) if reason != DELAYED && reason != WAITING => Self::RefreshFailed,
@@ -118,17 +114,11 @@ impl Reason {
     }
 }
 
-/// The namespace, if it is another one, and the kind of a `[NAMESPACE:]KIND/NAME`.
-fn parse_holder(holder: &str) -> (Option<&str>, &str) {
-    let start = holder.split('/').next().unwrap_or_default();
-    start.split_once(':').map_or((None, start), |(namespace, kind)| (Some(namespace), kind))
-}
-
 /// Names only the holders that are certainly in the same namespace.
 fn holders(record: &Rotation) -> String {
-    let is_local = |holder: &&str| match parse_holder(holder) {
-        (None, kind) => WORKLOADS.contains(&kind) || COPIES.contains(&kind),
-        (Some(_), _) => false,
+    let is_local = |text: &&str| {
+        let holder = HolderName::parse(text);
+        holder.namespace.is_none() && (holder.is_workload() || holder.is_copy())
     };
     let local = Vec::from_iter(record.holders.iter().map(String::as_str).filter(is_local));
     match (local.as_slice(), record.holders.len() - local.len()) {

@@ -16,7 +16,6 @@ use super::act::searches::{self, Searches};
 use super::act::undo::TargetWriter;
 use super::ledger::companion::{self, Companion, Failure};
 use super::ledger::owner::Owner;
-use super::ledger::record::Retirement;
 use super::ledger::{self, Ledger};
 use super::plan::by_age::Reserved;
 use super::plan::when_unused::{self, Refreshes, RotationFacts};
@@ -173,7 +172,7 @@ impl Rotator<'_> {
             Box::pin(act::revoke::repeat(owner, credential)).await.map_err(Failure::Passing)?;
         }
         for name in named.into_iter().flat_map(Credentials::states) {
-            if ledger.records.get(name).is_some_and(|it| it.retirement == Retirement::ByAge && !it.is_copy) {
+            if ledger.records.get(name).is_some_and(|it| it.retirement.is_by_age() && !it.is_copy) {
                 Box::pin(act::upkeep::save_missing_values(owner, name)).await.map_err(Failure::Passing)?;
             }
         }

@@ -34,7 +34,7 @@ use crate::credential::act::issue::{Delivery, Issuer, Run};
 use crate::credential::act::undo::keep_original;
 use crate::credential::ledger::companion;
 use crate::credential::ledger::owner::has_moved;
-use crate::credential::ledger::record::{Destination, Retirement};
+use crate::credential::ledger::record::Destination;
 use crate::credential::observe::login::Change;
 use crate::credential::plan::by_age::Reserved;
 use crate::generated::{self, Class, Entry, NextGeneration, Stored, Trigger, writer};
@@ -220,7 +220,7 @@ impl Refresh<'_> {
         };
         if refusal.is_none()
             && next.issues(spec)
-            && standing.retirement == Retirement::WhenUnused
+            && standing.retirement.awaits_holders()
             && let Some(hold) = controller.check_consumers(object, spec, stored, next).boxed().await
         {
             return Ok(Some(refused(&object.target().name, &hold.into())));
@@ -342,9 +342,7 @@ impl Refresh<'_> {
         let delivery = match &end {
             None => Delivery::NotWanted,
             // A revocation wakes a rotation, and that would issue the next credential at once.
-            Some(Ok(end))
-                if end.delivery != Delivery::NotWanted || standing.retirement == Retirement::ByAge =>
-            {
+            Some(Ok(end)) if end.delivery != Delivery::NotWanted || standing.retirement.is_by_age() => {
                 end.delivery
             }
             Some(_) => Delivery::Rejected,

@@ -17,7 +17,7 @@ use crate::api::object::requests_refresh;
 use crate::api::wire;
 use crate::context::caches::{NamespaceMeta, SecretMeta};
 use crate::credential::ledger::owner::is_annotated;
-use crate::credential::ledger::record::{Destination, Record, Retirement};
+use crate::credential::ledger::record::{Destination, Record};
 use crate::credential::ledger::saved;
 use crate::generated::writer;
 use crate::internal::{self, GENERATED, Lifetime};
@@ -158,9 +158,7 @@ impl Controller {
         };
         for key in writers.into_iter().chain(owner).filter(|_| is_news) {
             if let Some(object) = self.shared.caches.external_secrets.get(&key)
-                && (state.retirement == Retirement::WhenUnused
-                    || state.survey.has_moved
-                    || is_annotated(&object))
+                && (state.retirement.awaits_holders() || state.survey.has_moved || is_annotated(&object))
             {
                 self.queue.add(key, object.lane(), Urgency::Fresh);
             }

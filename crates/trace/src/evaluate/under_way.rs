@@ -8,6 +8,7 @@ use coffer_inventory::secret::lifetimes::Companion;
 use coffer_inventory::verdict::{Evidence, State, Verdict};
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_model::rotation_status::Verdict as RotationVerdict;
 use coffer_restart::{Change, Phase};
 use serde::Serialize;
 
@@ -71,32 +72,45 @@ impl UnderWay {
         }
     }
 
-    /// `None` if the rotation has finished, and needs no person.
-    pub(crate) fn rotation(
-        Companion { target, owner, rotation, .. }: &Companion,
-        options: &Options,
-    ) -> Option<Self> {
-        let Rotation { stage, stuck, obstacle, .. } = rotation;
-        let status =
-            || options.command("coffer rotate", &target.namespace, &[&format!("es/{owner}"), "--status"]);
-        let subject = ObjectRef::new(kinds::EXTERNAL_SECRETS.kind, &target.namespace, owner);
-        let since = rotation.started().filter(|_| Stage::Delivering < *stage).map(|it| it.as_second());
-        if rotation.is_at_rest() {
-            // Everything has the current value, so this changes no verdict.
-            return (!rotation.stalled.is_empty()).then(|| Self {
-                standing: Standing::Current,
-                title: "rotation stalled",
-                message: rotation.stalled.clone(),
-                ..Self::default()
-            });
-        }
-        Some(Self {
-            problem: stuck.then(|| Problem::new(ProblemKind::RotationStuck, Some(&subject), since)),
-            standing: if *stuck { Standing::Stale } else { Standing::InProgress },
-            title: if *stuck { "rotation stuck" } else { "rotation in progress" },
+    /// Renders the verdict that the operator has recorded. `None` if the rotation has finished, and needs no person.
+    pub(crate) fn rotation(companion: &Companion, options: &Options) -> Option<Self> {
+        let Companion { target, owner, rotation, .. } = companion;
+        let Rotation { stage, obstacle, stalled, .. } = rotation;
+        let in_progress = Self {
+            standing: Standing::InProgress,
+            title: "rotation in progress",
             message: if obstacle.is_empty() { stage.to_string() } else { format!("{stage}; {obstacle}") },
-            fix: if *stuck { status() } else { String::new() },
             restarts: if *stage == Stage::Rolling { Restarts::All } else { Restarts::None },
+            ..Self::default()
+        };
+
+        Some(match RotationVerdict::of(rotation) {
+            RotationVerdict::Ready => return None,
+            RotationVerdict::Paused => Self { title: "rotation paused", ..in_progress },
+            // The cause is not an old value in some pod, so it changes no verdict of trace.
+            RotationVerdict::Stalled => Self {
+                standing: if rotation.is_at_rest() { Standing::Current } else { Standing::InProgress },
+                title: "rotation stalled",
+                message: stalled.clone(),
+                ..in_progress
+            },
+            RotationVerdict::Stuck => {
+                let subject = ObjectRef::new(kinds::EXTERNAL_SECRETS.kind, &target.namespace, owner);
+                let since =
+                    rotation.started().filter(|_| Stage::Delivering < *stage).map(|it| it.as_second());
+                Self {
+                    standing: Standing::Stale,
+                    title: "rotation stuck",
+                    fix: options.command(
+                        "coffer rotate",
+                        &target.namespace,
+                        &[&format!("es/{owner}"), "--status"],
+                    ),
+                    problem: Some(Problem::new(ProblemKind::RotationStuck, Some(&subject), since)),
+                    ..in_progress
+                }
+            }
+            _ => in_progress,
         })
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation, Stage, WHEN_UNUSED};
 use coffer_model::eso::generator::{OWN_GROUP, VERSION};
+use coffer_operator::rotation_requests::request::Remainder;
 use coffer_resolver::{EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ObjectKey, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
@@ -19,7 +20,6 @@ use serde_json::{Value, json};
 
 use super::service::{Logins, Service, credential};
 use super::{NAMESPACE, Show};
-use crate::cmd::rotate::Remainder;
 use crate::exit::Failure;
 use crate::print;
 use crate::vault::Vault;
@@ -151,7 +151,7 @@ impl Story<'_> {
         pods.delete("web", &DeleteParams::default().grace_period(0)).await.map_err(Failure::problem)?;
         self.create(&PODS, "web", pod()).await?;
         let finished = self.rotation("the rotation to finish", |it| it.stage == Stage::Finished).await?;
-        let report = print::rotate::report(&finished, Some(&Remainder::default()), self.clock.now());
+        let report = print::rotate::report(&finished, Some(&Remainder::default()), None, self.clock.now());
         report.lines().take_while(|line| !line.is_empty()).try_for_each(|line| self.show.line(line))
     }
 

@@ -2,10 +2,11 @@
 
 use coffer_model::annotations::rotation::FORCE_SYNC;
 use coffer_model::eso::Condition;
+use coffer_operator::rotation_requests::request::Pending;
 use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
 
-use super::subject::{self, POLL, Pending, Subject};
+use super::subject::{POLL, Subject};
 use crate::cli::Global;
 use crate::cli::rotate::Refresh;
 use crate::exit::{Exit, Failure};
@@ -29,10 +30,10 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
             }
             // A tool that puts an earlier value back would make the old status look current.
             let is_undone = now.status.synced == subject.object.status.synced;
-            let why = subject::unsynced(&now).or(is_undone.then_some(Pending::Sync));
+            let why = Pending::of_sync(&now).or(is_undone.then_some(Pending::Sync));
             let Some(why) = why else { return Ok::<_, Failure>(now) };
             if std::mem::replace(&mut obstacle, why) != obstacle && !obstacle.is_routine() {
-                say(&format!("coffer: waiting: {obstacle}"));
+                say(&printable(&format!("coffer: waiting: {obstacle}")));
             }
         }
     };

@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials::Credentials;
-use coffer_model::annotations::login::{DELAYED, WAITING};
-use coffer_model::annotations::rotation::{
-    self, COMPANION_TYPE, FORCE_SYNC, REVOKE, ROTATE, Rotation, Stage,
-};
-use coffer_model::eso::Condition;
+use coffer_model::annotations::rotation::{self, FORCE_SYNC, REVOKE, ROTATE};
 use coffer_model::eso::generator::{GROUP, VERSION};
 use coffer_model::rotation_status::Emergency;
-use coffer_model::secret::{Secret, SecretMap};
+use coffer_model::secret::Secret;
+use coffer_operator::rotation_requests::request::{self, Companion};
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::site::Site;
@@ -24,6 +21,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use super::advice;
 use super::reference::Reference;
 use crate::cli::Global;
 use crate::client::{self, Server};
@@ -48,18 +46,6 @@ pub(super) struct Subject {
     scope: String,
     /// Whether the API server only checks the requests, and stores none.
     pub(super) is_dry_run: bool,
-}
-
-/// A companion Secret.
-pub(super) struct Companion {
-    pub(super) record: Rotation,
-    /// Those of the current generation.
-    pub(super) values: SecretMap,
-    /// Those of the one before it, until they are retired.
-    pub(super) replaced: SecretMap,
-    pub(super) version: String,
-    /// Whether an undo waits for the operator.
-    pub(super) has_request: bool,
 }
 
 impl Subject {
@@ -136,33 +122,12 @@ impl Subject {
     }
 
     pub(super) async fn companion(&self) -> Result<Option<Companion>, Failure> {
-        let secret = self.secret(&self.companion_key()).await?;
-        Ok(secret.filter(|it| it.secret_type.as_deref() == Some(COMPANION_TYPE)).and_then(|secret| {
-            let record = Rotation::of(&secret.metadata)?;
-            Some(Companion {
-                values: record.current().map(|it| it.values(&secret.data)).unwrap_or_default(),
-                replaced: record.previous().last().map(|it| it.values(&secret.data)).unwrap_or_default(),
-                record,
-                version: secret.resource_version().to_owned(),
-                has_request: secret.annotation(rotation::UNDO).is_some(),
-            })
-        }))
+        Ok(self.secret(&self.companion_key()).await?.as_ref().and_then(Companion::of))
     }
 
     /// The spec, if an edit of an annotation causes a refresh.
     pub(super) fn refreshable(&self) -> Result<&Spec, Failure> {
-        let key = &self.object.key;
-        let spec = self.object.spec.as_deref();
-        let spec = spec
-            .map_err(|why| Failure::problem(printable(&format!("ExternalSecret {key} is invalid: {why}"))))?;
-        if spec.target.immutable {
-            return Err(Failure::problem(format!("the target of ExternalSecret {key} is immutable")));
-        }
-        match follows_edits(spec) {
-            true => Ok(spec),
-            false => Err(Failure::problem(format!("ExternalSecret {key} never refreshes"))
-                .next("set its refreshPolicy to OnChange, which refreshes only after an edit or a request")),
-        }
+        request::refreshable(&self.object).map_err(|refusal| advice::refusal(self, &refusal))
     }
 
     pub(super) fn require_unpaused(&self) -> Result<(), Failure> {
@@ -247,70 +212,12 @@ impl Subject {
     /// Returns false if the companion has changed since it was read.
     pub(super) async fn request_undo(&self, companion: &Companion, number: u64) -> Result<bool, Failure> {
         let annotations = json!({rotation::UNDO: number.to_string()});
-        let patch = json!({"metadata": {"resourceVersion": companion.version, "annotations": annotations}});
+        let patch =
+            json!({"metadata": {"resourceVersion": companion.resource_version, "annotations": annotations}});
         match self.patch(&SECRETS, &self.companion_key(), patch).await {
             Err(error) if error.is_conflict() => Ok(false),
             result => result.map(|()| true).map_err(|error| self.failed(&error)),
         }
-    }
-}
-
-fn follows_edits(spec: &Spec) -> bool {
-    spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
-}
-
-/// Why the cluster does not reflect a request yet.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Pending {
-    #[error("the operator has not accepted the request yet; it has to be running, and to be Coffer's")]
-    Request,
-    #[error("the operator has not synced yet")]
-    Sync,
-    #[error("the ExternalSecret is not ready: {}", printable(.0))]
-    Readiness(String),
-    #[error("{}", printable(.0))]
-    Delay(String),
-    #[error("{}", printable(.0))]
-    EarlierRotation(String),
-    #[error("{0}")]
-    Delivery(String),
-    #[error("the operator has not recorded the rotation yet; it has to be Coffer's")]
-    Record,
-    #[error("the operator has not undone it yet")]
-    Undo,
-}
-
-impl Pending {
-    /// Whether every request waits for this.
-    pub(super) fn is_routine(&self) -> bool {
-        matches!(self, Self::Request | Self::Sync | Self::Record | Self::Undo)
-    }
-
-    /// Whether the operator has tried the refresh in vain.
-    pub(super) fn is_blocked(&self) -> bool {
-        matches!(self, Self::Readiness(_) | Self::EarlierRotation(_))
-    }
-
-    pub(super) fn stage(&self) -> Stage {
-        match self {
-            Self::Request | Self::Sync | Self::Readiness(_) | Self::Delay(_) | Self::EarlierRotation(_) => {
-                Stage::Issuing
-            }
-            Self::Delivery(_) | Self::Record | Self::Undo => Stage::Delivering,
-        }
-    }
-}
-
-/// Why the last edit of `object` has not reached its target.
-pub(super) fn unsynced(object: &ExternalSecret) -> Option<Pending> {
-    let is_edited =
-        object.status.synced != object.current() && object.spec.as_deref().is_ok_and(follows_edits);
-    match Condition::ready(&object.status.conditions) {
-        Some(ready) if ready.reason == DELAYED => Some(Pending::Delay(ready.message.clone())),
-        Some(ready) if ready.reason == WAITING => Some(Pending::EarlierRotation(ready.message.clone())),
-        Some(ready) if !ready.holds() => Some(Pending::Readiness(ready.message.clone())),
-        Some(_) if !is_edited => None,
-        _ => Some(Pending::Sync),
     }
 }
 

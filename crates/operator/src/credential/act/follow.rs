@@ -84,8 +84,8 @@ impl Owner<'_> {
     async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
         let (shared, object) = (self.shared, self.object);
         let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
-        let Some((_, reference)) = reference
-            .filter(|_| self.policy.retirement == Retirement::WhenUnused && shared.settings.generator_state)
+        let Some((_, reference)) =
+            reference.filter(|_| self.policy.retirement.awaits_holders() && shared.settings.generator_state)
         else {
             return Ok(false);
         };

@@ -6,7 +6,7 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use crate::api::cascade::Propagation;
 use crate::context::shared::Shared;
 use crate::context::view::View;
-use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Record, Retirement};
+use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Record};
 use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::pushed::{Copies, is_copy, may_have, places_of};
 use crate::credential::observe::readers::Readers;
@@ -20,8 +20,7 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
     let target = owner.target();
     let now = shared.clock.now();
     let states = shared.caches.generator_states.select(&target.namespace, |key, record| {
-        let is_searched =
-            record.retirement == Retirement::WhenUnused && plan::depends_on_holders(record, now);
+        let is_searched = record.retirement.awaits_holders() && plan::depends_on_holders(record, now);
         (is_searched && record.owner_uid() == owner.uid).then(|| key.clone())
     });
     // An emergency that is still open outlasts its request.
@@ -75,7 +74,7 @@ pub(crate) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt
                 && may_have(object, receipt, name, &state)
                 && !copies.has_heir(object, receipt, name)
         };
-        if state.retirement == Retirement::ByAge && receipts.iter().any(holds) {
+        if state.retirement.is_by_age() && receipts.iter().any(holds) {
             let edits = [Edit::Note(Note { destination: Destination::Stores, ..note }), Edit::LeftInStore];
             let version = found.metadata.resource_version.as_deref();
             ledger::write_unchanged(&view.api, &ObjectKey::new(namespace, name), version, &edits).await?;
@@ -108,7 +107,7 @@ pub(crate) async fn note_readers(
             _ => state.owner_uid() == object.meta.uid,
         };
         let places = places_of(view, object, receipts.iter().copied().filter(holds));
-        if places.is_empty() || state.retirement == Retirement::WhenUnused || state.deadline.is_some() {
+        if places.is_empty() || state.retirement.awaits_holders() || state.deadline.is_some() {
             continue;
         }
         let key = ObjectKey::new(namespace, name);

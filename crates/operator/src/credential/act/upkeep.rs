@@ -13,7 +13,7 @@ use crate::context::schedule;
 use crate::credential::ledger;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
-use crate::credential::ledger::record::{Destination, Note, Retirement};
+use crate::credential::ledger::record::{Destination, Note};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
 use crate::generated::Record;
@@ -151,7 +151,7 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
         // Another key may have an issued value in another form, which a search must not miss. A credential that is
         // retired by age only has to be recognized.
         let is_recognized =
-            stored.record.retirement == Retirement::ByAge && issued.recognized_secrets().next().is_some();
+            stored.record.retirement.is_by_age() && issued.recognized_secrets().next().is_some();
         (is_recognized || target.data.keys().all(|it| keys.contains(it))).then_some(issued)
     };
     let saved = issued().unwrap_or(Saved { values: target.data, is_rendered: true, ..Saved::default() });

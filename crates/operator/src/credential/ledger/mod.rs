@@ -47,6 +47,12 @@ impl Ledger {
         }
     }
 
+    /// The ledger of a credential that this refresh has just issued. Whether or not its GeneratorState `name` has been
+    /// written, it is no copy and has no deadline.
+    pub(crate) fn of_new_credential(name: &str) -> Self {
+        Self::new([(name.to_owned(), Record::default())])
+    }
+
     /// The ledger of these GeneratorStates.
     pub(crate) fn of<'a>(states: impl IntoIterator<Item = &'a Object>) -> Self {
         Self::new(states.into_iter().filter_map(|it| Some((it.metadata.name.clone()?, Record::of(it)))))

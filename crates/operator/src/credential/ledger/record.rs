@@ -68,7 +68,12 @@ pub(crate) enum Retirement {
 }
 
 impl Retirement {
-    fn is_by_age(&self) -> bool {
+    /// Whether a search for holders, and not the age of a successor, ends a replaced credential.
+    pub(crate) fn awaits_holders(self) -> bool {
+        self == Self::WhenUnused
+    }
+
+    pub(crate) fn is_by_age(&self) -> bool {
         *self == Self::ByAge
     }
 

@@ -13,7 +13,7 @@ use super::pushed::Copies;
 use super::readers::{self, Lag, Readers};
 use crate::credential::holders::{Inquiry, MAX_HOLDERS, Sighting};
 use crate::credential::ledger;
-use crate::credential::ledger::record::{Destination, Retirement};
+use crate::credential::ledger::record::Destination;
 use crate::credential::ledger::saved::{Saved, contains};
 use crate::credential::ledger::stored::StoredState;
 use crate::credential::plan::{Hold, Seen};
@@ -33,7 +33,7 @@ pub(crate) async fn holders(
     let mut holder = of_destination(stored, destination, saved).await?;
     if let Some(name) = destination.secret()
         && holder.is_none()
-        && stored.record.retirement == Retirement::WhenUnused
+        && stored.record.retirement.awaits_holders()
     {
         holder = match search(stored, name, saved, known).await {
             // The search takes time, in which the Secret can have been restored.
@@ -51,9 +51,7 @@ pub(crate) async fn holders(
 /// namespaces of rotations, because a namespace can lose its label while its pods run. `None` if that is unknown.
 pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     match (&stored.shared.settings.rotations, &stored.destination) {
-        (Some(rotations), Some(Destination::Secret(name)))
-            if stored.record.retirement == Retirement::WhenUnused =>
-        {
+        (Some(rotations), Some(Destination::Secret(name))) if stored.record.retirement.awaits_holders() => {
             rotations.holders.is_consumed(&stored.beside(name)).await
         }
         _ => Some(false),
@@ -108,7 +106,7 @@ fn is_unrelated(stored: &StoredState<'_>, secret: &Secret, saved: Option<&Saved>
     // The search asks the cache whether there is such a Secret.
     let key = stored.beside(secret.metadata.name.as_deref().unwrap_or_default());
     let cached = stored.shared.caches.secrets.get(&key);
-    stored.record.retirement == Retirement::WhenUnused
+    stored.record.retirement.awaits_holders()
         && stored.object.metadata.deletion_timestamp <= secret.metadata.creation_timestamp
         && secret.label(MANAGED_LABEL).is_none()
         && cached.is_some_and(|it| !it.managed)

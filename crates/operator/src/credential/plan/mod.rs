@@ -3,6 +3,7 @@
 //! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
 //! The two policies say how long a replaced credential is needed: `by_age` and `when_unused`. A rotation also has a
 //! least time (`keep`), a latest time (`deadline`), the findings of surveys (`server`), and a `status`.
+//! `request` says whether a request of `coffer rotate` may run, and how it has ended.
 
 pub(crate) mod by_age;
 mod deadline;
@@ -14,6 +15,8 @@ pub(crate) mod history;
 mod hold;
 mod keep;
 pub(crate) mod predecessor;
+#[doc(hidden)]
+pub mod request;
 pub(crate) mod revocation;
 pub(crate) mod scope;
 mod server;

@@ -1,4 +1,5 @@
-//! The one status of a rotation, which the Rotation object, the metric and `coffer rotate` show.
+//! The one status of a rotation, which the Rotation object, the metric and `coffer rotate` show. Its verdict is noted
+//! in the record, from which trace and the console take it.
 //!
 //! `coffer_model::rotation_status` turns these facts and the record into a condition. The first row that applies counts:
 //!
@@ -26,9 +27,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The status of an ExternalSecret with this `record`, without leftovers.
 pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status {
-    let follows_edits =
-        object.spec.as_deref().is_ok_and(|it| it.is_periodic() || it.refresh == RefreshPolicy::OnChange);
-    let is_edited = follows_edits && object.status.synced != object.current();
+    let is_edited =
+        object.spec.as_deref().is_ok_and(follows_edits) && object.status.synced != object.current();
 
     let mut owner = Owner::default();
     owner.namespace = &object.key.namespace;
@@ -47,6 +47,11 @@ pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status 
     owner.is_pending &= record.kept_until.is_none() || owner.ready.is_none_or(|it| it.reason != WAITING);
     owner.shortfall = shortfall(object, record).filter(|_| !owner.is_pending);
     Status::new(&owner, record)
+}
+
+/// Whether an edit of an annotation causes a refresh.
+pub(super) fn follows_edits(spec: &Spec) -> bool {
+    spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
 }
 
 /// What the last emergency has left valid. It counts until its annotation is removed, as the next request does.

@@ -10,8 +10,9 @@ use std::time::Duration;
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::login::{REJECTED, WAITING};
-use coffer_model::annotations::rotation::{Fate, Generation, KEEP_FOR, RETIRE_AFTER, Rotation, Stage};
-use coffer_model::rotation_status::STALLED;
+use coffer_model::annotations::rotation::{
+    Fate, Generation, HolderName, KEEP_FOR, RETIRE_AFTER, Rotation, Stage,
+};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::time::{Timestamp, rfc3339};
 
@@ -220,7 +221,8 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
         }
     };
     // A copy of a revoked value needs no person. The search starts again without those values, and finds any other.
-    let copies = Vec::from_iter(report.holders.iter().flatten().filter(|it| only_stores(it)).cloned());
+    let copies =
+        Vec::from_iter(report.holders.iter().flatten().filter(|it| HolderName::parse(it).is_copy()).cloned());
     if report.is_stuck
         && !copies.is_empty()
         && record.revoked_copies.is_empty()
@@ -280,12 +282,6 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
     }
     (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, record.halt.clone());
     Evidence::Open
-}
-
-/// Whether a holder, as `[NAMESPACE:]KIND/NAME`, only stores a value.
-fn only_stores(holder: &str) -> bool {
-    let kind = holder.split('/').next().and_then(|it| it.rsplit(':').next());
-    matches!(kind, Some("Secret" | "ConfigMap"))
 }
 
 /// Takes the proof out of `report` for as long as `sessions` delay it. Returns the warning once they no longer do.
@@ -428,10 +424,7 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
     record.next =
         forecast::next_issue((facts.object, facts.spec), &named, &ledger.terms(), facts.refreshes.last);
 
-    let status = status::of(facts.object, record, now);
-    let is_hidden = record.is_at_rest() && facts.object.status.ready() == "True";
-    record.stalled =
-        status.holding(STALLED).filter(|_| is_hidden).map(|it| it.message.clone()).unwrap_or_default();
+    status::of(facts.object, record, now).note_in(record);
 }
 
 /// Like [`remainder`], while the server lists a credential that was revoked.

@@ -1,5 +1,6 @@
 //! Credentials that expire, and their rotation.
 
+mod agreement;
 mod consumers;
 mod delay;
 mod deletion;

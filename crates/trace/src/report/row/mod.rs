@@ -14,9 +14,9 @@ use coffer_inventory::secret::lifetimes::{self, Basis, Companion};
 use coffer_inventory::secret::{self, Outline, Timeline};
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, text};
-use coffer_model::ObjectRef;
 use coffer_model::annotations::login;
 use coffer_model::annotations::rotation::{Rotation, Stage};
+use coffer_model::{ObjectRef, rotation_status};
 use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
@@ -115,11 +115,11 @@ pub struct ListedRotation {
 }
 
 impl ListedRotation {
-    fn of(rotation @ &Rotation { stage, stuck, .. }: &Rotation) -> Option<Self> {
+    fn of(rotation: &Rotation) -> Option<Self> {
         let current = rotation.current()?;
         Some(Self {
-            stage,
-            stuck: stuck || !rotation.stalled.is_empty(),
+            stage: rotation.stage,
+            stuck: rotation_status::Verdict::of(rotation).needs_person(),
             generation: current.number,
             delivered: text::time(current.delivered.as_second()),
         })

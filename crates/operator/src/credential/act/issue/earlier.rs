@@ -9,7 +9,7 @@ use coffer_runtime::lease::within_term;
 
 use super::{Issued, Run};
 use crate::context::schedule;
-use crate::credential::ledger::record::{self, Destination, Retirement};
+use crate::credential::ledger::record::{self, Destination};
 use crate::credential::ledger::{self, Edit, Ledger};
 use crate::credential::observe::pushed::Copies;
 use crate::credential::observe::readers::Readers;
@@ -37,7 +37,7 @@ impl Run {
         let mut earlier = Vec::from_iter(self.superseded.iter().map(|key| self.earlier(key)));
         earlier.retain(|it| !it.undecided.is_empty());
         let own: Vec<_> = self.undelivered.issued.values().filter_map(Issued::state_name).collect();
-        let copies = match self.retirement == Retirement::WhenUnused || own.is_empty() && earlier.is_empty() {
+        let copies = match self.retirement.awaits_holders() || own.is_empty() && earlier.is_empty() {
             true => None,
             false => Some(Copies::read(&self.shared, &self.owner.namespace).await),
         };

@@ -246,8 +246,8 @@ impl Run {
             }
             Err(error) => Err(error),
         };
-        self.awaits_rotation = self.retirement == Retirement::WhenUnused
-            && matches!(result, Err(Error::Held(_) | Error::Revoking(_)));
+        self.awaits_rotation =
+            self.retirement.awaits_holders() && matches!(result, Err(Error::Held(_) | Error::Revoking(_)));
         result.map_err(|error| error.to_string())
     }
 
@@ -298,7 +298,7 @@ impl Run {
 
     /// Makes a complete delivery retire the older credentials of `key`.
     pub(crate) fn supersede(&mut self, key: &str) {
-        if self.retirement == Retirement::ByAge && !self.shared.caches.generator_states.is_empty() {
+        if self.retirement.is_by_age() && !self.shared.caches.generator_states.is_empty() {
             self.superseded.push(key.to_owned());
         }
     }
@@ -418,7 +418,7 @@ impl Run {
         match result {
             Ok(issued) => {
                 let issued = self.describe(resolved, key, (issued, at), &recording);
-                if self.retirement == Retirement::WhenUnused || issued.state.is_some() {
+                if self.retirement.awaits_holders() || issued.state.is_some() {
                     self.log_issue(resolved, &issued.credential.state);
                 }
                 Ok(issued)
@@ -466,7 +466,7 @@ impl Run {
         let name = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let records = self.shared.settings.generator_state;
         match lease.zip(lifetime).filter(|_| state.is_none() && records) {
-            Some((lease, lifetime)) if self.retirement == Retirement::WhenUnused => {
+            Some((lease, lifetime)) if self.retirement.awaits_holders() => {
                 let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
                 state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
             }
@@ -530,7 +530,7 @@ impl Run {
     async fn try_discard(&self, issued: &Issued) -> bool {
         let Some(state) = &issued.state else { return true };
         let name = issued.state_name().unwrap_or_default();
-        let ledger = Ledger::new([(name.to_owned(), Record::default())]);
+        let ledger = Ledger::of_new_credential(name);
         // The controller of a recorded one looks for its twin.
         let mark = record::mark(&state["spec"]["state"]);
         let mut twins = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {

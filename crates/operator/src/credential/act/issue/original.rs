@@ -7,7 +7,6 @@ use coffer_types::time::Timestamp;
 
 use super::Run;
 use super::error::Error;
-use crate::credential::ledger::record::Retirement;
 use crate::credential::ledger::{self, Edit};
 use crate::generator::Resolved;
 
@@ -18,7 +17,7 @@ impl Run {
         let Some(name) = self
             .destination
             .secret()
-            .filter(|_| self.retirement == Retirement::WhenUnused && self.revocable.contains(key))
+            .filter(|_| self.retirement.awaits_holders() && self.revocable.contains(key))
         else {
             return Ok(());
         };

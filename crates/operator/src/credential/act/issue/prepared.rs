@@ -15,7 +15,7 @@ use serde_json::json;
 use super::error::Error;
 use super::{Issued, Run};
 use crate::credential::ledger;
-use crate::credential::ledger::record::{self, Destination, Record, Retirement};
+use crate::credential::ledger::record::{self, Destination, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::generator::{Resolved, with_last_cause};
 use crate::internal::{self, STATE};
@@ -177,7 +177,7 @@ impl Run {
         key: &str,
         context: &ProviderContext,
     ) -> Result<Generated, Error> {
-        if self.retirement == Retirement::ByAge {
+        if self.retirement.is_by_age() {
             self.keep_to_capacity(resolved, key).await?;
         }
 

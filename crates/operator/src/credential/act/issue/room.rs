@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::Run;
 use super::error::Error;
-use crate::credential::ledger::record::{self, GENERATOR_STATES, Record, Retirement};
+use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::{self, Edit, Ledger};
 use crate::credential::observe::pushed::Copies;
@@ -65,7 +65,7 @@ impl Run {
     pub(super) async fn inherit(&mut self, by: &Resolved, key: &str) -> Result<Option<SecretMap>, Error> {
         let namespace = &self.owner.namespace;
         let owner = self.shared.caches.external_secrets.get(&ObjectKey::new(namespace, &self.owner.name));
-        if self.retirement == Retirement::ByAge || owner.is_none_or(|it| writer::has_synced(&it)) {
+        if self.retirement.is_by_age() || owner.is_none_or(|it| writer::has_synced(&it)) {
             return Ok(None);
         }
 
@@ -158,7 +158,7 @@ impl Run {
         report::events::revocation_waits(&self.shared, &self.owner, &name, &action);
         match action {
             Action::Order(_) => self.await_revocation(&ObjectKey::new(namespace, &name)).await.map(|()| name),
-            Action::Keep(Hold::Current, _) if self.retirement == Retirement::WhenUnused => Err(Error::Shared),
+            Action::Keep(Hold::Current, _) if self.retirement.awaits_holders() => Err(Error::Shared),
             _ => Err(Error::Held(name)),
         }
     }

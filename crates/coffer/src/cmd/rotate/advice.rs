@@ -1,0 +1,131 @@
+//! The message, the next step and the exit code for each refusal and outcome of a request.
+
+use coffer_model::annotations::rotation::{RETIRE, REVOKE, Rotation, WHEN_UNUSED};
+use coffer_model::rotation_status::Shortfall;
+use coffer_operator::rotation_requests::NotRestorable;
+use coffer_operator::rotation_requests::request::{Completion, Outcome, Refusal};
+use coffer_trace::text::{printable, quote};
+use coffer_types::time::Clock as _;
+
+use super::subject::Subject;
+use crate::exit::{Exit, Failure};
+use crate::say;
+
+pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
+    let failure = Failure::problem(printable(&refusal.to_string()));
+    match refusal {
+        Refusal::Invalid { .. }
+        | Refusal::Immutable(_)
+        | Refusal::NoTarget(_)
+        | Refusal::TargetAbsent { .. } => failure,
+        Refusal::NeverRefreshes(_) => {
+            failure.next("set its refreshPolicy to OnChange, which refreshes only after an edit or a request")
+        }
+        Refusal::StaticRole(_) => failure
+            .next("keep only username and password with a template, and rotate the role at its server first"),
+        Refusal::WrittenByAnother { .. } => {
+            failure.next("if Coffer's operator runs now, try again after its next refresh")
+        }
+        Refusal::NotRevocable(_) => {
+            failure.next("rotate without --emergency, and revoke the old value at its source")
+        }
+        Refusal::NotAnnotated => failure.next(format!("annotate it with {RETIRE}={WHEN_UNUSED} first")),
+        Refusal::RecordIsBehind => failure.next("repeat the command"),
+        Refusal::NotRestorable(NotRestorable::Ambiguous { .. }) => failure
+            .next(format!("choose one with: {}", subject.rotate("--undo --wait --to-generation NUMBER"))),
+        Refusal::NotRestorable(_) => failure.next(format!("see: {}", subject.rotate("--status"))),
+    }
+}
+
+pub(super) fn conclude(subject: &Subject, rotation: &Rotation, outcome: &Outcome) -> Result<Exit, Failure> {
+    let exit = match outcome.completion() {
+        Completion::Success => Exit::Done,
+        Completion::Problem => Exit::Problem,
+        Completion::Undetermined => Exit::Undetermined,
+    };
+    if *outcome == Outcome::Delivered {
+        say(&format!("coffer: the operator goes on; watch it with: {}", subject.rotate("--status --wait")));
+    }
+    match explain(subject, rotation, outcome) {
+        Some(failure) => Err(Failure { exit, ..failure }),
+        None => Ok(exit),
+    }
+}
+
+/// `None` if the report says everything.
+fn explain(subject: &Subject, rotation: &Rotation, outcome: &Outcome) -> Option<Failure> {
+    let secret = quote(&format!("secret/{}", rotation.target));
+    let trace = subject
+        .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
+
+    Some(match outcome {
+        Outcome::Finished | Outcome::Delivered | Outcome::Left | Outcome::Unfinished => return None,
+        Outcome::Stuck => Failure::problem("the rotation cannot go on by itself"),
+        Outcome::Halted { needs_eviction } => {
+            let evict = if *needs_eviction { " --evict" } else { "" };
+            let restart = subject.command("restart", &format!("{secret} --files-read-once{evict} --wait"));
+            let undo = match rotation.undoable(subject.clock.now()) {
+                Some(_) => format!("go back with: {}\n  or ", subject.rotate("--undo --wait")),
+                None => String::new(),
+            };
+            Failure::problem("the rotation has halted").next(format!(
+                "{undo}repair the workload, and go on with: {restart}\n  \
+                 if it fails for another reason, add: --exclude KIND/NAME\n  \
+                 if it uses a copy, name that Secret and its namespace instead"
+            ))
+        }
+        Outcome::Unconfirmed => {
+            Failure::problem("the server has not confirmed a revocation, so an earlier credential may still be valid").next(
+                "check it at its source. Unless its GeneratorState was lost or released by hand, the event \
+                 CredentialAbandoned in the operator's namespace names it",
+            )
+        }
+        Outcome::Shortfall(shortfall) => explain_shortfall(subject, shortfall),
+        Outcome::LeaseUnrecorded => Failure::problem("the operator has no record of the earlier lease, so it is still valid")
+            .next("revoke it at its source"),
+        Outcome::Rejected => Failure::problem(
+            "the operator has rejected the rotation or somebody has removed the request, so nothing was issued",
+        )
+        .next(format!(
+            "add {} to its --rotation-namespaces (rotations.namespaces in the chart), or label it for its \
+             --rotation-namespace-selector",
+            subject.object.key.namespace
+        )),
+        Outcome::Dropped => Failure::problem("no later generation was delivered, and no request is waiting")
+            .next("the request was removed or has found no new value, so repeat it"),
+        Outcome::UndoRefused => Failure::problem("the operator has refused the undo, because that value is no longer valid")
+            .next(format!("see what is left with: {}", subject.rotate("--status"))),
+        Outcome::Undone => Failure::problem("an earlier value is in the Secret again; do not revoke it"),
+        Outcome::Unchanged => {
+            let check = if rotation.previous().is_empty() { trace } else { subject.rotate("--status --wait") };
+            Failure::problem("the refresh has found no new value, so nothing was rotated")
+                .next(format!("change the value in the store first. If it had arrived already, run: {check}"))
+        }
+        Outcome::Doubtful => Failure::problem("the Secret has changed, but it may have the same credentials as before")
+            .next(format!("check that the store has a new one, and before you revoke the old one, run: {trace}")),
+        Outcome::NoEarlierValue => {
+            Failure::problem("this ExternalSecret has recorded no earlier value, so it has no rotation to report")
+                .next(format!("before you revoke one, run: {trace}"))
+        }
+    })
+}
+
+fn explain_shortfall(subject: &Subject, shortfall: &Shortfall) -> Failure {
+    let close = format!(
+        "then remove the annotation {REVOKE} of the ExternalSecret, which keeps its Rotation stalled"
+    );
+    match shortfall {
+        Shortfall::Unrecorded(holders) => Failure::problem(format!(
+            "{} may have had an older lease, which is not revoked, because it is from before the annotation or from a backup",
+            printable(&holders.join(", "))
+        ))
+        .next(format!("list the leases of that role at the server, and revoke the old ones there\n  {close}")),
+        Shortfall::Unrevocable(sources) => Failure::problem(format!(
+            "earlier values are still valid, because Coffer cannot revoke those from: {}",
+            printable(&sources.join(", "))
+        ))
+        .next(format!("revoke them at their source; the other credentials are revoked\n  {close}")),
+        _ => Failure::problem("a store still delivers the leaked credential, so it is not revoked")
+            .next(format!("change it in the store, and run: {}", subject.rotate("--emergency"))),
+    }
+}

@@ -1,0 +1,140 @@
+//! Reads the records until they have the outcome of a request, and prints each step on the way.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coffer_holders::SearchRules;
+use coffer_operator::rotation_requests::request::{Follower, Outcome, Progress};
+use coffer_trace::text::printable;
+use coffer_types::time::Clock as _;
+
+use super::leftovers;
+use super::subject::{POLL, Subject};
+use crate::exit::{Exit, Failure};
+use crate::print::rotate::Display;
+use crate::say;
+
+/// How long a running operator may need to react, and the time between two checks that there is one.
+const REACTION: Duration = Duration::from_secs(3);
+
+pub(super) struct Watch<'a> {
+    subject: &'a Subject,
+    follower: Follower,
+    /// Whether the steps are printed. A status that does not wait has only its report.
+    shows_steps: bool,
+    display: Display,
+    /// The GeneratorStates whose failed revocation has been printed.
+    reported: BTreeSet<String>,
+    /// The monotonic time of the start.
+    began: Duration,
+    /// The monotonic time of the last check for an operator.
+    checked: Duration,
+    missing_operator: Option<Failure>,
+    /// What the last read has shown. It outlasts a timeout.
+    pub(super) last: Option<Progress>,
+}
+
+impl<'a> Watch<'a> {
+    pub(super) fn new(subject: &'a Subject, follower: Follower, shows_steps: bool) -> Self {
+        let now = subject.clock.monotonic();
+        Self {
+            subject,
+            follower,
+            shows_steps,
+            display: Display::default(),
+            reported: BTreeSet::new(),
+            began: now,
+            checked: now,
+            missing_operator: None,
+            last: None,
+        }
+    }
+
+    pub(super) fn replaced_generation(&self) -> Option<u64> {
+        self.follower.replaced_generation()
+    }
+
+    /// Outlasts an API server that cannot be reached.
+    pub(super) async fn run(&mut self) -> Result<Outcome, Failure> {
+        loop {
+            match self.read().await {
+                Ok(progress) => {
+                    if let Some(outcome) = self.show(progress).await {
+                        return Ok(outcome);
+                    }
+                }
+                Err(failure) if failure.exit == Exit::Unreachable && self.shows_steps => {
+                    self.display.waiting(&failure.message).inspect(|line| say(line));
+                }
+                Err(failure) => return Err(failure),
+            }
+            self.subject.clock.sleep(POLL).await;
+        }
+    }
+
+    async fn read(&mut self) -> Result<Progress, Failure> {
+        if self.follower.awaits_revocations() {
+            let states = self.subject.states().await?;
+            for (name, failure) in self.follower.note_states(&states) {
+                let report = leftovers::not_revoked(&name, &failure);
+                if failure.is_stuck {
+                    return Err(report);
+                }
+                if self.reported.insert(name) {
+                    say(&format!("coffer: {report}"));
+                }
+            }
+        }
+
+        let object = self.subject.current().await?;
+        let companion = self.subject.companion().await?;
+        Ok(self.follower.observe(&object, companion.as_ref(), &SearchRules))
+    }
+
+    /// Prints what is new, and returns the outcome if the watch is over.
+    async fn show(&mut self, mut progress: Progress) -> Option<Outcome> {
+        let clock = &self.subject.clock;
+        let now = clock.monotonic();
+
+        let lines =
+            self.display.update(&progress.rotation, progress.is_routine && now < self.began + REACTION);
+        if self.shows_steps && !progress.outcome.as_ref().is_some_and(Outcome::is_without_rotation) {
+            lines.iter().for_each(|line| say(line));
+        }
+
+        let confirmed_at = self.began + self.follower.confirmation_time(&progress.rotation, clock.now());
+        if progress.outcome == Some(Outcome::Stuck) && now < confirmed_at {
+            progress.outcome = None;
+            if self.last.is_none() {
+                say(&format!(
+                    "coffer: waiting for the operator to confirm: {}",
+                    printable(&progress.rotation.obstacle)
+                ));
+            }
+        }
+
+        match progress.outcome {
+            None if self.checked + REACTION <= now => self.check_operator(now, true).await,
+            Some(Outcome::Unfinished) => self.check_operator(now, false).await,
+            _ => {}
+        }
+        if let Some(missing) = &self.missing_operator {
+            progress.note_missing_operator(&missing.message);
+        }
+        self.last.insert(progress).outcome.clone()
+    }
+
+    async fn check_operator(&mut self, now: Duration, keeps_waiting: bool) {
+        let missing = self.subject.missing_operator().await.unwrap_or_default();
+        if let Some(failure) =
+            missing.as_ref().filter(|_| self.shows_steps && self.missing_operator.is_none())
+        {
+            say(&format!("coffer: {failure}"));
+            if keeps_waiting {
+                say("coffer: waiting for an operator that rotates in this namespace");
+            }
+        }
+        self.checked = now;
+        self.missing_operator = missing;
+    }
+}

@@ -1,0 +1,217 @@
+//! Whether a request may run, and what it covers.
+
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::refresh::Record;
+use coffer_model::annotations::rotation::{Generation, RETIRE, Rotation, WHEN_UNUSED};
+use coffer_model::eso::Condition;
+use coffer_model::rotation_status::Emergency;
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_model::{Object, annotations};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
+use coffer_runtime::api::ObjectKey;
+use coffer_types::time::Timestamp;
+use serde::Serialize;
+
+use crate::credential::plan::scope::{NotRestorable, NotRevocable, Scope};
+use crate::credential::plan::status::{follows_edits, unrevocable_sources};
+
+/// What a rotation or an undo will do. A dry run reports it.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Coverage {
+    /// The name of the Secret.
+    pub target: String,
+    /// Whether the ExternalSecret lacks `coffer.dev/retire`.
+    pub adds_annotation: bool,
+    /// `KIND/NAME` of the generators that run.
+    pub generators: Vec<String>,
+    pub reads_stores: bool,
+    /// The generation that an undo restores.
+    pub restores: Option<u64>,
+    /// The GeneratorStates of the credentials that get revoked.
+    pub revokes: BTreeSet<String>,
+    /// The GeneratorStates of leases from before the annotation, which the operator has yet to create.
+    #[serde(skip)]
+    pub unrecorded: Vec<String>,
+    /// The holders that may have an older lease from before the annotation, and the restored GeneratorStates.
+    pub unrevocable: Vec<String>,
+    /// The generators and leases whose values are replaced, but not revoked.
+    pub not_revoked: Vec<String>,
+    /// The data of the target.
+    #[serde(skip)]
+    pub(super) values: SecretMap,
+    /// Whether the generation that an undo restores is from another spec, which the next refresh would not use.
+    #[serde(skip)]
+    pub has_other_spec: bool,
+    pub emergency: bool,
+}
+
+/// Why a request is not sent. The messages can quote text from the cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("ExternalSecret {key} is invalid: {why}")]
+    Invalid { key: ObjectKey, why: String },
+    #[error("the target of ExternalSecret {0} is immutable")]
+    Immutable(ObjectKey),
+    #[error("ExternalSecret {0} never refreshes")]
+    NeverRefreshes(ObjectKey),
+    #[error("ExternalSecret {0} writes no Secret")]
+    NoTarget(ObjectKey),
+    #[error("Secret {target} does not exist, so there is nothing to rotate{}", cause(.sync_failure))]
+    TargetAbsent { target: ObjectKey, sync_failure: Option<String> },
+    #[error("Secret {0} has a static role, whose password a refresh does not change")]
+    StaticRole(ObjectKey),
+    #[error(
+        "Coffer's operator has not written Secret {target}, and no other would keep its present values{}",
+        cause(.sync_failure)
+    )]
+    WrittenByAnother { target: ObjectKey, sync_failure: Option<String> },
+    #[error(transparent)]
+    NotRevocable(NotRevocable),
+    #[error("without its annotation, the operator restarts nothing for this ExternalSecret")]
+    NotAnnotated,
+    #[error("the operator has not recorded the last refresh yet")]
+    RecordIsBehind,
+    #[error(transparent)]
+    NotRestorable(NotRestorable),
+}
+
+fn cause(sync_failure: &Option<String>) -> String {
+    sync_failure.as_ref().map(|message| format!(". Its sync has failed: {message}")).unwrap_or_default()
+}
+
+impl Coverage {
+    /// A rotation of `object`. With the GeneratorStates of its namespace in `emergency`, it revokes at once.
+    ///
+    /// # Errors
+    /// If a refresh could not be a rotation, or an emergency would leave the present credential valid.
+    pub fn of_rotation(
+        object: &ExternalSecret,
+        target: Option<&Secret>,
+        record: Option<&Rotation>,
+        emergency: Option<&[Object]>,
+    ) -> Result<Self, Refusal> {
+        let spec = refreshable(object)?;
+        let target = rotatable_target(object, spec, target, record)?;
+
+        let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
+        let Scope { revokes, unrevocable } = match emergency {
+            Some(states) => {
+                Scope::of_emergency(object, &credentials, record, states).map_err(Refusal::NotRevocable)?
+            }
+            None => Scope::of_rotation(&credentials, record),
+        };
+        let leases = credentials.entries.values().filter(|it| it.lease.is_some());
+
+        Ok(Self {
+            target: object.target().name,
+            adds_annotation: !retires_when_unused(object),
+            generators: spec.generators().map(|(_, it)| format!("{}/{}", it.kind, it.name)).collect(),
+            reads_stores: spec.reads_stores(),
+            revokes,
+            unrecorded: leases.map(|it| it.state.clone()).collect(),
+            unrevocable,
+            not_revoked: unrevocable_sources(spec, &credentials),
+            values: target.data.clone(),
+            emergency: emergency.is_some(),
+            ..Self::default()
+        })
+    }
+
+    /// An undo to the `wanted` generation, which defaults to the latest good one.
+    ///
+    /// # Errors
+    /// If no earlier generation can be restored, or a person has to choose one.
+    pub fn of_undo(
+        object: &ExternalSecret,
+        record: &Rotation,
+        wanted: Option<u64>,
+        now: Timestamp,
+    ) -> Result<Self, Refusal> {
+        if !retires_when_unused(object) && !record.leaving {
+            return Err(Refusal::NotAnnotated);
+        }
+        let (restored, scope) = Scope::of_undo(record, wanted, now).map_err(|why| match why {
+            NotRestorable::NoneLeft if record.synced != object.status.synced => Refusal::RecordIsBehind,
+            why => Refusal::NotRestorable(why),
+        })?;
+
+        Ok(Self {
+            target: record.target.clone(),
+            reads_stores: object.spec.as_deref().is_ok_and(|spec| spec.reads_stores()),
+            restores: Some(restored.number),
+            has_other_spec: has_other_spec(object, restored),
+            revokes: scope.revokes,
+            ..Self::default()
+        })
+    }
+
+    /// Notes the holders that lack the present value. Nothing has recorded their lease if it is from before the
+    /// annotation, so no request can revoke it.
+    pub fn add_stale_holders(&mut self, holders: impl IntoIterator<Item = String>) {
+        if !self.unrecorded.is_empty() {
+            self.unrevocable.extend(holders);
+        }
+    }
+
+    /// The value of the request's annotation. It is empty unless this is an emergency.
+    pub fn request(&self) -> Emergency {
+        let mut request = Emergency::default();
+        if self.emergency {
+            request.states.extend(self.revokes.iter().cloned());
+            request.unrevocable.clone_from(&self.unrevocable);
+        }
+        request
+    }
+}
+
+/// The spec of `object`.
+///
+/// # Errors
+/// Unless an edit of an annotation causes a refresh of its target.
+pub fn refreshable(object: &ExternalSecret) -> Result<&Spec, Refusal> {
+    let key = object.key.clone();
+    match object.spec.as_deref() {
+        Err(why) => Err(Refusal::Invalid { key, why: why.to_string() }),
+        Ok(spec) if spec.target.immutable => Err(Refusal::Immutable(key)),
+        Ok(spec) if !follows_edits(spec) => Err(Refusal::NeverRefreshes(key)),
+        Ok(spec) => Ok(spec),
+    }
+}
+
+fn rotatable_target<'a>(
+    object: &ExternalSecret,
+    spec: &Spec,
+    secret: Option<&'a Secret>,
+    record: Option<&Rotation>,
+) -> Result<&'a Secret, Refusal> {
+    if spec.target.manifest.is_some() || spec.target.creation == CreationPolicy::None {
+        return Err(Refusal::NoTarget(object.key.clone()));
+    }
+    let target = object.target();
+    let sync_failure =
+        Condition::ready(&object.status.conditions).filter(|it| !it.holds()).map(|it| it.message.clone());
+    let Some(secret) = secret else { return Err(Refusal::TargetAbsent { target, sync_failure }) };
+
+    // The countdown of a static role would pass for a new value.
+    if ["ttl", "last_vault_rotation"].iter().all(|key| secret.data.contains_key(*key)) {
+        return Err(Refusal::StaticRole(target));
+    }
+    if spec.has_generators() && record.is_none() && Record::of(secret, &object.key.name).is_none() {
+        return Err(Refusal::WrittenByAnother { target, sync_failure });
+    }
+    Ok(secret)
+}
+
+fn has_other_spec(object: &ExternalSecret, generation: &Generation) -> bool {
+    let text = generation.annotations.get(&annotations::provenance(&object.key.name));
+    let record = text.and_then(|text| serde_json::from_str::<Record>(text).ok());
+    let digest = object.spec.as_deref().ok().and_then(|spec| spec.digest.as_deref());
+    record.zip(digest).is_some_and(|(record, digest)| record.spec != digest)
+}
+
+fn retires_when_unused(object: &ExternalSecret) -> bool {
+    object.annotations.get(RETIRE).is_some_and(|value| value == WHEN_UNUSED)
+}

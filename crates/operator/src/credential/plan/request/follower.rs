@@ -1,0 +1,588 @@
+//! Matches the records with one request. The operator's [`Status`] then gives the outcome.
+
+use std::time::Duration;
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials::FailedRevocation;
+use coffer_model::annotations::rotation::{
+    FORCE_SYNC, Generation, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
+};
+use coffer_model::rotation_status::{Question, Shortfall, Status};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_types::time::Timestamp;
+
+use super::Companion;
+use super::coverage::Coverage;
+use super::outcome::Outcome;
+use super::pending::Pending;
+use super::remainder::{Before, Remainder, ValueRules};
+use crate::credential::plan::status;
+
+/// The longest pause between two of the operator's searches.
+const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(300);
+/// The time for one search and its record.
+const SEARCH_TIME: Duration = Duration::from_secs(30);
+
+/// Follows one request from its sending to its [`Outcome`].
+pub struct Follower {
+    request: Request,
+    /// Whether the caller waits for the end of the rotation, and not only for the delivery.
+    waits: bool,
+    before: Before,
+    /// The generation that the request has led to.
+    accepted: Option<u64>,
+    /// Whether the last record was that of an ExternalSecret whose annotation is gone.
+    is_leaving: bool,
+}
+
+enum Request {
+    /// Nothing was sent. With `after`, the caller awaits a later generation than that one.
+    Status {
+        after: Option<u64>,
+    },
+    Rotation(SentRotation),
+    /// The generation of this number is to be restored.
+    Undo(u64),
+}
+
+/// What identifies a requested rotation: the state in which it was sent.
+struct SentRotation {
+    /// The `syncedResourceVersion` of the ExternalSecret.
+    synced: String,
+    /// Its `force-sync`, which the operator changes when it accepts a request.
+    forced: Option<String>,
+    /// The generation that was current.
+    replaced: u64,
+    /// The GeneratorStates of an emergency that still exist.
+    unrevoked: Vec<String>,
+    /// The GeneratorStates of an emergency that the operator had to create first.
+    unrecorded: Vec<String>,
+}
+
+/// How far a request has come.
+#[derive(Clone)]
+pub struct Progress {
+    /// The record without its digests. Until that reflects the request, it has the request's own stage and obstacle.
+    pub rotation: Rotation,
+    pub remainder: Remainder,
+    /// `None` while the caller should wait.
+    pub outcome: Option<Outcome>,
+    /// Whether the obstacle is one that every request meets.
+    pub is_routine: bool,
+    /// Why the ExternalSecret is not ready, unless the obstacle says so.
+    pub failure: Option<String>,
+}
+
+impl Progress {
+    /// Makes the lack of an operator the obstacle, unless the request has ended anyway.
+    pub fn note_missing_operator(&mut self, description: &str) {
+        if matches!(self.outcome, None | Some(Outcome::Unfinished)) {
+            self.rotation.obstacle = format!("{description} (last state: {})", self.rotation.obstacle);
+        }
+    }
+}
+
+impl Follower {
+    /// Follows the latest rotation of `object`, or the one that replaces the generation `after`.
+    pub fn of_status(object: &ExternalSecret, after: Option<u64>, waits: bool) -> Self {
+        let before = Before { versions: object.source_versions.clone(), ..Before::default() };
+        Self::new(Request::Status { after }, before, waits)
+    }
+
+    /// Follows a request with this `coverage`. `object` and `record` are as they were before it was sent.
+    pub fn of_request(
+        object: &ExternalSecret,
+        record: Option<&Rotation>,
+        coverage: &Coverage,
+        waits: bool,
+    ) -> Self {
+        if let Some(number) = coverage.restores {
+            return Self::new(Request::Undo(number), Before::default(), waits);
+        }
+        let sent = SentRotation {
+            synced: object.status.synced.clone(),
+            forced: object.annotations.get(FORCE_SYNC).cloned(),
+            // The operator takes the present values as the first generation.
+            replaced: record.and_then(Rotation::current).map_or(1, |it| it.number),
+            unrevoked: coverage.request().states,
+            unrecorded: if coverage.emergency { coverage.unrecorded.clone() } else { Vec::new() },
+        };
+        let before = Before {
+            data: coverage.values.clone(),
+            versions: object.source_versions.clone(),
+            ..Before::default()
+        };
+        Self::new(Request::Rotation(sent), before, waits)
+    }
+
+    fn new(request: Request, before: Before, waits: bool) -> Self {
+        Self { request, waits, before, accepted: None, is_leaving: false }
+    }
+
+    /// The generation that the awaited rotation replaces, if that is known.
+    pub fn replaced_generation(&self) -> Option<u64> {
+        match &self.request {
+            Request::Status { after } => *after,
+            Request::Rotation(sent) => Some(sent.replaced),
+            Request::Undo(_) => None,
+        }
+    }
+
+    /// How long a wait that has sent no request doubts [`Outcome::Stuck`]. A person may just have removed the cause,
+    /// and the operator searches again after a tenth of the rotation's age.
+    pub fn confirmation_time(&self, rotation: &Rotation, now: Timestamp) -> Duration {
+        match rotation.current() {
+            Some(current) if self.waits && self.is_status() => {
+                let age = now.duration_since(current.delivered).unsigned_abs();
+                (age / 10).min(MAX_SEARCH_PAUSE) + SEARCH_TIME
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Whether an emergency waits for revocations, so that the caller has to call [`Self::note_states`].
+    pub fn awaits_revocations(&self) -> bool {
+        matches!(&self.request, Request::Rotation(sent) if self.accepted.is_some() && !sent.unrevoked.is_empty())
+    }
+
+    /// Notes which GeneratorStates still exist, and returns the failures of those that an emergency awaits.
+    pub fn note_states(&mut self, states: &[Object]) -> Vec<(String, FailedRevocation)> {
+        let Request::Rotation(SentRotation { unrevoked, .. }) = &mut self.request else { return Vec::new() };
+        unrevoked.retain(|name| states.iter().any(|it| it.metadata.name.as_ref() == Some(name)));
+
+        let failure = |state: &Object| {
+            let name = state.metadata.name.clone().filter(|it| unrevoked.contains(it))?;
+            Some((name, FailedRevocation::of(state)?))
+        };
+        states.iter().filter_map(failure).collect()
+    }
+
+    /// Read `object` before the `companion`, so that the record is no older than the status that it has to reflect.
+    pub fn observe(
+        &mut self,
+        object: &ExternalSecret,
+        companion: Option<&Companion>,
+        rules: &dyn ValueRules,
+    ) -> Progress {
+        if let Some(companion) = companion.filter(|_| self.is_status()) {
+            self.before.recall(companion);
+        }
+        let remainder = companion.and_then(|it| self.remainder(object, it, rules)).unwrap_or_default();
+        let has_left = self.is_leaving && companion.is_none();
+
+        let record = companion.map(|it| it.record.clone()).unwrap_or_default();
+        self.is_leaving |= record.leaving;
+        // No answer depends on the time.
+        let status = status::of(object, &record, Timestamp::UNIX_EPOCH);
+        let mut rotation = record.without_digests();
+
+        let has_undo_request = companion.is_some_and(|it| it.has_undo_request);
+        let pending = self.pending(object, &rotation, has_undo_request);
+        let is_requested = [ROTATE, RETIRE].iter().any(|name| object.annotations.contains_key(*name));
+        let outcome = match &pending {
+            _ if self.is_rejected(object) => Some(Outcome::Rejected),
+            _ if has_left && !is_requested => Some(Outcome::Left),
+            _ if self.is_status() && rotation.generations.is_empty() && !is_requested => {
+                Some(Outcome::Dropped)
+            }
+            Some(pending) => self.while_pending(pending, object, &mut rotation),
+            None => match self.once_recorded(&rotation, &status) {
+                Some(Outcome::Finished | Outcome::Delivered) if remainder.is_doubtful => {
+                    Some(Outcome::Doubtful)
+                }
+                outcome => outcome,
+            },
+        };
+
+        let failure = Pending::of_sync(object).filter(|it| it.is_blocked() && pending.is_none());
+        Progress {
+            rotation,
+            remainder,
+            outcome,
+            is_routine: pending.is_some_and(|it| it.is_routine()),
+            failure: failure.map(|it| it.to_string()),
+        }
+    }
+
+    fn is_status(&self) -> bool {
+        matches!(self.request, Request::Status { .. })
+    }
+
+    fn is_rejected(&self, object: &ExternalSecret) -> bool {
+        let Request::Rotation(sent) = &self.request else { return false };
+        let is_taken = !object.annotations.contains_key(ROTATE);
+        self.accepted.is_none() && is_taken && object.annotations.get(FORCE_SYNC) == sent.forced.as_ref()
+    }
+
+    fn remainder(
+        &self,
+        object: &ExternalSecret,
+        companion: &Companion,
+        rules: &dyn ValueRules,
+    ) -> Option<Remainder> {
+        let previous = companion.record.previous();
+        let mut credentials = companion.record.current()?.credentials().unwrap_or_default();
+        // The restored values can be from before the spec had its generators.
+        if matches!(self.request, Request::Undo(_)) {
+            let undone = previous.last().and_then(Generation::credentials);
+            credentials.entries.extend(undone.unwrap_or_default().entries);
+        }
+
+        let remainder = Remainder::new(object, &credentials, &self.before, &companion.values, rules)?;
+        Some(Remainder {
+            has_foreign_credential: previous.iter().any(Generation::has_foreign_credential),
+            ..remainder
+        })
+    }
+
+    /// Why the record does not reflect the request yet.
+    fn pending(
+        &self,
+        object: &ExternalSecret,
+        rotation: &Rotation,
+        has_undo_request: bool,
+    ) -> Option<Pending> {
+        if self.accepted.is_some() {
+            return None;
+        }
+        if has_undo_request {
+            return Some(Pending::Undo);
+        }
+
+        let unsynced = match &self.request {
+            Request::Undo(_) => return None,
+            Request::Status { after } => {
+                let is_earlier = after.is_some() && rotation.current().map(|it| it.number) <= *after;
+                // A refresh that waits for an unfinished rotation must not hide it.
+                if !is_earlier && (Stage::Rolling..Stage::Finished).contains(&rotation.stage) {
+                    return None;
+                }
+                Pending::of_sync(object)
+            }
+            Request::Rotation(_) if object.annotations.contains_key(ROTATE) => Some(Pending::Request),
+            Request::Rotation(sent) if sent.synced == object.status.synced => {
+                Pending::of_sync(object).or(Some(Pending::Sync))
+            }
+            Request::Rotation(_) => Pending::of_sync(object),
+        };
+
+        unsynced.or_else(|| match rotation.stage {
+            Stage::Delivering => Some(Pending::Delivery(rotation.obstacle.clone())),
+            Stage::Issuing => Some(Pending::Record),
+            _ if rotation.synced != object.status.synced => Some(Pending::Record),
+            _ => None,
+        })
+    }
+
+    /// The record is still that of an earlier rotation, so `shown` gets the request's own stage and obstacle.
+    fn while_pending(
+        &self,
+        pending: &Pending,
+        object: &ExternalSecret,
+        shown: &mut Rotation,
+    ) -> Option<Outcome> {
+        shown.stage = pending.stage();
+        shown.stuck = pending.is_blocked() && shown.stuck_refresh == object.synced_version(None);
+        shown.obstacle = match (pending, shown.kept_until) {
+            (Pending::EarlierRotation(_), Some(end)) => format!(
+                "the refresh waits for a credential that is kept until {end} at the latest; to go on, shorten {KEEP_FOR}"
+            ),
+            _ => pending.to_string(),
+        };
+
+        if shown.stuck {
+            Some(stuck_or_halted(shown))
+        } else if self.is_status() && !self.waits {
+            Some(Outcome::Unfinished)
+        } else {
+            None
+        }
+    }
+
+    /// The outcome once the record reflects the request. The first row that applies counts.
+    fn once_recorded(&mut self, rotation: &Rotation, status: &Status) -> Option<Outcome> {
+        let current = rotation.current()?;
+        let is_first_record = self.accepted.is_none();
+        let accepted = *self.accepted.get_or_insert(current.number);
+
+        let is_finished = rotation.stage == Stage::Finished;
+        let was_undone = current.number < accepted || accepted < current.number && current.restores.is_some();
+        let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
+
+        let outcome = match &self.request {
+            // The record may not show the rotation that was requested.
+            Request::Status { after } if Some(accepted) <= *after => Outcome::Dropped,
+            Request::Undo(number) if is_first_record && current.restores != Some(*number) => {
+                Outcome::UndoRefused
+            }
+            _ if was_undone => Outcome::Undone,
+            _ if status.shortfall() == Some(&Shortfall::StillDelivered) => {
+                Outcome::Shortfall(Shortfall::StillDelivered)
+            }
+            Request::Rotation(sent) if is_first_record && !sent.unrecorded.iter().all(is_recorded) => {
+                Outcome::LeaseUnrecorded
+            }
+            Request::Rotation(sent) if !sent.unrevoked.is_empty() => return None,
+            Request::Rotation(sent) if accepted <= sent.replaced && rotation.stuck => {
+                stuck_or_halted(rotation)
+            }
+            Request::Rotation(sent) if accepted <= sent.replaced => Outcome::Unchanged,
+            Request::Status { .. } if is_finished && current.restores.is_some() => Outcome::Undone,
+            Request::Status { .. } if is_finished && rotation.previous().is_empty() => {
+                Outcome::NoEarlierValue
+            }
+
+            // It does, so the status decides.
+            Request::Undo(_) if rotation.stuck => answer(Question::Finishes, rotation, status)?,
+            _ if self.waits => answer(Question::Finishes, rotation, status)?,
+            Request::Status { .. } => answer(Question::Finished, rotation, status)?,
+            Request::Rotation(_) | Request::Undo(_) => answer(Question::Delivered, rotation, status)?,
+        };
+        Some(outcome)
+    }
+}
+
+/// The status's answer to the caller's `question`, with the cause if it is no.
+fn answer(question: Question, rotation: &Rotation, status: &Status) -> Option<Outcome> {
+    Some(match status.answer(question)? {
+        true if rotation.stage == Stage::Finished => Outcome::Finished,
+        true => Outcome::Delivered,
+        false if rotation.stuck || !rotation.halt.is_empty() => stuck_or_halted(rotation),
+        false if !rotation.unconfirmed.is_empty() => Outcome::Unconfirmed,
+        false => status.shortfall().cloned().map_or(Outcome::Unfinished, Outcome::Shortfall),
+    })
+}
+
+fn stuck_or_halted(rotation: &Rotation) -> Outcome {
+    if rotation.halt.is_empty() {
+        return Outcome::Stuck;
+    }
+    Outcome::Halted { needs_eviction: rotation.halted_kind() == Some("StatefulSet") }
+}
+
+#[cfg(test)]
+mod tests {
+    use coffer_model::annotations::rotation::REVOKE;
+    use coffer_model::rotation_status::Emergency;
+    use coffer_types::SecretBytes;
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+
+    struct OnlyPasswords;
+
+    impl ValueRules for OnlyPasswords {
+        fn has_same_credentials(&self, _: &SecretBytes, _: &SecretBytes) -> bool {
+            false
+        }
+
+        fn names_credential(&self, key: &str) -> bool {
+            key == "password"
+        }
+
+        fn is_public(&self, key: &str) -> bool {
+            key != "password"
+        }
+    }
+
+    impl Follower {
+        fn outcome(&mut self, object: &ExternalSecret, companion: Option<Companion>) -> Option<Outcome> {
+            self.observe(object, companion.as_ref(), &OnlyPasswords).outcome
+        }
+    }
+
+    /// An ExternalSecret whose request the operator has accepted.
+    fn object(synced: bool, ready: &str) -> ExternalSecret {
+        let status =
+            json!({"conditions": [{"type": "Ready", "status": ready}], "syncedResourceVersion": "before"});
+        let metadata = json!({"name": "db", "annotations": {FORCE_SYNC: "now"}});
+        let mut object =
+            ExternalSecret::parse(&json!({"metadata": metadata, "spec": {}, "status": status})).unwrap();
+        if synced {
+            object.status.synced = object.current();
+        }
+        object
+    }
+
+    fn companion(stage: &str, generations: Json) -> Option<Companion> {
+        let record =
+            json!({"synced": object(true, "True").status.synced, "stage": stage, "generations": generations});
+        Some(Companion { record: serde_json::from_value(record).unwrap(), ..Companion::default() })
+    }
+
+    fn rotation(leaked: &[&str], waits: bool) -> Follower {
+        let unrevoked = Vec::from_iter(leaked.iter().map(|it| (*it).to_owned()));
+        let sent = SentRotation {
+            synced: "before".to_owned(),
+            forced: None,
+            replaced: 1,
+            unrecorded: unrevoked.clone(),
+            unrevoked,
+        };
+        Follower::new(Request::Rotation(sent), Before::default(), waits)
+    }
+
+    fn status(after: Option<u64>, waits: bool) -> Follower {
+        Follower::of_status(&object(true, "True"), after, waits)
+    }
+
+    #[test]
+    fn only_the_stuck_refresh_of_this_request_ends_the_wait() {
+        let failing = object(false, "False");
+        for (version, expected) in
+            [(failing.synced_version(None), Some(Outcome::Stuck)), ("earlier".to_owned(), None)]
+        {
+            let mut companion = companion("issuing", json!([{"number": 1}])).unwrap();
+            companion.record.stuck = true;
+            companion.record.stuck_refresh = version;
+            assert_eq!(rotation(&[], true).outcome(&failing, Some(companion)), expected);
+        }
+    }
+
+    #[test]
+    fn an_unfinished_rotation_does_not_hide_a_failure() {
+        for (ready, stage, is_added) in
+            [("False", "verifying", true), ("True", "verifying", false), ("False", "finished", false)]
+        {
+            let companion = companion(stage, json!([{"number": 2}]));
+            let progress =
+                status(None, false).observe(&object(true, ready), companion.as_ref(), &OnlyPasswords);
+            assert_eq!(progress.failure.is_some(), is_added, "{ready} {stage}");
+        }
+    }
+
+    #[test]
+    fn the_end_of_an_earlier_rotation_does_not_end_the_wait() {
+        let mut follower = rotation(&[], true);
+        for object in [object(false, "True"), object(true, "False")] {
+            let progress = follower.observe(
+                &object,
+                companion("finished", json!([{"number": 1}])).as_ref(),
+                &OnlyPasswords,
+            );
+            assert_eq!((progress.rotation.stage, progress.outcome), (Stage::Issuing, None));
+        }
+        let synced = object(true, "True");
+        assert_eq!(follower.outcome(&synced, None), None);
+        assert_eq!(
+            follower.outcome(&synced, companion("finished", json!([{"number": 2}]))),
+            Some(Outcome::Finished)
+        );
+    }
+
+    #[test]
+    fn neither_an_unchanged_value_nor_an_undo_is_a_finished_rotation() {
+        let synced = object(true, "True");
+        let unchanged = rotation(&[], true).outcome(&synced, companion("finished", json!([{"number": 1}])));
+        assert_eq!(unchanged, Some(Outcome::Unchanged));
+
+        let mut follower = rotation(&[], true);
+        assert_eq!(follower.outcome(&synced, companion("rolling", json!([{"number": 2}]))), None);
+        let undone = follower.outcome(&synced, companion("finished", json!([{"number": 3, "restores": 1}])));
+        assert_eq!(undone, Some(Outcome::Undone));
+    }
+
+    #[test]
+    fn an_emergency_lasts_until_the_revocation_even_without_a_wait() {
+        let synced = object(true, "True");
+        let record =
+            |states: Json| companion("rolling", json!([{"number": 1, "states": states}, {"number": 2}]));
+
+        let mut follower = rotation(&["old"], false);
+        assert_eq!(follower.outcome(&synced, record(json!(["old"]))), None);
+        assert!(follower.awaits_revocations());
+        follower.note_states(&[]);
+        assert_eq!(follower.outcome(&synced, record(json!(["old"]))), Some(Outcome::Delivered));
+
+        assert_eq!(
+            rotation(&["old"], true).outcome(&synced, record(json!([]))),
+            Some(Outcome::LeaseUnrecorded)
+        );
+    }
+
+    #[test]
+    fn a_status_knows_after_the_end_that_no_credential_was_replaced() {
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
+        let metadata = json!({"name": "db", "annotations": {FORCE_SYNC: "now"}});
+        let mut synced = ExternalSecret::parse(&json!({"metadata": metadata, "spec": spec})).unwrap();
+        synced.status = object(true, "True").status;
+        synced.status.synced = synced.current();
+
+        for (is_replaced, expected) in [(false, Outcome::Doubtful), (true, Outcome::Finished)] {
+            let replaces = json!({"host": true, "password": is_replaced});
+            let mut companion =
+                companion("finished", json!([{"number": 1}, {"number": 2, "replaces": replaces}])).unwrap();
+            companion.values =
+                ["host", "password"].map(|key| (key.to_owned(), b"new".to_vec().into())).into();
+            assert_eq!(status(None, true).outcome(&synced, Some(companion)), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_status_does_not_take_an_earlier_rotation_for_the_awaited_one() {
+        for (is_synced, after, expected) in
+            [(false, 2, None), (true, 2, Some(Outcome::Dropped)), (true, 1, Some(Outcome::Finished))]
+        {
+            let mut follower = status(Some(after), true);
+            let record = companion("finished", json!([{"number": 1}, {"number": 2}]));
+            assert_eq!(follower.outcome(&object(is_synced, "True"), record), expected);
+            assert_eq!(follower.outcome(&object(is_synced, "True"), None), Some(Outcome::Dropped));
+        }
+    }
+
+    #[test]
+    fn a_status_repeats_what_an_emergency_could_not_revoke() {
+        let holders = vec!["Deployment/web".to_owned()];
+        for (unrevocable, expected) in [
+            (holders.clone(), Outcome::Shortfall(Shortfall::Unrecorded(holders))),
+            (Vec::new(), Outcome::Finished),
+        ] {
+            let mut request = Emergency::default();
+            request.states.push("old".to_owned());
+            request.unrevocable = unrevocable;
+
+            let mut object = object(false, "True");
+            object.annotations.insert(REVOKE.to_owned(), request.to_string());
+            object.status.synced = object.current();
+            assert_eq!(Emergency::of(&object.annotations), Some(request));
+
+            let mut companion = companion("finished", json!([{"number": 1}, {"number": 2}])).unwrap();
+            companion.record.synced = object.current();
+            assert_eq!(status(None, true).outcome(&object, Some(companion)), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_status_is_no_success_after_an_undo_or_without_an_earlier_value() {
+        for (generations, expected) in [
+            (json!([{"number": 1}, {"number": 2}]), Outcome::Finished),
+            (json!([{"number": 2}, {"number": 3, "restores": 1}]), Outcome::Undone),
+            (json!([{"number": 1}]), Outcome::NoEarlierValue),
+        ] {
+            let outcome =
+                status(None, true).outcome(&object(true, "True"), companion("finished", generations));
+            assert_eq!(outcome, Some(expected));
+        }
+    }
+
+    #[test]
+    fn only_a_failed_stateful_set_needs_an_eviction() {
+        for (halt, needs_eviction) in [
+            ("StatefulSet/db: pod db-0 crashes", true),
+            ("Deployment/web: it awaits StatefulSet/db", false),
+            ("no list", false),
+        ] {
+            let mut companion = companion("rolling", json!([{"number": 1}, {"number": 2}])).unwrap();
+            companion.record.halt = halt.to_owned();
+            let outcome = status(None, false).outcome(&object(true, "True"), Some(companion));
+            assert_eq!(outcome, Some(Outcome::Halted { needs_eviction }), "{halt}");
+        }
+    }
+
+    #[test]
+    fn an_undo_that_the_operator_drops_is_refused() {
+        let mut follower = Follower::new(Request::Undo(1), Before::default(), true);
+        let dropped = companion("finished", json!([{"number": 2}]));
+        assert_eq!(follower.outcome(&object(true, "True"), dropped), Some(Outcome::UndoRefused));
+    }
+}

@@ -1,0 +1,56 @@
+//! The rules of `coffer rotate`. The command reads the objects, calls these functions and prints their results. Pure.
+//!
+//! | Question | Module |
+//! |---|---|
+//! | May the request run, and what does it cover? | `coverage` |
+//! | Why do the records not reflect it yet? | `pending` |
+//! | How has it ended? | `follower`, with the table in `outcome` |
+//! | What has it left unchanged? | `remainder` |
+//!
+//! They read only records that every release has written, so the command also works with an earlier operator. This
+//! module is for that command alone, and can change with any release.
+
+mod coverage;
+mod follower;
+mod outcome;
+mod pending;
+mod remainder;
+
+use coffer_model::annotations::rotation::{COMPANION_TYPE, Rotation, UNDO};
+use coffer_model::secret::{Secret, SecretMap};
+
+pub use self::coverage::{Coverage, Refusal, refreshable};
+pub use self::follower::{Follower, Progress};
+pub use self::outcome::{Completion, Outcome};
+pub use self::pending::Pending;
+pub use self::remainder::{Before, Remainder, ValueRules};
+
+/// What a request needs to know of a companion Secret.
+#[derive(Default)]
+pub struct Companion {
+    pub record: Rotation,
+    /// The values of the current generation.
+    pub values: SecretMap,
+    /// The values of the generation before it, until they are retired.
+    pub replaced: SecretMap,
+    pub resource_version: String,
+    /// Whether an undo waits for the operator.
+    pub has_undo_request: bool,
+}
+
+impl Companion {
+    /// Returns `None` if `secret` is no companion, or its record is damaged.
+    pub fn of(secret: &Secret) -> Option<Self> {
+        if secret.secret_type.as_deref() != Some(COMPANION_TYPE) {
+            return None;
+        }
+        let record = Rotation::of(&secret.metadata)?;
+        Some(Self {
+            values: record.current().map(|it| it.values(&secret.data)).unwrap_or_default(),
+            replaced: record.previous().last().map(|it| it.values(&secret.data)).unwrap_or_default(),
+            record,
+            resource_version: secret.resource_version().to_owned(),
+            has_undo_request: secret.annotation(UNDO).is_some(),
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! Why the records do not reflect a request yet.
+
+use coffer_model::annotations::login::{DELAYED, WAITING};
+use coffer_model::annotations::rotation::Stage;
+use coffer_model::eso::Condition;
+use coffer_resolver::spec::ExternalSecret;
+
+use crate::credential::plan::status::follows_edits;
+
+/// The messages can quote text from the cluster.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Pending {
+    #[error("the operator has not accepted the request yet; it has to be running, and to be Coffer's")]
+    Request,
+    #[error("the operator has not synced yet")]
+    Sync,
+    #[error("the ExternalSecret is not ready: {0}")]
+    Readiness(String),
+    #[error("{0}")]
+    Delay(String),
+    #[error("{0}")]
+    EarlierRotation(String),
+    #[error("{0}")]
+    Delivery(String),
+    #[error("the operator has not recorded the rotation yet; it has to be Coffer's")]
+    Record,
+    #[error("the operator has not undone it yet")]
+    Undo,
+}
+
+impl Pending {
+    /// Why the last edit of `object` has not reached its target, unless it has.
+    pub fn of_sync(object: &ExternalSecret) -> Option<Self> {
+        let is_edited =
+            object.status.synced != object.current() && object.spec.as_deref().is_ok_and(follows_edits);
+        match Condition::ready(&object.status.conditions) {
+            Some(ready) if ready.reason == DELAYED => Some(Self::Delay(ready.message.clone())),
+            Some(ready) if ready.reason == WAITING => Some(Self::EarlierRotation(ready.message.clone())),
+            Some(ready) if !ready.holds() => Some(Self::Readiness(ready.message.clone())),
+            Some(_) if !is_edited => None,
+            _ => Some(Self::Sync),
+        }
+    }
+
+    /// Whether every request waits for this.
+    pub fn is_routine(&self) -> bool {
+        matches!(self, Self::Request | Self::Sync | Self::Record | Self::Undo)
+    }
+
+    /// Whether the operator has tried the refresh in vain.
+    pub(super) fn is_blocked(&self) -> bool {
+        matches!(self, Self::Readiness(_) | Self::EarlierRotation(_))
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        match self {
+            Self::Request | Self::Sync | Self::Readiness(_) | Self::Delay(_) | Self::EarlierRotation(_) => {
+                Stage::Issuing
+            }
+            Self::Delivery(_) | Self::Record | Self::Undo => Stage::Delivering,
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! What a rotation has not replaced or revoked, although the Secret has changed.
+
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::credentials::{Credentials, STORES};
+use coffer_model::secret::SecretMap;
+use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_types::SecretBytes;
+use serde::Serialize;
+
+use super::Companion;
+use crate::credential::plan::status::unrevocable_sources;
+
+/// What the search for holders takes for a credential. The same rules say whether a rotation has replaced one.
+pub trait ValueRules: Sync {
+    /// Whether both values contain credentials, as a URL does, and those are equal.
+    fn has_same_credentials(&self, old: &SecretBytes, new: &SecretBytes) -> bool;
+    /// Whether the name of a key says that its value is a credential.
+    fn names_credential(&self, key: &str) -> bool;
+    /// Whether the name of a key says that its value is no secret, like that of a host.
+    fn is_public(&self, key: &str) -> bool;
+}
+
+#[derive(Clone, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Remainder {
+    /// The sources whose earlier values Coffer cannot revoke.
+    pub not_revoked: Vec<String>,
+    /// The keys that have the same value as before the request, or the same credentials inside their value.
+    pub unchanged_keys: Vec<String>,
+    /// Whether the Secret may have changed without a new credential.
+    #[serde(skip)]
+    pub is_doubtful: bool,
+    /// Whether an earlier credential is valid that may be from a backup or a clone.
+    #[serde(skip)]
+    pub has_foreign_credential: bool,
+}
+
+/// The state before a request.
+#[derive(Default)]
+pub struct Before {
+    pub data: SecretMap,
+    /// The versions of the remote secrets, if their stores have any.
+    pub versions: Option<String>,
+    /// The keys whose earlier values are gone, and are only known to have differed. `data` has the present ones.
+    pub replaced: BTreeSet<String>,
+}
+
+impl Before {
+    /// Takes what the companion has left of the values that its current generation replaces.
+    pub(super) fn recall(&mut self, companion: &Companion) {
+        if !companion.replaced.is_empty() {
+            self.data.clone_from(&companion.replaced);
+            self.replaced.clear();
+        } else if let Some(current) = companion.record.current().filter(|_| self.data.is_empty()) {
+            self.data.clone_from(&companion.values);
+            self.data.retain(|key, _| current.replaces.contains_key(key));
+            let changed = current.replaces.iter().filter(|(_, has_changed)| **has_changed);
+            self.replaced = changed.map(|(key, _)| key.clone()).collect();
+        }
+    }
+}
+
+impl Remainder {
+    /// `credentials` and `after` are those of the new generation. Returns `None` if the spec is invalid.
+    pub fn new(
+        object: &ExternalSecret,
+        credentials: &Credentials,
+        before: &Before,
+        after: &SecretMap,
+        rules: &dyn ValueRules,
+    ) -> Option<Self> {
+        let spec = object.spec.as_deref().ok()?;
+        let mut not_revoked = unrevocable_sources(spec, credentials);
+        let only_reads = !spec.has_generators() && not_revoked.is_empty();
+        if spec.reads_stores() && !credentials.entries.contains_key(STORES) {
+            not_revoked.push("the stores".to_owned());
+        }
+
+        // Without a new version in a store, another hash is only another salt.
+        let has_new_version = object.source_versions.is_some() && object.source_versions != before.versions;
+        let may_be_resalted = only_reads && !has_new_version;
+        let is_unchanged = |(key, new): &(&String, &SecretBytes)| {
+            let Some(old) = before.data.get(*key).filter(|_| !before.replaced.contains(*key)) else {
+                return false;
+            };
+            old == *new
+                || rules.has_same_credentials(old, new)
+                || may_be_resalted && is_salted(spec, key, new)
+        };
+        let unchanged_keys = Vec::from_iter(after.iter().filter(is_unchanged).map(|(key, _)| key.clone()));
+
+        let is_doubtful =
+            only_reads && lacks_new_credential(spec, (&before.data, after), &unchanged_keys, rules);
+        Some(Self { not_revoked, unchanged_keys, is_doubtful, has_foreign_credential: false })
+    }
+}
+
+/// Whether no replaced key is a credential, although there was one or only public keys have changed.
+fn lacks_new_credential(
+    spec: &Spec,
+    (before, after): (&SecretMap, &SecretMap),
+    unchanged_keys: &[String],
+    rules: &dyn ValueRules,
+) -> bool {
+    let is_credential = |(key, value): (&String, &SecretBytes)| {
+        rules.names_credential(key) || rules.has_same_credentials(value, value) || is_salted(spec, key, value)
+    };
+    let remaining = before.iter().filter(|(key, _)| after.contains_key(*key));
+    let (kept, replaced): (Vec<_>, Vec<_>) = remaining.partition(|(key, _)| unchanged_keys.contains(key));
+    if replaced.iter().copied().any(is_credential) {
+        return false;
+    }
+
+    let only_public_keys_changed = !kept.is_empty() && replaced.iter().all(|(key, _)| rules.is_public(key));
+    only_public_keys_changed || before.iter().any(is_credential)
+}
+
+/// Whether the template of `key` can give another hash of the same password.
+fn is_salted(spec: &Spec, key: &str, value: &SecretBytes) -> bool {
+    let Some(template) = &spec.target.template else { return false };
+    match template.data.get(key) {
+        Some(text) => {
+            ["bcrypt", "htpasswd"].iter().any(|name| text.contains(name)) && !text.contains("\"sha\"")
+        }
+        // Only the value shows what a text of `templateFrom` has done.
+        None => {
+            !template.template_from.is_empty()
+                && value.expose().windows(4).any(|it| matches!(it, b"$2a$" | b"$2b$" | b"$2y$"))
+        }
+    }
+}

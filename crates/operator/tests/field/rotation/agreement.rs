@@ -1,0 +1,295 @@
+//! For each outcome of a request, what `coffer rotate`, the Rotation, trace and the metric say about it.
+
+use std::sync::Arc;
+
+use coffer_holders::SearchRules;
+use coffer_model::Object;
+use coffer_model::annotations::rotation::{FORCE_SYNC, PAUSED, RETIRE, ROTATE};
+use coffer_model::rotation_status::{Shortfall, Verdict};
+use coffer_model::secret::Secret;
+use coffer_operator::rotation_requests::request::Completion::{Problem, Success, Undetermined};
+use coffer_operator::rotation_requests::request::{Companion, Completion, Coverage, Follower, Outcome};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_trace::{Options, gather};
+use coffer_types::time::Clock as _;
+use serde_json::{Value as Json, json};
+
+use super::LONG;
+use super::outside::{SERVER, value};
+use super::site::{COMPANION, NAME, Site, leased, rotated, with_password};
+use crate::generators::STATES;
+use crate::world::{ES, SECRETS, external_secret};
+
+const ROTATED: Views = ("Ready Rotated", "", false);
+const IN_PROGRESS: Views = ("Reconciling InProgress", "rotation in progress", false);
+
+/// The Rotation's condition, the title in trace, and whether the metric and trace's listing call for a person.
+type Views = (&'static str, &'static str, bool);
+
+impl Site {
+    fn object(&self) -> ExternalSecret {
+        ExternalSecret::parse(&self.world.api.get(ES, "ns", NAME).unwrap()).unwrap()
+    }
+
+    fn secret(&self, name: &str) -> Option<Secret> {
+        self.world.api.get(SECRETS, "ns", name).map(|it| serde_json::from_value(it).unwrap())
+    }
+
+    fn generator_states(&self) -> Vec<Object> {
+        self.world.api.all(STATES).into_iter().map(|it| serde_json::from_value(it).unwrap()).collect()
+    }
+
+    fn coverage(&self, is_emergency: bool) -> Coverage {
+        let states = self.generator_states();
+        let emergency = is_emergency.then_some(states.as_slice());
+        Coverage::of_rotation(&self.object(), self.secret(NAME).as_ref(), Some(&self.record()), emergency)
+            .unwrap()
+    }
+
+    /// Sends a request as the command does.
+    fn send(&self, coverage: &Coverage, waits: bool) -> Follower {
+        let follower = Follower::of_request(&self.object(), Some(&self.record()), coverage, waits);
+        match coverage.restores {
+            Some(number) => self.undo(number),
+            None => self.annotate(ROTATE, coverage.request().to_string().into()),
+        }
+        follower
+    }
+
+    fn send_rotation(&self, waits: bool) -> Follower {
+        self.send(&self.coverage(false), waits)
+    }
+
+    fn send_emergency(&self, coverage: &Coverage) -> Follower {
+        self.outside().leaked.extend(self.services.delivered());
+        self.send(coverage, true)
+    }
+
+    fn follow_status(&self, waits: bool) -> Follower {
+        Follower::of_status(&self.object(), None, waits)
+    }
+
+    /// Follows the records as the command does, once a second.
+    async fn outcome(&self, follower: &mut Follower) -> Outcome {
+        for _ in 0..900 {
+            self.pass(1).await;
+            if follower.awaits_revocations() {
+                follower.note_states(&self.generator_states());
+            }
+            let companion = self.secret(COMPANION).as_ref().and_then(Companion::of);
+            if let Some(outcome) = follower.observe(&self.object(), companion.as_ref(), &SearchRules).outcome
+            {
+                return outcome;
+            }
+        }
+        panic!("no outcome; the Rotation is {}", self.condition());
+    }
+
+    /// Checks the command's result, and the other three views at that moment.
+    async fn check(&self, mut follower: Follower, command: (Outcome, Completion), views: Views) {
+        let outcome = self.outcome(&mut follower).await;
+        let completion = outcome.completion();
+        assert_eq!((outcome, completion), command);
+
+        let needs_person = self.metrics.values("coffer_rotation_stuck") == [1.0];
+        assert_eq!(Verdict::of(&self.record()).needs_person(), needs_person, "the record and the metric");
+
+        let client = self.world.api.client("trace");
+        let options = Options::new(Arc::new(self.world.clock.clone()));
+        let trace =
+            gather::report(&client, "ns", &[NAME.to_owned()], &options).await.unwrap().items.remove(0);
+        let title = trace.under_way.first().map_or("", |it| it.title);
+        assert_eq!((self.condition().as_str(), title, needs_person), views);
+    }
+
+    /// A finished first generation with a password and a host from a store.
+    async fn reading_store() -> Self {
+        let object = rotated(external_secret("store", "24h", &["token=token", "host=host"]));
+        let mut site = Self::new(object, LONG, 0, None);
+        site.world.store("store", json!({}));
+        site.world.remote.set("token", "the-first-token");
+        site.world.remote.set("host", "one.example");
+        site.start().await;
+        site.deploy(2);
+        site.pass(100).await;
+        site
+    }
+}
+
+#[tokio::test]
+async fn finished() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.check(site.send_rotation(true), (Outcome::Finished, Success), ROTATED).await;
+}
+
+#[tokio::test]
+async fn delivered_and_unfinished() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.check(site.send_rotation(false), (Outcome::Delivered, Success), IN_PROGRESS).await;
+    site.check(site.follow_status(false), (Outcome::Unfinished, Problem), IN_PROGRESS).await;
+}
+
+#[tokio::test]
+async fn paused_is_neither_in_progress_nor_stuck() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outcome(&mut site.send_rotation(false)).await;
+    site.annotate(PAUSED, "true".into());
+    site.pass(300).await;
+    site.check(
+        site.follow_status(false),
+        (Outcome::Unfinished, Problem),
+        ("Stalled Paused", "rotation paused", false),
+    )
+    .await;
+
+    site.annotate(PAUSED, Json::Null);
+    site.check(site.follow_status(true), (Outcome::Finished, Success), ROTATED).await;
+}
+
+#[tokio::test]
+async fn stuck_at_a_copy() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outside().names_copy = true;
+    site.outside().copy = Some(value(1));
+    let views = ("Stalled CopyHasOldValue", "rotation stuck", true);
+    site.check(site.send_rotation(true), (Outcome::Stuck, Problem), views).await;
+}
+
+#[tokio::test]
+async fn stuck_at_the_refresh() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.weather().outage = Some(SERVER);
+    let views = ("Stalled RefreshFailed", "rotation stuck", true);
+    site.check(site.send_rotation(true), (Outcome::Stuck, Problem), views).await;
+}
+
+#[tokio::test]
+async fn halted_and_undone() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outside().workloads[0].is_broken = true;
+    let views = ("Stalled WorkloadFailed", "rotation stuck", true);
+    site.check(site.send_rotation(true), (Outcome::Halted { needs_eviction: false }, Problem), views).await;
+
+    site.outside().workloads[0].is_broken = false;
+    let undo = Coverage::of_undo(&site.object(), &site.record(), None, site.world.clock.now()).unwrap();
+    site.check(site.send(&undo, true), (Outcome::Finished, Success), ROTATED).await;
+    site.check(site.follow_status(false), (Outcome::Undone, Problem), ROTATED).await;
+}
+
+#[tokio::test]
+async fn undo_refused() {
+    let site = Site::surveyed(leased("24h")).await;
+    let mut rotation = site.send_rotation(false);
+    site.outcome(&mut rotation).await;
+    let undo = Coverage::of_undo(&site.object(), &site.record(), None, site.world.clock.now()).unwrap();
+    site.pass(100).await;
+    site.check(site.send(&undo, true), (Outcome::UndoRefused, Problem), ROTATED).await;
+}
+
+#[tokio::test]
+async fn unconfirmed() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outcome(&mut site.send_rotation(false)).await;
+    site.outside().ignores_revocations = true;
+    site.pass(100).await;
+    let state = site.record().generations[0].states[0].clone();
+    site.world.api.edit(STATES, "ns", &state, |it| it["metadata"]["finalizers"] = json!([]));
+
+    let views = ("Stalled RevocationUnconfirmed", "rotation stalled", true);
+    site.check(site.follow_status(true), (Outcome::Unconfirmed, Problem), views).await;
+}
+
+#[tokio::test]
+async fn a_shortfall_is_stalled_while_the_stages_go_on_and_after_them() {
+    let site = Site::surveyed(with_password(leased("24h"))).await;
+    let outcome = Outcome::Shortfall(Shortfall::Unrevocable(vec!["Password/p".to_owned()]));
+    let views = ("Stalled EmergencyIncomplete", "rotation stalled", true);
+
+    let emergency = site.send_emergency(&site.coverage(true));
+    site.check(site.follow_status(false), (outcome.clone(), Problem), views).await;
+    assert!(!site.record().is_at_rest());
+    site.check(emergency, (outcome, Problem), views).await;
+}
+
+#[tokio::test]
+async fn a_holder_of_an_unrecorded_lease() {
+    let site = Site::surveyed(leased("24h")).await;
+    let mut coverage = site.coverage(true);
+    coverage.unrevocable.push("Pod/old".to_owned());
+
+    let outcome = Outcome::Shortfall(Shortfall::Unrecorded(coverage.unrevocable.clone()));
+    let views = ("Stalled EmergencyIncomplete", "rotation stalled", true);
+    site.check(site.send_emergency(&coverage), (outcome, Problem), views).await;
+}
+
+#[tokio::test]
+async fn a_store_that_still_delivers_the_leaked_value() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.read_from_store(&value(1));
+    site.pass(100).await;
+
+    let views = ("Stalled EmergencyIncomplete", "rotation stalled", true);
+    site.check(
+        site.send_emergency(&site.coverage(true)),
+        (Outcome::Shortfall(Shortfall::StillDelivered), Problem),
+        views,
+    )
+    .await;
+}
+
+/// Only the command knows which lease it has expected, so the other views show an ordinary emergency.
+#[tokio::test]
+async fn lease_unrecorded() {
+    let site = Site::surveyed(leased("24h")).await;
+    let mut coverage = site.coverage(true);
+    coverage.unrecorded.push("a-state-that-the-operator-never-creates".to_owned());
+    site.check(site.send_emergency(&coverage), (Outcome::LeaseUnrecorded, Problem), IN_PROGRESS).await;
+}
+
+#[tokio::test]
+async fn a_rejected_login_is_stalled_after_the_rotation() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.outcome(&mut site.send_rotation(true)).await;
+    site.outside().leases[1].works = false;
+    site.pass(1000).await;
+
+    let views = ("Stalled LoginRejected", "rotation stalled", true);
+    site.check(site.follow_status(false), (Outcome::Unfinished, Problem), views).await;
+}
+
+#[tokio::test]
+async fn rejected_and_dropped() {
+    let mut site = Site::surveyed(leased("24h")).await;
+    site.operator.take().unwrap().kill().await;
+    let request = site.send_rotation(true);
+    let status = Follower::of_status(&site.object(), request.replaced_generation(), true);
+    site.annotate(ROTATE, Json::Null);
+    site.start().await;
+
+    site.check(request, (Outcome::Rejected, Problem), ROTATED).await;
+    site.check(status, (Outcome::Dropped, Problem), ROTATED).await;
+}
+
+#[tokio::test]
+async fn no_earlier_value_unchanged_and_doubtful() {
+    let site = Site::reading_store().await;
+    site.check(site.follow_status(false), (Outcome::NoEarlierValue, Undetermined), ROTATED).await;
+    site.check(site.send_rotation(true), (Outcome::Unchanged, Undetermined), ROTATED).await;
+
+    site.world.remote.set("host", "two.example");
+    site.pass(10).await;
+    site.check(site.send_rotation(true), (Outcome::Doubtful, Undetermined), ROTATED).await;
+}
+
+#[tokio::test]
+async fn left() {
+    let site = Site::surveyed(leased("24h")).await;
+    site.annotate(RETIRE, Json::Null);
+    site.pass(10).await;
+    let mut status = site.follow_status(true);
+    site.outcome(&mut status).await;
+
+    site.annotate(FORCE_SYNC, "now".into());
+    site.pass(300).await;
+    site.check(status, (Outcome::Left, Success), ("", "", false)).await;
+}

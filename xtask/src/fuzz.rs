@@ -106,6 +106,7 @@ fn build() -> anyhow::Result<PathBuf> {
     let wrapper = root().join("fuzz/instrument.sh");
     let output = cargo()
         .args(["build", "--package", "coffer-fuzz", "--bin", "coffer-fuzz", "--message-format", "json"])
+        .args(["--features", "libfuzzer-sys/link_libfuzzer"])
         .env("RUSTC_WORKSPACE_WRAPPER", wrapper)
         .env("CARGO_INCREMENTAL", "0")
         .stderr(std::process::Stdio::inherit())

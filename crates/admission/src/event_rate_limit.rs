@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit, Attributes};
 use coffer_config::admission::event_rate_limit::{Limit, Scope};
+use coffer_runtime::token_bucket::{Rate, TokenBucket};
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
 use lru::LruCache;
@@ -70,28 +71,23 @@ struct Buckets {
     limit: Limit,
     /// Clients choose the keys, so only hashes are kept.
     hasher: RandomState,
-    /// The time at which each bucket is full again.
-    full_at: Mutex<LruCache<u64, Duration>>,
+    by_key: Mutex<LruCache<u64, TokenBucket>>,
 }
 
 impl Buckets {
     fn new(limit: Limit) -> Self {
         // `LruCache::new` would allocate the whole capacity.
-        let mut full_at = LruCache::unbounded();
-        full_at.resize(limit.cache_size);
-        Self { limit, hasher: RandomState::new(), full_at: Mutex::new(full_at) }
+        let mut by_key = LruCache::unbounded();
+        by_key.resize(limit.cache_size);
+        Self { limit, hasher: RandomState::new(), by_key: Mutex::new(by_key) }
     }
 
     fn take(&self, key: &str, now: Duration) -> bool {
-        let (key, interval) = (self.hasher.hash_one(key), Duration::from_secs(1) / self.limit.qps.max(1));
-        let mut buckets = self.full_at.lock();
-        let full_at = buckets.get_or_insert_mut(key, || now);
-        let next = now.max(*full_at) + interval;
-        let has_token = next <= now + interval * self.limit.burst;
-        if has_token {
-            *full_at = next;
-        }
-        has_token
+        let rate = Rate::per_second(self.limit.qps, self.limit.burst);
+        self.by_key
+            .lock()
+            .get_or_insert_mut(self.hasher.hash_one(key), TokenBucket::default)
+            .try_take(rate, now)
     }
 }
 

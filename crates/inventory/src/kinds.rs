@@ -1,11 +1,11 @@
 //! The kinds that are searched.
 
+pub use coffer_runtime::api::PODS;
 use coffer_runtime::api::{EVENTS, NAMESPACES, Resource, SERVICE_ACCOUNTS};
 
 pub const ESO: &str = "external-secrets.io";
 pub(crate) const GENERATORS: &str = "generators.external-secrets.io";
 
-pub const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 pub const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "deployments", "Deployment");
 pub const STATEFUL_SETS: Resource = Resource::namespaced("apps", "v1", "statefulsets", "StatefulSet");
 pub const DAEMON_SETS: Resource = Resource::namespaced("apps", "v1", "daemonsets", "DaemonSet");

@@ -10,6 +10,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::pages::Pages;
+
+/// The objects in one page of a list, as for kubectl.
+const PAGE_SIZE: usize = 500;
+
 /// A namespace and a name; the namespace of a cluster-scoped object is "".
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ObjectKey {
@@ -115,6 +120,8 @@ impl Resource {
 pub const SECRETS: Resource = Resource::namespaced("", "v1", "secrets", "Secret");
 /// ConfigMaps.
 pub const CONFIG_MAPS: Resource = Resource::namespaced("", "v1", "configmaps", "ConfigMap");
+/// Pods.
+pub const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 /// ServiceAccounts.
 pub const SERVICE_ACCOUNTS: Resource = Resource::namespaced("", "v1", "serviceaccounts", "ServiceAccount");
 /// Namespaces.
@@ -148,6 +155,18 @@ impl Api {
     /// The client itself, for watches.
     pub fn client(&self) -> &kube::Client {
         &self.client
+    }
+
+    /// All objects of the list at `path`, which can have selectors in its query. They are read page by page.
+    pub async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, ApiError> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let mut pages = Pages::new(&self.client, format!("{path}{separator}limit={PAGE_SIZE}"));
+
+        let mut objects = Vec::new();
+        while let Some(object) = pages.next().await? {
+            objects.push(object);
+        }
+        Ok(objects)
     }
 
     /// One object; `None` when there is none.

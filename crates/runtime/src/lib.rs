@@ -33,3 +33,4 @@ pub mod random;
 pub mod reload;
 pub mod serve;
 pub mod site;
+pub mod token_bucket;

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::{PODS, Resource};
 use coffer_runtime::events::{self, Recorder};
 use coffer_runtime::list_watch::{Config, Event, ListWatch, Update, Watchable};
 use coffer_runtime::metrics::Registry;
@@ -32,6 +32,7 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use handle::PodHandle;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -45,7 +46,6 @@ use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::volume::mounter::Mounter;
 use crate::volume::tmpfs::{self, Place};
-use handle::PodHandle;
 
 /// How often the node says that it is alive, as the kubelet.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -237,7 +237,7 @@ impl Agent {
     /// Passes changes of pods and of their objects to the pods' tasks.
     async fn dispatch(self: &Arc<Self>, mut changed: mpsc::UnboundedReceiver<Key>) {
         let only_mine = Config::default().fields(&registration::mine(&self.config));
-        let mut pods = self.watch(&Resource::namespaced("", "v1", "pods", "Pod"), only_mine);
+        let mut pods = self.watch(&PODS, only_mine);
         let mut seen: BTreeMap<String, Pod> = BTreeMap::new();
         loop {
             tokio::select! {

@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use coffer_runtime::queue::core::backoff;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
 use super::observed::{Instance, Observed};
@@ -85,9 +86,7 @@ pub(super) fn due<'a>(spec: &'a PodSpec, observed: &Observed) -> Vec<&'a Contain
 
 /// The delay after so many failures.
 pub(super) fn back_off(failures: u32) -> Duration {
-    failures
-        .checked_sub(1)
-        .map_or(Duration::ZERO, |steps| LONGEST_BACK_OFF.min(FIRST_BACK_OFF * (1 << steps.min(8))))
+    failures.checked_sub(1).map_or(Duration::ZERO, |steps| backoff(FIRST_BACK_OFF, LONGEST_BACK_OFF, steps))
 }
 
 /// The number of short runs before a finished run that count towards its back-off.

@@ -4,7 +4,6 @@ use coffer_model::Object;
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource, SECRETS, percent_encode};
 use coffer_runtime::informer::{Informer, Kept};
 use coffer_runtime::pages::Pages;
-use serde::Deserialize;
 
 use super::wire;
 use crate::context::view::View;
@@ -23,15 +22,9 @@ impl View {
 
     /// The objects of the list at `path`. A kind that is not installed has none.
     pub(crate) async fn list(&self, path: String) -> Result<Vec<Object>, ApiError> {
-        #[derive(Deserialize)]
-        struct List {
-            items: Vec<Object>,
-        }
-        let request = http::Request::get(path).body(Vec::new());
-        let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
-        match self.api.request::<List>(request).await {
+        match self.api.list(&path).await {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
-            result => Ok(result?.items),
+            result => result,
         }
     }
 

@@ -4,7 +4,6 @@
 //! the ExternalSecrets that read those keys. The leader treats that like any edit, so it bypasses shared reads,
 //! and the request survives a failover.
 
-mod limit;
 mod marker;
 mod matching;
 mod message;
@@ -18,6 +17,7 @@ use bytes::Bytes;
 use coffer_providers::contract::Environment;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::serve::{Handler, Reply, reply, status_reply};
+use coffer_runtime::token_bucket::{Rate, TokenBucket};
 use coffer_types::time::Clock;
 use futures::future::BoxFuture;
 use http::header::{ALLOW, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -26,7 +26,6 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use self::limit::Bucket;
 use self::marker::Marker;
 use self::message::Message;
 use self::tokens::TokenFile;
@@ -54,7 +53,9 @@ pub struct Settings {
 pub struct Endpoint {
     clock: Arc<dyn Clock>,
     tokens: TokenFile,
-    bucket: Mutex<Bucket>,
+    /// It allows a burst of one second's requests.
+    rate: Rate,
+    bucket: Mutex<TokenBucket>,
     delay: Duration,
     metrics: NotificationMetrics,
     marker: Mutex<Option<Arc<Marker>>>,
@@ -71,7 +72,8 @@ impl Endpoint {
             tokens: TokenFile::open(settings.token_file, settings.environment, now)
                 .await
                 .map_err(|error| error.to_string())?,
-            bucket: Mutex::new(Bucket::new(settings.rate)),
+            rate: Rate::per_second(settings.rate, settings.rate.max(1)),
+            bucket: Mutex::default(),
             delay: settings.delay,
             metrics: NotificationMetrics::new(metrics),
             marker: Mutex::default(),
@@ -107,7 +109,7 @@ impl Endpoint {
             Some(true) => {}
         }
         // After authentication, so that strangers cannot use up the senders' rate.
-        if !self.bucket.lock().take(now) {
+        if !self.bucket.lock().try_take(self.rate, now) {
             return ("throttled", with_header(status_reply(StatusCode::TOO_MANY_REQUESTS), RETRY_AFTER, "1"));
         }
         if request.method() == Method::POST {

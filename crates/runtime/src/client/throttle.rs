@@ -7,6 +7,8 @@ use coffer_types::time::Clock;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::token_bucket::{Rate, TokenBucket};
+
 /// A token bucket, as in client-go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RateLimit {
@@ -30,7 +32,7 @@ impl RateLimit {
         lifted: CancellationToken,
     ) -> kube::Client {
         let namespace = client.default_namespace().to_owned();
-        let bucket = Arc::new(Bucket { limit: self, clock, full_at: Mutex::default() });
+        let bucket = Arc::new(Bucket { limit: self, clock, tokens: Mutex::default() });
         let send = move |request: http::Request<kube::client::Body>| {
             let (client, bucket, lifted) = (client.clone(), bucket.clone(), lifted.clone());
             async move {
@@ -45,19 +47,20 @@ impl RateLimit {
 struct Bucket {
     limit: RateLimit,
     clock: Arc<dyn Clock>,
-    /// When all tokens will be back. Locked while a request waits, so one that is abandoned uses no token.
-    full_at: Mutex<Duration>,
+    /// Locked while a request waits, so one that is abandoned uses no token.
+    tokens: Mutex<TokenBucket>,
 }
 
 impl Bucket {
     async fn take(&self) {
-        let RateLimit { spacing, burst } = self.limit;
-        let mut full_at = self.full_at.lock().await;
+        let rate = Rate::new(self.limit.spacing, self.limit.burst);
+        let mut tokens = self.tokens.lock().await;
         let now = self.clock.monotonic();
-        let wait = full_at.saturating_sub(now).saturating_sub(spacing.saturating_mul(burst - 1));
+
+        let wait = tokens.wait(rate, now);
         if !wait.is_zero() {
             self.clock.sleep(wait).await;
         }
-        *full_at = now.max(*full_at).saturating_add(spacing);
+        tokens.take(rate, now);
     }
 }

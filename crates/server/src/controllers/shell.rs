@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coffer_runtime::queue::core::backoff;
 use coffer_types::meta::{Meta as _, split_api_version};
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
@@ -181,7 +182,7 @@ impl Shell {
         if std::mem::replace(&mut self.retry_planned, true) {
             return;
         }
-        let after = FIRST_RETRY.saturating_mul(1 << self.failures.min(7)).min(LONGEST_RETRY);
+        let after = backoff(FIRST_RETRY, LONGEST_RETRY, self.failures);
         self.failures = self.failures.saturating_add(1);
         self.put_off(after, Event::Resync);
     }

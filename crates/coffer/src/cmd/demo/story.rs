@@ -8,7 +8,7 @@ use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation, Stage, WHEN_
 use coffer_model::eso::generator::{OWN_GROUP, VERSION};
 use coffer_operator::rotation_requests::request::Remainder;
 use coffer_resolver::{EXTERNAL_SECRETS, SECRET_STORES};
-use coffer_runtime::api::{Api, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{Api, ObjectKey, PODS, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_trace::{AtRest, Options, Severity, Trace, gather};
 use coffer_types::time::Clock as _;
@@ -31,7 +31,6 @@ const POLL: Duration = Duration::from_millis(50);
 const REMOTE: &str = "coffer-demo/db";
 const MANAGER: &str = "coffer-demo";
 const GENERATORS: Resource = Resource::namespaced(OWN_GROUP, VERSION, "httpcredentials", "HttpCredential");
-const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 
 pub(super) struct Story<'a> {
     pub(super) show: &'a mut Show,

@@ -17,7 +17,6 @@ use coffer_runtime::site::Site;
 use coffer_trace::target;
 use coffer_trace::text::{printable, quote};
 use coffer_types::time::{Clock as _, rfc3339_micro};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
@@ -106,14 +105,9 @@ impl Subject {
     }
 
     pub(super) async fn list(&self, resource: &Resource) -> Result<Vec<Object>, Failure> {
-        #[derive(Deserialize)]
-        struct List {
-            items: Vec<Object>,
-        }
-        let request = http::Request::get(resource.path(&self.object.key.namespace, "", "")).body(Vec::new());
-        match self.api.request::<List>(request.map_err(Failure::problem)?).await {
+        match self.api.list(&resource.path(&self.object.key.namespace, "", "")).await {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
-            result => result.map(|list| list.items).map_err(|error| self.failed(&error)),
+            result => result.map_err(|error| self.failed(&error)),
         }
     }
 

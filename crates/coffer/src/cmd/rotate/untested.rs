@@ -7,15 +7,13 @@ use coffer_model::annotations::login::{CHECK, Checked};
 use coffer_model::eso::generator::{OWN_GROUP, group_of};
 use coffer_model::secret::Secret;
 use coffer_resolver::spec::{ExternalSecret, Spec};
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::PODS;
 use coffer_trace::gather;
 use serde::Serialize;
 
 use super::subject::Subject;
 use crate::cli::Global;
 use crate::cmd::trace;
-
-const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, LEASES, NAMESPACES, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{
+    Api, ApiError, CONFIG_MAPS, LEASES, NAMESPACES, ObjectKey, PODS, Resource, SECRETS,
+};
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use futures::future::try_join_all;
@@ -10,9 +12,7 @@ use serde_json::Value as Json;
 
 use super::{Fact, unknown};
 use crate::escrow::lease::NodeEscrow;
-use crate::rotation::Error;
 use crate::rotation::confirm::{doubt, orphaned_file};
-use crate::rotation::identity;
 use crate::rotation::kinds::{
     BUNDLES, CONFIGS, Config, DEFINITIONS, NAMESPACE, ROOT_SECRET, STATES, get_request, is_allowed, list,
     text,
@@ -20,6 +20,7 @@ use crate::rotation::kinds::{
 use crate::rotation::machine::Problem;
 use crate::rotation::material::read_root;
 use crate::rotation::role::{self, Role};
+use crate::rotation::{Error, identity};
 use crate::sync::pair;
 
 /// The time that the server has for each fact.
@@ -27,7 +28,6 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const FENCE: &str = "coffer-standby";
 
 const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
-const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 const BINDINGS: Resource = Resource::cluster(
     "admissionregistration.k8s.io",
     "v1",

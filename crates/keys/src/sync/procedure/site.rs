@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coffer_runtime::api::{
-    Api, ApiError, CONFIG_MAPS, LEASES, NAMESPACES, ObjectKey, Preconditions, Resource, SECRETS,
+    Api, ApiError, CONFIG_MAPS, LEASES, NAMESPACES, ObjectKey, PODS, Preconditions, Resource, SECRETS,
 };
 use coffer_types::time::{Clock, Timestamp};
 use serde::Deserialize as _;
@@ -24,7 +24,6 @@ pub(super) const HANDOVER: &str = "coffer.dev/handover";
 pub(super) const RESTART_MANAGER: &str =
     "It exits within a minute. Unless it is supervised, restart `coffer keys run` with the same flags.";
 pub(super) const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
-const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 /// The objects in `default` that show that a cluster is in use.
 const SIGNS_OF_USE: [Resource; 5] = [
     SECRETS,

@@ -24,7 +24,6 @@ use coffer_resolver::stores::Recording;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Reference;
 use coffer_types::time::Timestamp;
-use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
@@ -373,21 +372,15 @@ impl Run {
     }
 
     async fn list(&self, path: String) -> Result<Vec<Object>, ApiError> {
-        #[derive(Deserialize)]
-        struct List {
-            items: Vec<Object>,
-        }
         if !self.shared.settings.generator_state {
             return Ok(Vec::new());
         }
-        let request = http::Request::get(path).body(Vec::new());
-        let request = request.map_err(|error| ApiError::unreachable(error.to_string()))?;
-        Ok(match self.shared.api.request::<List>(request).await {
+        Ok(match self.shared.api.list(&path).await {
             // The CRD is optional.
             Err(error) if error.is_not_found() && self.shared.caches.generator_states.is_empty() => {
                 Vec::new()
             }
-            result => result?.items,
+            result => result?,
         })
     }
 

@@ -210,6 +210,17 @@ async fn claim(
         );
         return Err(refuse(why));
     }
+    let already_allocated =
+        || refuse(format!("failed to allocate IP {wanted}: provided IP is already allocated"));
+
+    // A Service that the replicator has copied from another site has no IPAddress here.
+    let others = other_services(scope, service).await?;
+    let is_in_use =
+        |address: &str| others.iter().any(|other| other.str_at(&["spec", "clusterIP"]) == address);
+    if !wanted.is_empty() && is_in_use(wanted) {
+        return Err(already_allocated());
+    }
+
     for _ in 0..ATTEMPTS {
         let address = if wanted.is_empty() {
             let mut bytes = [0_u8; 4];
@@ -218,6 +229,9 @@ async fn claim(
         } else {
             wanted.to_owned()
         };
+        if is_in_use(&address) {
+            continue;
+        }
         if scope.options.dry_run {
             return Ok(address);
         }
@@ -229,11 +243,7 @@ async fn claim(
                 return Ok(address);
             }
             Err(status) if status.reason != "AlreadyExists" => return Err(status),
-            Err(_) if !wanted.is_empty() => {
-                return Err(refuse(format!(
-                    "failed to allocate IP {wanted}: provided IP is already allocated"
-                )));
-            }
+            Err(_) if !wanted.is_empty() => return Err(already_allocated()),
             Err(_) => {}
         }
     }
@@ -277,12 +287,8 @@ async fn hold(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bool,
     }
 }
 
-/// Gives ports of nodes to those that have none.
-async fn give_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status> {
-    let of = |service: &Value| -> Vec<i64> {
-        let ports = service.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
-        ports.iter().filter_map(|port| port.get("nodePort")?.as_i64()).filter(|port| *port != 0).collect()
-    };
+/// All stored Services except `service`.
+async fn other_services(scope: &Scope<'_>, service: &Value) -> Result<Vec<Value>, Status> {
     let all = ListRequest {
         namespace: String::new(),
         name: None,
@@ -292,14 +298,25 @@ async fn give_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status
         predicate: std::sync::Arc::new(Interest::Whole),
     };
     let registry = scope.resource.registry()?;
-    let mut used: BTreeSet<i64> = BTreeSet::new();
+
+    let mut others = Vec::new();
     for stored in &registry.list(all).await?.items {
         let other = registry.decode(stored)?;
         let is_self = other.name() == service.name() && other.namespace() == scope.namespace;
         if !is_self {
-            used.extend(of(&other));
+            others.push(other);
         }
     }
+    Ok(others)
+}
+
+/// Gives ports of nodes to those that have none.
+async fn give_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status> {
+    let of = |service: &Value| -> Vec<i64> {
+        let ports = service.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
+        ports.iter().filter_map(|port| port.get("nodePort")?.as_i64()).filter(|port| *port != 0).collect()
+    };
+    let mut used: BTreeSet<i64> = other_services(scope, service).await?.iter().flat_map(of).collect();
     let path = Path::of(&["spec", "ports"]);
     for (index, port) in of(service).into_iter().enumerate() {
         let fault = match () {

@@ -221,6 +221,25 @@ async fn services_have_addresses_of_their_own() {
 }
 
 #[tokio::test]
+async fn the_address_of_a_replicated_service_is_not_given_out_again() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let url = "/api/v1/namespaces/default/services";
+    let service = |name: &str| {
+        json!({"metadata": {"name": name}, "spec": {"clusterIP": "10.0.0.77", "ports": [{"port": 80}]}})
+            .to_string()
+    };
+    assert_eq!(client.post(url, &service("copied")).await.code, 201);
+    // The replicator copies no IPAddress.
+    assert_eq!(client.delete("/apis/networking.k8s.io/v1/ipaddresses/10.0.0.77", "").await.code, 200);
+
+    let answer = client.post(url, &service("local")).await;
+
+    assert_eq!(answer.code, 422, "{}", answer.text);
+    assert!(answer.text.contains("provided IP is already allocated"), "{}", answer.text);
+}
+
+#[tokio::test]
 async fn certificates_are_asked_for_approved_and_issued_one_after_the_other() {
     let api = server().await;
     let client = Client::named(&api, "asker");

@@ -1,4 +1,4 @@
-//! The checks of the baseline level.
+//! The checks of the baseline Pod Security Standard. Each returns `None` if the pod passes it.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use coffer_types::meta::Meta as _;
 
 use super::standards::{Pod, Violation, joined, listed, plural, quoted, users, violation};
 
+/// The Linux capabilities that a container may add at the baseline level.
 const CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -42,6 +43,7 @@ const SYSCTLS: [(&str, i64); 14] = [
     ("net.ipv4.tcp_wmem", 32),
 ];
 
+/// The fields of a container that hold a probe or a lifecycle hook.
 const HANDLERS: [&[&str]; 5] = [
     &["livenessProbe"],
     &["readinessProbe"],
@@ -54,9 +56,10 @@ pub(super) fn app_armor(pod: &Pod<'_>) -> Option<Violation> {
     let (setters, mut profiles) = unconfined(pod, "appArmorProfile");
     let is_profile = |key: &str| key.starts_with("container.apparmor.security.beta.kubernetes.io/");
     let annotations = unconfined_annotations(pod, &is_profile, "");
+    profiles.extend(annotations.iter().map(String::as_str));
+
     let annotated = (!annotations.is_empty()).then(|| plural("annotation", annotations.len()));
     let setters = joined([setters, annotated], " and ")?;
-    profiles.extend(annotations.iter().map(String::as_str));
     let detail = format!("{setters} must not set AppArmor profile type to {}", quoted(&profiles));
     violation(&plural("forbidden AppArmor profile", profiles.len()), detail)
 }
@@ -68,21 +71,22 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
     violation("seccompProfile", detail)
 }
 
+/// Checks the annotations that selected a seccomp profile before Kubernetes 1.19.
 pub(super) fn seccomp_annotations(pod: &Pod<'_>) -> Option<Violation> {
-    let names = BTreeSet::from_iter(pod.names(|_| true));
+    let names = BTreeSet::from_iter(pod.container_names(|_| true));
     let is_profile = |key: &str| match key.strip_prefix("container.seccomp.security.alpha.kubernetes.io/") {
         Some(container) => names.contains(container),
         None => key == "seccomp.security.alpha.kubernetes.io/pod",
     };
     let annotations = unconfined_annotations(pod, &is_profile, "docker/default");
+
     let noun = plural("annotation", annotations.len());
-    violation(
-        "seccompProfile",
-        format!("forbidden {noun} {}", joined(annotations.into_iter().map(Some), ", ")?),
-    )
+    let annotations = joined(annotations.into_iter().map(Some), ", ")?;
+    violation("seccompProfile", format!("forbidden {noun} {annotations}"))
 }
 
-/// Returns the setters of a seccomp or AppArmor profile that does not confine, and the profile types.
+/// Describes the pod and containers whose seccomp or AppArmor profile does not confine them, and lists
+/// those profile types.
 fn unconfined<'a>(pod: &Pod<'a>, field: &str) -> (Option<String>, Vec<&'a str>) {
     let mut types = BTreeSet::new();
     let setters = pod.setters(field, |profile| match profile.str_at(&["type"]) {
@@ -95,6 +99,7 @@ fn unconfined<'a>(pod: &Pod<'a>, field: &str) -> (Option<String>, Vec<&'a str>) 
     (setters, Vec::from_iter(types))
 }
 
+/// Returns the profile annotations, as `key="value"`, whose profile does not confine its container.
 fn unconfined_annotations(
     pod: &Pod<'_>,
     is_profile: &dyn Fn(&str) -> bool,
@@ -113,6 +118,7 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
     violation("non-default capabilities", added_capabilities(pod, &CAPABILITIES)?)
 }
 
+/// Describes the containers that add a capability which is not in `allowed`.
 pub(super) fn added_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let (names, added) = pod.offenders(|container| {
         let added = container.items_at(&["securityContext", "capabilities", "add"]).iter();
@@ -151,6 +157,7 @@ pub(super) fn probe_hosts(pod: &Pod<'_>) -> Option<Violation> {
             .flat_map(|handler| ["httpGet", "tcpSocket"].map(|action| handler.str_at(&[action, "host"])));
         hosts.filter(|host| !host.is_empty()).collect()
     });
+
     names.sort_unstable();
     violation(REASON, format!("{} {}", users("container", &names)?, listed(REASON, &hosts)?))
 }
@@ -173,23 +180,28 @@ pub(super) fn proc_mount(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn selinux(pod: &Pod<'_>) -> Option<Violation> {
-    let (mut types, mut user, mut role) = (BTreeSet::new(), false, false);
+    let mut types = BTreeSet::new();
+    let mut any_sets_user = false;
+    let mut any_sets_role = false;
     let setters = pod.setters("seLinuxOptions", |options| {
         let forbidden_type = match options.str_at(&["type"]) {
             "" | "container_t" | "container_init_t" | "container_kvm_t" => None,
             "container_engine_t" if pod.since(31) => None,
             other => Some(other),
         };
-        let [sets_user, sets_role] = ["user", "role"].map(|field| !options.str_at(&[field]).is_empty());
+        let sets_user = !options.str_at(&["user"]).is_empty();
+        let sets_role = !options.str_at(&["role"]).is_empty();
+
         types.extend(forbidden_type);
-        user |= sets_user;
-        role |= sets_role;
+        any_sets_user |= sets_user;
+        any_sets_role |= sets_role;
         forbidden_type.is_some() || sets_user || sets_role
     })?;
+
     let parts = [
         listed("type", &Vec::from_iter(types)),
-        user.then(|| "user may not be set".to_owned()),
-        role.then(|| "role may not be set".to_owned()),
+        any_sets_user.then(|| "user may not be set".to_owned()),
+        any_sets_role.then(|| "role may not be set".to_owned()),
     ];
     let detail = format!("{setters} set forbidden securityContext.seLinuxOptions: {}", joined(parts, "; ")?);
     violation("seLinuxOptions", detail)

@@ -15,7 +15,7 @@ use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{aggregate, to_status};
 use coffer_types::{Status, Value};
 
-use self::record::{Metrics, Record};
+use self::record::{Metrics, Recorder};
 use self::standards::{evaluate, joined};
 use crate::forbid;
 use crate::pod_spec::{containers, template_path};
@@ -44,13 +44,14 @@ impl Admit for PodSecurity {
         let (Operation::Create | Operation::Update, Some(object)) = (request.operation, object) else {
             return Ok(());
         };
+
         let attributes = request.attributes;
         match (attributes.group.as_str(), attributes.resource.as_str(), attributes.subresource.as_str()) {
-            ("", "namespaces", "") => warnings.extend(self.namespace(request.old, object).await?),
+            ("", "namespaces", "") => warnings.extend(self.check_namespace(request.old, object).await?),
             ("", "pods", "binding" | "eviction" | "status") => {}
             ("", "pods", _) | (_, _, "") => {
                 if let Some(pod) = template_path(attributes).and_then(|path| object.at(path)) {
-                    warnings.extend(self.pod(request, pod).await?);
+                    warnings.extend(self.check_pod(request, pod).await?);
                 }
             }
             _ => {}
@@ -64,14 +65,15 @@ impl PodSecurity {
         Self { objects, config, metrics: OnceLock::new() }
     }
 
-    /// Validates the labels of a namespace and returns warnings.
-    async fn namespace(&self, old: Option<&Value>, new: &Value) -> Result<Vec<String>, Status> {
+    /// Validates the labels of a namespace. If they become stricter, returns warnings about the pods that violate them.
+    async fn check_namespace(&self, old: Option<&Value>, new: &Value) -> Result<Vec<String>, Status> {
         let defaults = self.config.defaults;
         let (policy, errors) = namespace::policy(new, defaults);
         let (old_policy, old_errors) = old.map(|old| namespace::policy(old, defaults)).unzip();
         if !errors.is_empty() && old_errors.as_ref() != Some(&errors) {
             return Err(to_status("", "Namespace", new.name(), &errors));
         }
+
         let Standard { level, version } = policy.enforce;
         let is_no_stricter = |old: Policy| {
             level == Level::Privileged || (version == old.enforce.version && level <= old.enforce.level)
@@ -85,6 +87,7 @@ impl PodSecurity {
         if old.is_none() {
             return Ok(Vec::new());
         }
+
         let Ok(mut pods) = self.objects.list(&GroupResource::new("", "pods"), new.name()).await else {
             return Ok(vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()]);
         };
@@ -93,37 +96,49 @@ impl PodSecurity {
     }
 
     /// Checks a pod or a workload's pod template and returns a warning. Only pods are rejected.
-    async fn pod(&self, request: &Admission<'_>, pod: &Value) -> Result<Option<String>, Status> {
-        let record = Record { request, metrics: self.metrics.get() };
-        let (name, is_pod) = (&request.attributes.namespace, request.attributes.resource == "pods");
-        let in_exempt_namespace = self.config.exempt_namespaces.contains(name);
-        if in_exempt_namespace || self.config.exempt_users.contains(&request.attributes.user.name) {
-            record.exemption(if in_exempt_namespace { "namespace" } else { "user" });
+    async fn check_pod(&self, request: &Admission<'_>, pod: &Value) -> Result<Option<String>, Status> {
+        let recorder = Recorder { request, metrics: self.metrics.get() };
+        let name = &request.attributes.namespace;
+        let is_pod = request.attributes.resource == "pods";
+
+        if self.config.exempt_namespaces.contains(name) {
+            recorder.exemption("namespace");
             return Ok(None);
         }
-        // A live read, so that a new label applies to the next request.
+        if self.config.exempt_users.contains(&request.attributes.user.name) {
+            recorder.exemption("user");
+            return Ok(None);
+        }
+
+        // The namespace is read from storage, so that a new label applies to the very next request.
         let Ok(Some(namespace)) =
             self.objects.get(&GroupResource::new("", "namespaces"), "", name, true).await
         else {
             let message = format!("failed to lookup namespace \"{name}\"");
-            record.error(true, message.clone());
+            recorder.error(true, message.clone());
             return if is_pod { Err(Status::internal(message)) } else { Ok(None) };
         };
         let (mut policy, errors) = namespace::policy(&namespace, self.config.defaults);
         if !is_pod {
             policy.enforce = Standard::default();
         }
-        if errors.is_empty() && namespace::restrictions(policy).is_empty() {
-            policy = Policy::default();
-        } else if is_pod && request.old.is_some_and(|old| is_insignificant(policy.enforce, old, pod)) {
-            return Ok(None);
-        } else if self.has_exempt_runtime(pod) {
-            record.exemption("runtimeClass");
-            return Ok(None);
-        } else if !errors.is_empty() {
-            record.error(false, format!("Failed to parse policy: {}", aggregate(&errors)));
+
+        let is_unrestricted = errors.is_empty() && namespace::restrictions(policy).is_empty();
+        if is_unrestricted {
+            return apply(&recorder, Policy::default(), pod, is_pod);
         }
-        apply(&record, policy, pod, is_pod)
+        if is_pod && request.old.is_some_and(|old| is_insignificant(policy.enforce, old, pod)) {
+            return Ok(None);
+        }
+        if self.has_exempt_runtime(pod) {
+            recorder.exemption("runtimeClass");
+            return Ok(None);
+        }
+
+        if !errors.is_empty() {
+            recorder.error(false, format!("Failed to parse policy: {}", aggregate(&errors)));
+        }
+        apply(&recorder, policy, pod, is_pod)
     }
 
     fn has_exempt_runtime(&self, pod: &Value) -> bool {
@@ -131,25 +146,34 @@ impl PodSecurity {
     }
 }
 
-/// Evaluates the three modes and returns a warning.
-fn apply(record: &Record<'_>, policy: Policy, pod: &Value, is_pod: bool) -> Result<Option<String>, Status> {
+/// Applies a policy's three modes: `audit` annotates the audit event, `enforce` rejects a pod, and `warn`
+/// returns a warning.
+fn apply(
+    recorder: &Recorder<'_>,
+    policy: Policy,
+    pod: &Value,
+    is_pod: bool,
+) -> Result<Option<String>, Status> {
     let check = |mode: &str, verb: &str, standard: Standard| {
         let violations = evaluate(standard, pod).into_iter();
         let details =
             joined(violations.map(|found| Some(format!("{} ({})", found.reason, found.detail))), ", ")?;
-        record.evaluation(mode, standard, "deny");
+        recorder.evaluation(mode, standard, "deny");
         Some(format!("{verb} PodSecurity \"{standard}\": {details}"))
     };
+
     if let Some(message) = check("audit", "would violate", policy.audit) {
-        record.annotate("audit-violations", message);
+        recorder.annotate("audit-violations", message);
     }
+
     if is_pod {
-        record.annotate("enforce-policy", policy.enforce.to_string());
+        recorder.annotate("enforce-policy", policy.enforce.to_string());
         if let Some(message) = check("enforce", "violates", policy.enforce) {
-            return Err(forbid(record.request, Some(pod), message));
+            return Err(forbid(recorder.request, Some(pod), message));
         }
-        record.evaluation("enforce", policy.enforce, "allow");
+        recorder.evaluation("enforce", policy.enforce, "allow");
     }
+
     Ok(check("warn", "would violate", policy.warn))
 }
 
@@ -157,10 +181,11 @@ fn apply(record: &Record<'_>, policy: Policy, pod: &Value, is_pod: bool) -> Resu
 ///
 /// Upstream compares only the images, and relies on validation to reject a changed AppArmor annotation.
 fn is_insignificant(standard: Standard, old: &Value, new: &Value) -> bool {
-    let before = evaluate(standard, old);
+    let old_violations = evaluate(standard, old);
     let [old_images, new_images] =
         [old, new].map(|pod| containers(pod).map(|container| container.get("image")));
-    old_images.eq(new_images) && evaluate(standard, new).iter().all(|violation| before.contains(violation))
+    old_images.eq(new_images)
+        && evaluate(standard, new).iter().all(|violation| old_violations.contains(violation))
 }
 
 #[cfg(test)]

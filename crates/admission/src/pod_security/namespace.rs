@@ -1,4 +1,4 @@
-//! The labels of a namespace, and the warnings about changing them.
+//! Reads a namespace's Pod Security labels, and builds the warnings about changing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -24,11 +24,14 @@ pub(super) fn policy(namespace: &Value, defaults: Policy) -> (Policy, FieldError
     };
     let enforce = standard("enforce", defaults.enforce, Level::Restricted);
     let audit = standard("audit", defaults.audit, Level::Privileged);
+
     // Without a label of its own, `warn` follows `enforce`, so that workloads get a warning.
-    let follows = label(namespace, "warn").is_none()
+    let warn_follows_enforce = label(namespace, "warn").is_none()
         && label(namespace, "enforce") == Some(enforce.level.as_str())
         && defaults.warn.level < enforce.level;
-    let warn = standard("warn", if follows { enforce } else { defaults.warn }, Level::Privileged);
+    let warn =
+        standard("warn", if warn_follows_enforce { enforce } else { defaults.warn }, Level::Privileged);
+
     (Policy { enforce, audit, warn }, errors)
 }
 
@@ -36,6 +39,7 @@ fn label<'a>(namespace: &'a Value, name: &str) -> Option<&'a str> {
     namespace.label(&format!("{PREFIX}{name}"))
 }
 
+/// Parses one label, if it is set. An invalid value is added to `errors` and replaced with `if_invalid`.
 fn parse<T: FromStr<Err = &'static str>>(
     namespace: &Value,
     name: &str,
@@ -50,7 +54,7 @@ fn parse<T: FromStr<Err = &'static str>>(
     }))
 }
 
-/// Returns the modes that restrict anything.
+/// Returns the modes of a policy whose level is stricter than `privileged`, each with its standard.
 pub(super) fn restrictions(policy: Policy) -> Vec<(&'static str, Standard)> {
     let modes = [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)];
     modes.into_iter().filter(|(_, standard)| standard.level != Level::Privileged).collect()
@@ -62,6 +66,7 @@ pub(super) fn exemption_warning(namespace: &Value, policy: Policy, defaults: Pol
     if modes.is_empty() || modes == restrictions(defaults) {
         return None;
     }
+
     modes.retain(|(mode, _)| {
         label(namespace, mode).or(label(namespace, &format!("{mode}-version"))).is_some()
     });
@@ -74,38 +79,51 @@ pub(super) fn exemption_warning(namespace: &Value, policy: Policy, defaults: Pol
 
 /// Returns the warnings about existing pods that violate a new `enforce` standard.
 pub(super) fn pod_warnings(namespace: &str, standard: Standard, pods: &[Value]) -> Vec<String> {
-    // Replicas are alike, so one pod of each controller is checked first.
-    let mut controllers = BTreeSet::new();
-    let (distinct, replicas): (Vec<&Value>, Vec<&Value>) = pods.iter().partition(|pod| {
-        let controller =
-            pod.owner_references().iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)));
-        controller.is_none_or(|owner| controllers.insert(owner.str_at(&["uid"]).to_owned()))
-    });
-    let mut by_reasons = BTreeMap::<String, BTreeSet<&str>>::new();
-    for pod in distinct.into_iter().chain(replicas).take(MAX_PODS) {
+    let mut pods_by_reasons = BTreeMap::<String, BTreeSet<&str>>::new();
+    for pod in replicas_last(pods).take(MAX_PODS) {
         let reasons = Vec::from_iter(evaluate(standard, pod).into_iter().map(|violation| violation.reason));
         if !reasons.is_empty() {
-            by_reasons.entry(reasons.join(", ")).or_default().insert(pod.name());
+            pods_by_reasons.entry(reasons.join(", ")).or_default().insert(pod.name());
         }
     }
-    let (mut warnings, total) = (Vec::new(), pods.len());
+
+    let mut warnings = Vec::new();
+    let total = pods.len();
     if MAX_PODS < total {
         warnings.push(format!(
             "new PodSecurity enforce level only checked against the first {MAX_PODS} of {total} existing pods"
         ));
     }
-    if !by_reasons.is_empty() {
+    if !pods_by_reasons.is_empty() {
         warnings.push(format!(
             "existing pods in namespace \"{namespace}\" violate the new PodSecurity enforce level \"{standard}\""
         ));
     }
-    warnings.extend(BTreeSet::from_iter(by_reasons.into_iter().map(|(reasons, mut names)| {
-        match (names.pop_first().unwrap_or_default(), names.len()) {
-            (first, 0) => format!("{first}: {reasons}"),
-            (first, others) => format!("{first} (and {others} other {}): {reasons}", plural("pod", others)),
-        }
-    })));
+
+    let summaries: BTreeSet<String> =
+        pods_by_reasons.into_iter().map(|(reasons, names)| summarize(names, &reasons)).collect();
+    warnings.extend(summaries);
     warnings
+}
+
+/// Orders pods so that one pod of each controller comes first, because its replicas would get the same result.
+fn replicas_last(pods: &[Value]) -> impl Iterator<Item = &Value> {
+    let is_controller = |owner: &&Value| owner.get("controller") == Some(&Value::Bool(true));
+    let mut controllers = BTreeSet::new();
+    let (distinct, replicas): (Vec<&Value>, Vec<&Value>) = pods.iter().partition(|pod| {
+        let controller = pod.owner_references().iter().find(is_controller);
+        controller.is_none_or(|owner| controllers.insert(owner.str_at(&["uid"]).to_owned()))
+    });
+    distinct.into_iter().chain(replicas)
+}
+
+/// Formats one warning for pods with the same violations, such as `web (and 2 other pods): hostPort`.
+fn summarize(mut names: BTreeSet<&str>, reasons: &str) -> String {
+    let first = names.pop_first().unwrap_or_default();
+    match names.len() {
+        0 => format!("{first}: {reasons}"),
+        others => format!("{first} (and {others} other {}): {reasons}", plural("pod", others)),
+    }
 }
 
 #[cfg(test)]
@@ -128,11 +146,13 @@ mod tests {
 
     #[test]
     fn replicas_are_checked_last_when_there_are_too_many_pods() {
-        let (mut replica, mut single) = (Value::object(), Value::object());
+        let mut replica = Value::object();
         replica.set(&["metadata", "ownerReferences"], vec![Value::from([("controller", true)])]);
+        let mut single = Value::object();
         single.set_meta_str("name", "single");
         single.set(&["spec", "hostPID"], true);
         let pods = [vec![replica; MAX_PODS], vec![single]].concat();
+
         let warnings =
             pod_warnings("team", Standard { level: Level::Baseline, version: Version::Latest }, &pods);
         assert!(warnings[0].ends_with("the first 3000 of 3001 existing pods"), "{warnings:?}");

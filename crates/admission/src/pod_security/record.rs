@@ -8,7 +8,8 @@ use coffer_runtime::metrics::{Family, Registry};
 
 use super::PREFIX;
 
-/// Later versions share the label `future`, which bounds the number of series.
+/// The newest known version of the standards. Later ones share the metric label `future`, which bounds
+/// the number of series.
 const CURRENT: Version = Version::Minor(37);
 
 pub(super) struct Metrics {
@@ -47,13 +48,13 @@ impl Metrics {
     }
 }
 
-/// Records the outcome of one request.
-pub(super) struct Record<'a> {
+/// Records the outcome of one request in its audit event and in the metrics.
+pub(super) struct Recorder<'a> {
     pub(super) request: &'a Admission<'a>,
     pub(super) metrics: Option<&'a Metrics>,
 }
 
-impl Record<'_> {
+impl Recorder<'_> {
     pub(super) fn annotate(&self, key: &str, value: String) {
         self.request.context.trail.annotate(format_args!("{PREFIX}{key}"), || value);
     }

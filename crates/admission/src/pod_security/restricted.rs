@@ -1,10 +1,11 @@
-//! The checks that the restricted level adds.
+//! The checks that the restricted Pod Security Standard adds to the baseline. Each returns `None` if the pod passes it.
 
 use std::collections::BTreeSet;
 
 use super::baseline;
 use super::standards::{Pod, Violation, joined, listed, users, violation};
 
+/// The volume types that the restricted level allows.
 const VOLUME_TYPES: [&str; 9] = [
     "configMap",
     "csi",
@@ -25,25 +26,27 @@ pub(super) fn privilege_escalation(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
-    let keeping = pod
+    let not_dropped = pod
         .containers_with("capabilities", |value| !value.items_at(&["drop"]).contains(&"ALL".into()))
         .map(|containers| format!(r#"{containers} must set securityContext.capabilities.drop=["ALL"]"#));
-    let adding = baseline::added_capabilities(pod, &["NET_BIND_SERVICE"]);
-    violation("unrestricted capabilities", joined([keeping, adding], "; ")?)
+    let added = baseline::added_capabilities(pod, &["NET_BIND_SERVICE"]);
+    violation("unrestricted capabilities", joined([not_dropped, added], "; ")?)
 }
 
 pub(super) fn volumes(pod: &Pod<'_>) -> Option<Violation> {
-    let (mut names, mut types) = (Vec::new(), BTreeSet::new());
+    let mut names = Vec::new();
+    let mut types = BTreeSet::new();
     for volume in pod.object.items_at(&["spec", "volumes"]) {
-        let fields =
-            volume.as_object().into_iter().flatten().filter(|(_, source)| source.as_object().is_some());
-        if let Some(source) =
-            fields.map(|(field, _)| field.as_str()).find(|field| !VOLUME_TYPES.contains(field))
-        {
+        // A volume's type is the name of the field that holds its source.
+        let sources =
+            volume.as_object().into_iter().flatten().filter(|(_, value)| value.as_object().is_some());
+        let forbidden = sources.map(|(field, _)| field.as_str()).find(|field| !VOLUME_TYPES.contains(field));
+        if let Some(volume_type) = forbidden {
             names.push(volume.str_at(&["name"]));
-            types.insert(source);
+            types.insert(volume_type);
         }
     }
+
     let types = listed("restricted volume type", &Vec::from_iter(types))?;
     violation("restricted volume types", format!("{} {types}", users("volume", &names)?))
 }

@@ -22,12 +22,15 @@ pub(super) fn evaluate(standard: Standard, object: &Value) -> Vec<Violation> {
     if standard.level == Level::Privileged {
         return Vec::new();
     }
+
     let pod = Pod { object, version: standard.version };
     let restricted_since = |minor| standard.level == Level::Restricted && pod.since(minor);
     let is_windows = pod.since(25) && object.str_at(&["spec", "os", "name"]) == "windows";
     let linux_since = |minor| restricted_since(minor) && !is_windows;
+    // From 1.35 on, a pod in its own user namespace is exempt from some checks, because its root is not the host's.
     let host_users = !pod.since(35) || object.at(&["spec", "hostUsers"]) != Some(&Value::Bool(false));
-    // A restricted check replaces the baseline check of the same field.
+
+    // Each check is paired with whether it applies. A restricted check replaces the baseline check of the same field.
     let checks: [(bool, Check); 20] = [
         (true, baseline::app_armor),
         (!linux_since(22), baseline::capabilities),
@@ -53,7 +56,7 @@ pub(super) fn evaluate(standard: Standard, object: &Value) -> Vec<Violation> {
     checks.into_iter().filter(|(applies, _)| *applies).filter_map(|(_, check)| check(&pod)).collect()
 }
 
-/// The input of a check.
+/// A pod or pod template, with the version of the standard that it is checked against.
 pub(super) struct Pod<'a> {
     pub(super) object: &'a Value,
     version: Version,
@@ -65,21 +68,21 @@ impl<'a> Pod<'a> {
         Version::Minor(minor) <= self.version
     }
 
-    /// Returns the names of the containers that match.
-    pub(super) fn names(&self, mut is_bad: impl FnMut(&'a Value) -> bool) -> Vec<&'a str> {
+    /// Returns the names of the containers for which `is_bad` is true.
+    pub(super) fn container_names(&self, mut is_bad: impl FnMut(&'a Value) -> bool) -> Vec<&'a str> {
         containers(self.object)
             .filter(|container| is_bad(container))
             .map(|container| container.str_at(&["name"]))
             .collect()
     }
 
-    /// Returns the containers that have forbidden values, and those values.
+    /// Returns the names of the containers in which `forbidden` finds values, and all those values in sorted order.
     pub(super) fn offenders<T: Ord>(
         &self,
         forbidden: impl Fn(&'a Value) -> Vec<T>,
     ) -> (Vec<&'a str>, Vec<T>) {
         let mut values = BTreeSet::new();
-        let names = self.names(|container| {
+        let names = self.container_names(|container| {
             let found = forbidden(container);
             let is_bad = !found.is_empty();
             values.extend(found);
@@ -94,23 +97,24 @@ impl<'a> Pod<'a> {
         field: &str,
         mut is_bad: impl FnMut(&'a Value) -> bool,
     ) -> Option<String> {
-        let names =
-            self.names(|container| is_bad(container.at(&["securityContext", field]).unwrap_or(&Value::Null)));
+        let names = self.container_names(|container| {
+            is_bad(container.at(&["securityContext", field]).unwrap_or(&Value::Null))
+        });
         listed("container", &names)
     }
 
     /// Describes the pod and the containers that set a `securityContext` field to a matching value.
     pub(super) fn setters(&self, field: &str, mut is_bad: impl FnMut(&'a Value) -> bool) -> Option<String> {
-        let pod = self.setting(field).is_some_and(&mut is_bad).then(|| "pod".to_owned());
+        let pod = self.pod_setting(field).is_some_and(&mut is_bad).then(|| "pod".to_owned());
         joined([pod, self.containers_with(field, |value| !value.is_null() && is_bad(value))], " and ")
     }
 
     /// Describes the containers that neither set nor inherit a `securityContext` field.
     pub(super) fn containers_without(&self, field: &str) -> Option<String> {
-        self.containers_with(field, Value::is_null).filter(|_| self.setting(field).is_none())
+        self.containers_with(field, Value::is_null).filter(|_| self.pod_setting(field).is_none())
     }
 
-    fn setting(&self, field: &str) -> Option<&'a Value> {
+    fn pod_setting(&self, field: &str) -> Option<&'a Value> {
         self.object.at(&["spec", "securityContext"])?.present(field)
     }
 }

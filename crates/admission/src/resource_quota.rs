@@ -1,6 +1,6 @@
-//! ResourceQuota: what is written fits into the namespace's quotas, and is charged to them at once.
+//! ResourceQuota: rejects a write that exceeds a quota of its namespace, and adds an admitted write to `status.used`.
 //!
-//! What a deletion gives back is counted by the quota controller (`controllers/resource_quota.rs`), as upstream.
+//! As upstream, a deletion releases nothing here. The quota controller recounts the usage afterwards.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -18,27 +18,27 @@ use super::forbid;
 use crate::quota::amounts::{Amounts, add, amounts};
 use crate::quota::usage::Counted;
 
-/// How often quotas that somebody else charged meanwhile are looked at again.
+/// How often a charge is attempted when the update of a quota's status fails, for example on a conflict.
 const ATTEMPTS: usize = 4;
-/// Writes into namespaces that share a lock wait for each other.
+/// The number of locks over which namespaces are spread. Namespaces that share a lock wait for each other.
 const LOCKS: usize = 64;
 
-/// The plugin.
+/// Enforces ResourceQuotas and records the usage of each admitted write in them.
 pub struct Quotas {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    /// One charge at a time for each namespace: charges that race would only have to be repeated.
+    /// Serializes the charges within a namespace, because concurrent ones would conflict and be repeated.
     charging: [Mutex<()>; LOCKS],
     limited: Vec<LimitedResource>,
 }
 
 impl Quotas {
-    /// Over the stored quotas.
+    /// Creates the plugin, which reads and updates ResourceQuotas through `objects`.
     pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) -> Self {
         Self { objects, clock, charging: [const { Mutex::const_new(()) }; LOCKS], limited: Vec::new() }
     }
 
-    /// Admits these resources only where a quota covers them.
+    /// Sets the `limitedResources` of the plugin's configuration, which may be used only where a quota covers them.
     pub(crate) fn limiting(self, limited: Vec<LimitedResource>) -> Self {
         Self { limited, ..self }
     }
@@ -50,49 +50,47 @@ impl Quotas {
         &self.charging[index]
     }
 
+    /// Checks a write against the namespace's quotas and, unless it is a dry run, stores their new usage.
     async fn charge(&self, request: &Admission<'_>, counted: &Counted, object: &Value) -> Result<(), Status> {
         let resource = GroupResource::new("", "resourcequotas");
         let namespace = &request.attributes.namespace;
-        let known = self.objects.cached(&resource, namespace).await?;
+        let demand = || Demand { request, counted, object, now: self.clock.now() };
+
+        let cached = self.objects.cached(&resource, namespace).await?;
         if !self.limited.is_empty() {
-            Demand { request, counted, object, now: self.clock.now() }
-                .check_covered(&self.limited, &known)?;
+            demand().check_covered(&self.limited, &cached)?;
         }
-        if known.is_empty() {
+        if cached.is_empty() {
             return Ok(());
         }
+
         let _charging = self.lock(namespace).lock().await;
-        let mut names: Vec<String> = known.iter().map(|quota| quota.name().to_owned()).collect();
-        let mut last = None;
+        let mut uncharged: Vec<String> = cached.iter().map(|quota| quota.name().to_owned()).collect();
+        let mut last_error = None;
         for _ in 0..ATTEMPTS {
-            let mut failed = Vec::new();
             let mut quotas = Vec::new();
-            for name in &names {
+            for name in &uncharged {
                 quotas.extend(self.objects.get(&resource, namespace, name, true).await?);
             }
-            let demand = Demand { request, counted, object, now: self.clock.now() };
-            let charged = demand.charge(&quotas)?;
+            let charged = demand().charge(&quotas)?;
             if request.dry_run {
                 return Ok(());
             }
-            for (mut quota, used) in charged {
-                let used = used.into_iter().map(|(name, quantity)| (name, quantity.to_string().into()));
-                quota.set(&["status", "used"], Value::Object(used.collect()));
+
+            // Only the quotas whose update fails are attempted again, so that none is charged twice.
+            uncharged.clear();
+            for quota in charged {
                 let name = quota.name().to_owned();
-                match self.objects.update(&resource, "status", quota).await {
-                    Ok(_) => {}
-                    Err(status) => {
-                        failed.push(name);
-                        last = Some(status);
-                    }
+                if let Err(status) = self.objects.update(&resource, "status", quota).await {
+                    uncharged.push(name);
+                    last_error = Some(status);
                 }
             }
-            if failed.is_empty() {
+            if uncharged.is_empty() {
                 return Ok(());
             }
-            names = failed;
         }
-        Err(last.unwrap_or_else(|| Status::internal("the quotas could not be charged")))
+        Err(last_error.unwrap_or_else(|| Status::internal("the quotas could not be charged")))
     }
 }
 
@@ -106,10 +104,13 @@ impl Admit for Quotas {
     ) -> Result<(), Status> {
         let attributes = request.attributes;
         let Some(object) = object.filter(|_| !attributes.namespace.is_empty()) else { return Ok(()) };
-        let namespace = attributes.group.is_empty() && attributes.resource == "namespaces";
-        if namespace || attributes.resource == "events" || !request_is_stored(&attributes.group) {
+
+        let is_namespace = attributes.group.is_empty() && attributes.resource == "namespaces";
+        let is_review = matches!(attributes.group.as_str(), "authentication.k8s.io" | "authorization.k8s.io");
+        if is_namespace || is_review || attributes.resource == "events" {
             return Ok(());
         }
+
         let counted = Counted::of(&attributes.group, &attributes.resource);
         if !counted.handles(request, object) {
             return Ok(());
@@ -118,12 +119,7 @@ impl Admit for Quotas {
     }
 }
 
-/// Reviews are not.
-fn request_is_stored(group: &str) -> bool {
-    !matches!(group, "authentication.k8s.io" | "authorization.k8s.io")
-}
-
-/// A write, as quotas see it.
+/// One write whose resource usage is checked against quotas. Its methods do no I/O.
 struct Demand<'a> {
     request: &'a Admission<'a>,
     counted: &'a Counted,
@@ -137,122 +133,153 @@ impl Demand<'_> {
         let Self { request, counted, object, now } = *self;
         let mut usage = counted.usage(object, now);
         usage.retain(|_, amount| !amount.is_zero() && !amount.is_negative());
-        let before = request.old.map(|old| counted.usage(old, now)).unwrap_or_default();
-        if usage.iter().all(|(name, amount)| before.get(name).is_some_and(|before| amount <= before)) {
+        let old_usage = request.old.map(|old| counted.usage(old, now)).unwrap_or_default();
+        if usage.iter().all(|(name, amount)| old_usage.get(name).is_some_and(|old| amount <= old)) {
             return Ok(());
         }
-        let matching = quotas.iter().filter(|quota| counted.matches(quota, object));
-        let covered =
-            BTreeSet::from_iter(matching.flat_map(|quota| amounts(quota, &["status", "hard"]).into_keys()));
-        let attributes = request.attributes;
-        let own = limited
+
+        let covered: BTreeSet<String> = quotas
             .iter()
-            .filter(|item| item.group == attributes.group && item.resource == attributes.resource);
-        let parts = Vec::from_iter(own.flat_map(|item| &item.match_contains));
-        usage.retain(|name, _| !covered.contains(name) && parts.iter().any(|part| name.contains(*part)));
-        if !usage.is_empty() {
-            let names = Vec::from_iter(usage.into_keys()).join(",");
-            return Err(forbid(request, Some(object), format!("insufficient quota to consume: {names}")));
+            .filter(|quota| counted.matches(quota, object))
+            .flat_map(|quota| amounts(quota, &["status", "hard"]).into_keys())
+            .collect();
+        let patterns: Vec<_> = limited
+            .iter()
+            .filter(|item| {
+                item.group == request.attributes.group && item.resource == request.attributes.resource
+            })
+            .flat_map(|item| &item.match_contains)
+            .collect();
+
+        let is_limited = |name: &String| patterns.iter().any(|pattern| name.contains(*pattern));
+        let uncovered: Vec<String> =
+            usage.into_keys().filter(|name| is_limited(name) && !covered.contains(name)).collect();
+        if !uncovered.is_empty() {
+            return Err(self.reject(format!("insufficient quota to consume: {}", uncovered.join(","))));
         }
         self.check_scopes_covered(limited, quotas)
     }
 
+    /// Fails if the object is in a limited scope, such as a priority class, for which no quota applies to it.
     fn check_scopes_covered(&self, limited: &[LimitedResource], quotas: &[Value]) -> Result<(), Status> {
         let applies =
             |scope: &str, selector: Option<&Value>| self.counted.is_in_scope(scope, selector, self.object);
+        let has_quota = |name: &str| {
+            quotas
+                .iter()
+                .flat_map(Counted::scopes)
+                .any(|(scope, selector)| scope == name && applies(scope, selector))
+        };
+
         let mut uncovered = Vec::new();
         for selector in limited.iter().flat_map(|item| &item.match_scopes) {
             let name = selector.str_at(&["scopeName"]);
-            let mut scopes = quotas.iter().flat_map(Counted::scopes);
-            if applies(name, Some(selector))
-                && !scopes.any(|(scope, own)| scope == name && applies(scope, own))
-            {
+            if applies(name, Some(selector)) && !has_quota(name) {
+                let operator = selector.str_at(&["operator"]);
                 let values = Vec::from_iter(selector.items_at(&["values"]).iter().filter_map(Value::as_str));
-                uncovered.push(format!(
-                    "{{{name} {} [{}]}}",
-                    selector.str_at(&["operator"]),
-                    values.join(" ")
-                ));
+                uncovered.push(format!("{{{name} {operator} [{}]}}", values.join(" ")));
             }
         }
+
         if uncovered.is_empty() {
             return Ok(());
         }
         Err(Status::plain(format!("insufficient quota to match these scopes: [{}]", uncovered.join(" "))))
     }
 
-    /// The quotas whose use changes, with what is used then.
-    fn charge(&self, quotas: &[Value]) -> Result<Vec<(Value, Amounts)>, Status> {
-        let refuse = |why: String| Err(forbid(self.request, Some(self.object), why));
-        let mut matching = Vec::new();
-        for quota in quotas {
-            if !self.counted.matches(quota, self.object) {
-                continue;
-            }
-            let (hard, used) = (amounts(quota, &["status", "hard"]), amounts(quota, &["status", "used"]));
-            let restricted = self.counted.matching(hard.keys());
-            if let Err(why) = self.counted.constraints(&restricted, self.object) {
-                return refuse(format!("failed quota: {}: {why}", quota.name()));
-            }
-            if restricted.iter().any(|name| hard.contains_key(name) && !used.contains_key(name)) {
-                let names = restricted.join(",");
-                return refuse(format!("status unknown for quota: {}, resources: {names}", quota.name()));
-            }
-            matching.push((quota, hard, used));
-        }
+    /// Returns the quotas whose usage the write increases, with their new `status.used`. Fails if one is exceeded.
+    fn charge(&self, quotas: &[Value]) -> Result<Vec<Value>, Status> {
+        let matching: Vec<&Value> =
+            quotas.iter().filter(|quota| self.counted.matches(quota, self.object)).collect();
         if matching.is_empty() {
             return Ok(Vec::new());
         }
+        for quota in &matching {
+            self.check_countable(quota)?;
+        }
+
         let usage = self.counted.usage(self.object, self.now);
         let negative: Vec<&str> =
-            usage.iter().filter(|(_, one)| one.is_negative()).map(|(name, _)| name.as_str()).collect();
+            usage.iter().filter(|(_, amount)| amount.is_negative()).map(|(name, _)| name.as_str()).collect();
         if !negative.is_empty() {
-            return refuse(format!("quota usage is negative for resource(s): {}", negative.join(",")));
+            return Err(
+                self.reject(format!("quota usage is negative for resource(s): {}", negative.join(",")))
+            );
         }
-        let before = match (self.request.operation, self.request.old) {
-            (Operation::Update, Some(old)) => Some((old, self.counted.usage(old, self.now))),
-            _ => None,
-        };
+
         let mut charged = Vec::new();
-        for (quota, hard, used) in matching {
-            let mut delta = usage.clone();
-            if let Some((old, before)) = &before
-                && self.counted.matches(quota, old)
-            {
-                for (name, quantity) in &mut delta {
-                    if let Some(before) = before.get(name) {
-                        *quantity = quantity.minus(*before);
-                    }
-                }
+        for quota in matching {
+            let increase = self.increase(quota, &usage);
+            if !increase.is_empty() {
+                charged.push(self.add_usage(quota, &increase)?);
             }
-            delta.retain(|name, quantity| {
-                hard.contains_key(name) && !quantity.is_zero() && !quantity.is_negative()
-            });
-            if delta.is_empty() {
-                continue;
-            }
-            let mut now = used.clone();
-            add(&mut now, &delta);
-            if self.request.attributes.subresource != "status" {
-                let exceeded: Vec<&String> = delta.keys().filter(|name| now[*name] > hard[*name]).collect();
-                if !exceeded.is_empty() {
-                    let shown = |amounts: &Amounts| {
-                        let shown = exceeded.iter().filter_map(|name| {
-                            amounts.get(*name).map(|quantity| format!("{name}={quantity}"))
-                        });
-                        shown.collect::<Vec<_>>().join(",")
-                    };
-                    return refuse(format!(
-                        "exceeded quota: {}, requested: {}, used: {}, limited: {}",
-                        quota.name(),
-                        shown(&delta),
-                        shown(&used),
-                        shown(&hard)
-                    ));
-                }
-            }
-            charged.push((quota.clone(), now));
         }
         Ok(charged)
+    }
+
+    /// Fails if the object omits an amount that the quota limits, or the quota's usage has not been counted yet.
+    fn check_countable(&self, quota: &Value) -> Result<(), Status> {
+        let restricted = self.counted.matching(amounts(quota, &["status", "hard"]).keys());
+        if let Err(reason) = self.counted.constraints(&restricted, self.object) {
+            return Err(self.reject(format!("failed quota: {}: {reason}", quota.name())));
+        }
+
+        let used = amounts(quota, &["status", "used"]);
+        if restricted.iter().any(|name| !used.contains_key(name)) {
+            let names = restricted.join(",");
+            return Err(
+                self.reject(format!("status unknown for quota: {}, resources: {names}", quota.name()))
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns how much more the object uses than its stored version did, for the resources that `quota` limits.
+    fn increase(&self, quota: &Value, usage: &Amounts) -> Amounts {
+        let mut increase = usage.clone();
+        if let (Operation::Update, Some(old)) = (self.request.operation, self.request.old)
+            && self.counted.matches(quota, old)
+        {
+            for (name, old_amount) in self.counted.usage(old, self.now) {
+                increase.entry(name).and_modify(|amount| *amount = amount.minus(old_amount));
+            }
+        }
+
+        let hard = amounts(quota, &["status", "hard"]);
+        increase.retain(|name, amount| hard.contains_key(name) && !amount.is_zero() && !amount.is_negative());
+        increase
+    }
+
+    /// Returns `quota` with `increase` added to its usage. Only a status update may exceed the quota's limits.
+    fn add_usage(&self, quota: &Value, increase: &Amounts) -> Result<Value, Status> {
+        let hard = amounts(quota, &["status", "hard"]);
+        let used = amounts(quota, &["status", "used"]);
+        let mut total = used.clone();
+        add(&mut total, increase);
+
+        let exceeded: Vec<&String> = increase.keys().filter(|name| hard[*name] < total[*name]).collect();
+        if !exceeded.is_empty() && self.request.attributes.subresource != "status" {
+            let list = |amounts: &Amounts| {
+                let pairs =
+                    exceeded.iter().filter_map(|name| Some(format!("{name}={}", amounts.get(*name)?)));
+                pairs.collect::<Vec<_>>().join(",")
+            };
+            return Err(self.reject(format!(
+                "exceeded quota: {}, requested: {}, used: {}, limited: {}",
+                quota.name(),
+                list(increase),
+                list(&used),
+                list(&hard)
+            )));
+        }
+
+        let total = total.into_iter().map(|(name, amount)| (name, amount.to_string().into()));
+        let mut quota = quota.clone();
+        quota.set(&["status", "used"], Value::Object(total.collect()));
+        Ok(quota)
+    }
+
+    fn reject(&self, message: String) -> Status {
+        forbid(self.request, Some(self.object), message)
     }
 }

@@ -1,70 +1,76 @@
-//! Amounts of resources, and what a pod asks for in all.
+//! Arithmetic on resource quantities, including the total requests and limits of a pod.
 
 use std::collections::BTreeMap;
 
 use coffer_types::Value;
 use coffer_types::codec::quantity::Fixed as Quantity;
 
-/// Amounts by the name of the resource.
+/// Quantities by resource name, like Kubernetes' `ResourceList`.
 pub type Amounts = BTreeMap<String, Quantity>;
 
-/// The amounts in a field.
+/// Parses the map of quantities at `path`. Entries that are not valid quantities are skipped.
 pub fn amounts(object: &Value, path: &[&str]) -> Amounts {
     let members = object.at(path).and_then(Value::as_object).into_iter().flatten();
-    let parsed = members.filter_map(|(name, text)| {
-        let quantity = Quantity::parse(text.as_str()?).ok()?;
+    let parsed = members.filter_map(|(name, value)| {
+        let quantity = Quantity::parse(value.as_str()?).ok()?;
         Some((name.clone(), quantity))
     });
     parsed.collect()
 }
 
-/// Adds each amount to that of its name.
+/// Adds each quantity of `more` to the quantity of the same resource in `to`.
 pub fn add(to: &mut Amounts, more: &Amounts) {
     for (name, quantity) in more {
         to.entry(name.clone()).and_modify(|sum| *sum = sum.plus(*quantity)).or_insert(*quantity);
     }
 }
 
-fn at_least(amounts: &mut Amounts, least: &Amounts) {
-    for (name, quantity) in least {
-        let own = amounts.entry(name.clone()).or_insert(*quantity);
-        *own = (*own).max(*quantity);
+/// Raises each quantity in `amounts` to at least the quantity of the same resource in `minimums`.
+fn raise_to(amounts: &mut Amounts, minimums: &Amounts) {
+    for (name, minimum) in minimums {
+        let amount = amounts.entry(name.clone()).or_insert(*minimum);
+        *amount = (*amount).max(*minimum);
     }
 }
 
-/// The containers of a kind.
+/// Returns one list of a pod's containers, such as `containers` or `initContainers`.
 pub fn containers<'a>(pod: &'a Value, field: &str) -> &'a [Value] {
-    pod.at(&["spec", field]).and_then(Value::as_array).unwrap_or_default()
+    pod.items_at(&["spec", field])
 }
 
-/// What all containers of a pod together have as `requests` or `limits`: init containers run one after the other
-/// before the others, those that are restarted beside them.
+/// Returns a pod's effective `requests` or `limits`: the most that its containers need at any one time.
+///
+/// Init containers run one after another before the regular containers start. A sidecar, which is an init container
+/// with `restartPolicy: Always`, keeps running alongside all later containers. Pod-level resources override the sum.
 pub fn of_pod(pod: &Value, field: &str) -> Amounts {
-    let mut all = Amounts::new();
+    let mut total = Amounts::new();
     for container in containers(pod, "containers") {
-        add(&mut all, &amounts(container, &["resources", field]));
+        add(&mut total, &amounts(container, &["resources", field]));
     }
-    let (mut restarted, mut init) = (Amounts::new(), Amounts::new());
+
+    let mut sidecars = Amounts::new();
+    let mut startup_peak = Amounts::new();
     for container in containers(pod, "initContainers") {
-        let own = amounts(container, &["resources", field]);
-        let now = if container.str_at(&["restartPolicy"]) == "Always" {
-            add(&mut all, &own);
-            add(&mut restarted, &own);
-            restarted.clone()
+        let mut needed = amounts(container, &["resources", field]);
+        if container.str_at(&["restartPolicy"]) == "Always" {
+            add(&mut total, &needed);
+            add(&mut sidecars, &needed);
+            raise_to(&mut startup_peak, &sidecars);
         } else {
-            let mut now = own;
-            add(&mut now, &restarted);
-            now
-        };
-        at_least(&mut init, &now);
-    }
-    at_least(&mut all, &init);
-    for (name, quantity) in amounts(pod, &["spec", "resources", field]) {
-        if matches!(name.as_str(), "cpu" | "memory") || name.starts_with("hugepages-") {
-            all.insert(name, quantity);
+            add(&mut needed, &sidecars);
+            raise_to(&mut startup_peak, &needed);
         }
     }
-    all
+    raise_to(&mut total, &startup_peak);
+
+    let pod_level = amounts(pod, &["spec", "resources", field]);
+    total.extend(pod_level.into_iter().filter(|(name, _)| is_pod_level_resource(name)));
+    total
+}
+
+/// Whether a resource can be set for the whole pod, in `spec.resources`.
+pub(super) fn is_pod_level_resource(name: &str) -> bool {
+    matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
 #[cfg(test)]
@@ -72,7 +78,7 @@ mod tests {
     use super::*;
     use coffer_types::codec::json;
 
-    /// As the helpers of k8s.io/component-helpers v0.37.2 count.
+    /// The expected totals follow the helpers of k8s.io/component-helpers v0.37.2.
     #[test]
     fn init_containers_run_before_and_sidecars_beside() {
         let pod = |text: &str| json::decode_untyped(text.as_bytes()).expect("JSON").object;

@@ -1,4 +1,4 @@
-//! What objects count against quotas: admission charges them, the quota controller counts them anew.
+//! Computes how much of a quota an object uses. Admission and the quota controller share this calculation.
 
 pub mod amounts;
 pub mod usage;

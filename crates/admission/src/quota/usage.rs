@@ -1,4 +1,4 @@
-//! What of an object counts against quotas, for each resource.
+//! The rules by which pods, Services, claims and other objects count against a ResourceQuota.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +9,12 @@ use coffer_types::meta::Meta as _;
 use coffer_types::status::qualified;
 use coffer_types::time::Timestamp;
 
-use super::amounts::{Amounts, add, amounts, containers, of_pod};
+use super::amounts::{Amounts, add, amounts, containers, is_pod_level_resource, of_pod};
 
-/// What containers must ask for when a quota limits it.
-const DEMANDED: [&str; 6] =
+/// The resources that every container must specify once a quota limits them.
+const MANDATORY_RESOURCES: [&str; 6] =
     ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
-const OF_PODS: [&str; 11] = [
+const POD_RESOURCES: [&str; 11] = [
     "count/pods",
     "cpu",
     "memory",
@@ -27,27 +27,28 @@ const OF_PODS: [&str; 11] = [
     "limits.ephemeral-storage",
     "pods",
 ];
-const OF_SERVICES: [&str; 4] = ["count/services", "services", "services.loadbalancers", "services.nodeports"];
-const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
-const CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
-const DEVICE_CLASSES: &str = "requests.deviceclass.resource.kubernetes.io/";
-/// Resources that are counted under their bare names, too.
-const BARE: [&str; 4] = ["configmaps", "resourcequotas", "replicationcontrollers", "secrets"];
+const SERVICE_RESOURCES: [&str; 4] =
+    ["count/services", "services", "services.loadbalancers", "services.nodeports"];
+const CLAIM_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
+const STORAGE_CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
+const DEVICE_CLASS_PREFIX: &str = "requests.deviceclass.resource.kubernetes.io/";
+/// Core resources that a quota may also name without the `count/` prefix.
+const LEGACY_COUNTS: [&str; 4] = ["configmaps", "resourcequotas", "replicationcontrollers", "secrets"];
 
-/// How a resource is counted.
+/// How the objects of one API resource count against a quota. Upstream calls this an evaluator.
 pub enum Counted {
-    /// Pods and their compute resources.
+    /// Pods count by their number and their compute resources.
     Pods,
-    /// Services and their ports.
+    /// Services count by their number, their load balancers and their node ports.
     Services,
-    /// PersistentVolumeClaims and their storage.
+    /// PersistentVolumeClaims count by their number and their storage.
     Claims,
-    /// By the number of objects, under these names.
+    /// Other objects count only by their number, under these names of a quota's `spec.hard`.
     Objects(Vec<String>),
 }
 
 impl Counted {
-    /// How quota counts this resource.
+    /// Returns the way of counting for an API resource.
     pub fn of(group: &str, resource: &str) -> Self {
         match (group, resource) {
             ("", "pods") => Self::Pods,
@@ -55,7 +56,7 @@ impl Counted {
             ("", "persistentvolumeclaims") => Self::Claims,
             _ => {
                 let mut names = vec![format!("count/{}", qualified(group, resource))];
-                if group.is_empty() && BARE.contains(&resource) {
+                if group.is_empty() && LEGACY_COUNTS.contains(&resource) {
                     names.push(resource.to_owned());
                 }
                 Self::Objects(names)
@@ -63,114 +64,96 @@ impl Counted {
         }
     }
 
-    /// Whether the write can change what is used.
+    /// Whether a request can change the object's usage, or move the object into another quota's scope.
     pub fn handles(&self, request: &Admission<'_>, object: &Value) -> bool {
-        let (subresource, operation) = (request.attributes.subresource.as_str(), request.operation);
-        let creates = operation == Operation::Create;
-        let updates = operation == Operation::Update;
-        match (self, subresource) {
-            (Self::Pods, "") => {
-                creates
-                    || updates && request.old.is_some_and(|old| is_terminating(old) != is_terminating(object))
+        use Operation::{Create, Update};
+
+        match (self, request.attributes.subresource.as_str(), request.operation) {
+            (_, "", Create)
+            | (Self::Services | Self::Claims, "", Update)
+            | (Self::Pods, "resize", Update) => true,
+            (Self::Pods, "", Update) => {
+                request.old.is_some_and(|old| has_deadline(old) != has_deadline(object))
             }
-            (Self::Pods, "resize") => updates,
-            (Self::Services | Self::Claims, "") => creates || updates,
-            (Self::Claims, "status") => {
+            (Self::Claims, "status", Update) => {
                 let allocated = |claim: &Value| amounts(claim, &["status", "allocatedResources"]);
-                updates && request.old.is_some_and(|old| allocated(old) != allocated(object))
+                request.old.is_some_and(|old| allocated(old) != allocated(object))
             }
-            (Self::Objects(_), "") => creates,
             _ => false,
         }
     }
 
-    /// Those of the names that stand for something of this resource.
+    /// Filters the resource names of a quota down to those that these objects can use.
     pub fn matching<'n>(&self, names: impl Iterator<Item = &'n String>) -> Vec<String> {
-        let matches = |name: &&String| match self {
-            Self::Pods => {
-                let extended =
-                    name.strip_prefix("requests.").is_some_and(|rest| !is_native(name) && !rest.is_empty());
-                OF_PODS.contains(&name.as_str())
-                    || name.starts_with("hugepages-")
-                    || name.starts_with("requests.hugepages-")
-                    || extended
-                    || name.starts_with(DEVICE_CLASSES)
-            }
-            Self::Services => OF_SERVICES.contains(&name.as_str()),
-            Self::Claims => {
-                let of_class = |one: &&str| name.ends_with(&format!("{CLASS_SUFFIX}{one}"));
-                *name == "count/persistentvolumeclaims"
-                    || OF_CLAIMS.contains(&name.as_str())
-                    || OF_CLAIMS.iter().any(of_class)
-            }
-            Self::Objects(own) => own.contains(*name),
+        let applies = |name: &&String| match self {
+            Self::Pods => is_pod_resource(name),
+            Self::Services => SERVICE_RESOURCES.contains(&name.as_str()),
+            Self::Claims => is_claim_resource(name),
+            Self::Objects(counts) => counts.contains(*name),
         };
-        names.filter(matches).cloned().collect()
+        names.filter(applies).cloned().collect()
     }
 
-    /// Whether a quota is about the object.
+    /// Whether a quota applies to the object: it limits one of the object's resources, and its scopes match.
     pub fn matches(&self, quota: &Value, object: &Value) -> bool {
         let hard = amounts(quota, &["status", "hard"]);
         !self.matching(hard.keys()).is_empty() && self.is_in_scopes(quota, object)
     }
 
-    /// Whether all scopes of a quota are about the object.
+    /// Whether the object is in every scope of a quota. That is true for a quota without scopes.
     pub fn is_in_scopes(&self, quota: &Value, object: &Value) -> bool {
         Self::scopes(quota).all(|(scope, selector)| self.is_in_scope(scope, selector, object))
     }
 
-    /// Returns the scopes of a quota, each with its selector requirement.
+    /// Returns the names of a quota's scopes. Those from its `scopeSelector` come with their requirement.
     pub(crate) fn scopes(quota: &Value) -> impl Iterator<Item = (&str, Option<&Value>)> {
-        let list = |path: &[&str]| quota.at(path).and_then(Value::as_array).unwrap_or_default();
-        let scopes = list(&["spec", "scopes"]).iter().map(|scope| (scope.as_str().unwrap_or_default(), None));
-        let selectors = list(&["spec", "scopeSelector", "matchExpressions"]).iter();
-        let selectors = selectors.map(|one| (one.str_at(&["scopeName"]), Some(one)));
-        scopes.chain(selectors)
+        let plain = quota
+            .items_at(&["spec", "scopes"])
+            .iter()
+            .map(|scope| (scope.as_str().unwrap_or_default(), None));
+        let selectors = quota.items_at(&["spec", "scopeSelector", "matchExpressions"]).iter();
+        plain.chain(selectors.map(|selector| (selector.str_at(&["scopeName"]), Some(selector))))
     }
 
     pub(crate) fn is_in_scope(&self, scope: &str, selector: Option<&Value>, object: &Value) -> bool {
-        let exists = selector.is_none_or(|one| one.str_at(&["operator"]) == "Exists");
         match (self, scope) {
-            (Self::Pods, "Terminating") => is_terminating(object),
-            (Self::Pods, "NotTerminating") => !is_terminating(object),
+            (Self::Pods, "Terminating") => has_deadline(object),
+            (Self::Pods, "NotTerminating") => !has_deadline(object),
             (Self::Pods, "BestEffort") => is_best_effort(object),
             (Self::Pods, "NotBestEffort") => !is_best_effort(object),
             (Self::Pods, "PriorityClass") => {
                 let class =
                     Some(object.str_at(&["spec", "priorityClassName"])).filter(|name| !name.is_empty());
-                if exists { class.is_some() } else { selects(selector, class) }
+                selects_class(selector, class)
             }
-            (Self::Pods, "CrossNamespacePodAffinity") => crosses_namespaces(object),
+            (Self::Pods, "CrossNamespacePodAffinity") => has_cross_namespace_affinity(object),
             (Self::Claims, "VolumeAttributesClass") => {
-                let classes = attributes_classes(object);
-                match (exists, classes.is_empty()) {
-                    (true, none) => !none,
-                    (false, true) => selects(selector, None),
-                    (false, false) => classes.into_iter().any(|class| selects(selector, Some(class))),
+                let classes = volume_attributes_classes(object);
+                if classes.is_empty() {
+                    return selects_class(selector, None);
                 }
+                classes.into_iter().any(|class| selects_class(selector, Some(class)))
             }
             _ => false,
         }
     }
 
-    /// What must be said of the object when those names are limited.
+    /// Checks that a pod specifies the CPU and memory amounts among `restricted`, the resources that a quota limits.
+    ///
+    /// # Errors
+    /// Returns upstream's message, which lists each missing resource with the containers that omit it.
     pub fn constraints(&self, restricted: &[String], object: &Value) -> Result<(), String> {
-        if !matches!(self, Self::Pods) {
+        if !matches!(self, Self::Pods) || has_pod_level_resources(object) {
             return Ok(());
         }
-        let of_whole_pod = ["requests", "limits"].into_iter().any(|field| {
-            let own = object.at(&["spec", "resources", field]).and_then(Value::as_object);
-            own.is_some_and(|own| own.keys().any(|name| is_of_whole_pod(name)))
-        });
-        if of_whole_pod {
-            return Ok(());
-        }
+
         let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for container in containers(object, "containers").iter().chain(containers(object, "initContainers")) {
-            let of = |field: &str| amounts(container, &["resources", field]);
-            let own = computed(&of("requests"), &of("limits"));
+        for container in regular_and_init_containers(object) {
+            let requests = amounts(container, &["resources", "requests"]);
+            let limits = amounts(container, &["resources", "limits"]);
+            let specified = compute_usage(&requests, &limits);
             for name in restricted {
-                if DEMANDED.contains(&name.as_str()) && !own.contains_key(name) {
+                if MANDATORY_RESOURCES.contains(&name.as_str()) && !specified.contains_key(name) {
                     missing.entry(name).or_default().insert(container.str_at(&["name"]));
                 }
             }
@@ -178,81 +161,108 @@ impl Counted {
         if missing.is_empty() {
             return Ok(());
         }
-        let texts = missing.into_iter().map(|(name, containers)| {
-            format!("{name} for: {}", containers.into_iter().collect::<Vec<_>>().join(","))
-        });
-        Err(format!("must specify {}", texts.collect::<Vec<_>>().join("; ")))
+
+        let details = missing
+            .into_iter()
+            .map(|(name, containers)| format!("{name} for: {}", Vec::from_iter(containers).join(",")));
+        Err(format!("must specify {}", Vec::from_iter(details).join("; ")))
     }
 
-    /// What the object uses.
+    /// Returns the amounts that the object uses, by quota resource name.
+    ///
+    /// `now` decides whether a deleted pod still counts.
     pub fn usage(&self, object: &Value, now: Timestamp) -> Amounts {
-        let one = Quantity::of(1);
         match self {
-            Self::Objects(names) => names.iter().map(|name| (name.clone(), one)).collect(),
-            Self::Pods => of_one_pod(object, now),
-            Self::Services => of_service(object),
-            Self::Claims => of_claim(object),
+            Self::Objects(names) => names.iter().map(|name| (name.clone(), Quantity::of(1))).collect(),
+            Self::Pods => pod_usage(object, now),
+            Self::Services => service_usage(object),
+            Self::Claims => claim_usage(object),
         }
     }
 }
 
-fn is_of_whole_pod(name: &str) -> bool {
-    matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
+fn is_pod_resource(name: &str) -> bool {
+    POD_RESOURCES.contains(&name)
+        || name.starts_with("hugepages-")
+        || name.starts_with("requests.hugepages-")
+        || name.starts_with(DEVICE_CLASS_PREFIX)
+        || (name.starts_with("requests.") && is_extended_resource(name))
 }
 
-fn is_native(name: &str) -> bool {
-    !name.contains('/') || name.contains("kubernetes.io/")
+fn is_claim_resource(name: &str) -> bool {
+    let is_per_class = |resource: &&str| name.ends_with(&format!("{STORAGE_CLASS_SUFFIX}{resource}"));
+    name == "count/persistentvolumeclaims"
+        || CLAIM_RESOURCES.contains(&name)
+        || CLAIM_RESOURCES.iter().any(is_per_class)
 }
 
-fn is_terminating(pod: &Value) -> bool {
-    pod.at(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64).is_some_and(|seconds| 0 <= seconds)
+/// Whether a resource is named in a domain outside of Kubernetes, as `example.com/gpu` is.
+fn is_extended_resource(name: &str) -> bool {
+    name.contains('/') && !name.contains("kubernetes.io/")
 }
 
-fn is_best_effort(pod: &Value) -> bool {
-    match pod.str_at(&["status", "qosClass"]) {
-        "" => {
-            let mut all = containers(pod, "containers").iter().chain(containers(pod, "initContainers"));
-            let says = |container: &Value, field: &str| {
-                let own = amounts(container, &["resources", field]);
-                own.iter().any(|(name, one)| matches!(name.as_str(), "cpu" | "memory") && !one.is_zero())
-            };
-            !all.any(|container| says(container, "requests") || says(container, "limits"))
-        }
-        class => class == "BestEffort",
-    }
-}
-
-fn crosses_namespaces(pod: &Value) -> bool {
-    ["podAffinity", "podAntiAffinity"].into_iter().any(|field| {
-        let list = |name: &str| {
-            pod.at(&["spec", "affinity", field, name]).and_then(Value::as_array).unwrap_or_default()
-        };
-        let required = list("requiredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = list("preferredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = preferred.filter_map(|one| one.get("podAffinityTerm"));
-        required.chain(preferred).any(|term| {
-            let named = term.get("namespaces").and_then(Value::as_array);
-            named.is_some_and(|names| !names.is_empty())
-                || term.get("namespaceSelector").is_some_and(|selector| !selector.is_null())
-        })
+fn has_pod_level_resources(pod: &Value) -> bool {
+    ["requests", "limits"].into_iter().any(|field| {
+        let resources = pod.at(&["spec", "resources", field]).and_then(Value::as_object);
+        resources.is_some_and(|resources| resources.keys().any(|name| is_pod_level_resource(name)))
     })
 }
 
-/// Whether a selector of a scope selects that class.
-fn selects(selector: Option<&Value>, class: Option<&str>) -> bool {
-    let Some(selector) = selector else { return false };
-    let values = selector.get("values").and_then(Value::as_array).unwrap_or_default();
-    let listed = class.is_some_and(|class| values.iter().any(|value| value.as_str() == Some(class)));
+fn regular_and_init_containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    containers(pod, "containers").iter().chain(containers(pod, "initContainers"))
+}
+
+/// Whether a pod has an active deadline, which puts it into the scope `Terminating`.
+fn has_deadline(pod: &Value) -> bool {
+    pod.at(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64).is_some_and(|seconds| 0 <= seconds)
+}
+
+/// Whether a pod's QoS class is `BestEffort`. If its status has no class yet, the containers decide.
+fn is_best_effort(pod: &Value) -> bool {
+    let class = pod.str_at(&["status", "qosClass"]);
+    if !class.is_empty() {
+        return class == "BestEffort";
+    }
+
+    let sets_cpu_or_memory = |container: &Value| {
+        let mut all =
+            ["requests", "limits"].into_iter().flat_map(|field| amounts(container, &["resources", field]));
+        all.any(|(name, amount)| matches!(name.as_str(), "cpu" | "memory") && !amount.is_zero())
+    };
+    !regular_and_init_containers(pod).any(sets_cpu_or_memory)
+}
+
+fn has_cross_namespace_affinity(pod: &Value) -> bool {
+    let crosses_namespaces = |term: &Value| {
+        !term.items_at(&["namespaces"]).is_empty() || term.present("namespaceSelector").is_some()
+    };
+
+    ["podAffinity", "podAntiAffinity"].into_iter().any(|field| {
+        let terms = |list: &str| pod.items_at(&["spec", "affinity", field, list]).iter();
+        let required = terms("requiredDuringSchedulingIgnoredDuringExecution");
+        let preferred = terms("preferredDuringSchedulingIgnoredDuringExecution")
+            .filter_map(|weighted| weighted.get("podAffinityTerm"));
+        required.chain(preferred).any(crosses_namespaces)
+    })
+}
+
+/// Whether a scope's requirement matches an object's class name. A scope without a requirement means `Exists`.
+fn selects_class(selector: Option<&Value>, class: Option<&str>) -> bool {
+    let Some(selector) = selector else { return class.is_some() };
+
+    let values = selector.items_at(&["values"]);
+    let is_listed = class.is_some_and(|class| values.iter().any(|value| value.as_str() == Some(class)));
     match selector.str_at(&["operator"]) {
-        "In" => listed,
-        "NotIn" => !listed,
+        "In" => is_listed,
+        "NotIn" => !is_listed,
         "Exists" => class.is_some(),
         "DoesNotExist" => class.is_none(),
         _ => false,
     }
 }
 
-fn attributes_classes(claim: &Value) -> BTreeSet<&str> {
+/// Returns the VolumeAttributesClasses that a claim requests, has, or is being changed to.
+fn volume_attributes_classes(claim: &Value) -> BTreeSet<&str> {
     let paths: [&[&str]; 3] = [
         &["spec", "volumeAttributesClassName"],
         &["status", "currentVolumeAttributesClassName"],
@@ -261,86 +271,100 @@ fn attributes_classes(claim: &Value) -> BTreeSet<&str> {
     paths.into_iter().map(|path| claim.str_at(path)).filter(|name| !name.is_empty()).collect()
 }
 
-/// The names under which quotas know what containers ask for.
-fn computed(requests: &Amounts, limits: &Amounts) -> Amounts {
-    let mut all = Amounts::from([("pods".to_owned(), Quantity::of(1))]);
+/// Translates requests and limits into the names that quotas use, such as `requests.cpu` and `limits.memory`.
+fn compute_usage(requests: &Amounts, limits: &Amounts) -> Amounts {
+    let mut usage = Amounts::from([("pods".to_owned(), Quantity::of(1))]);
     for name in ["cpu", "memory", "ephemeral-storage"] {
         if let Some(request) = requests.get(name) {
-            all.insert(name.to_owned(), *request);
-            all.insert(format!("requests.{name}"), *request);
+            usage.insert(name.to_owned(), *request);
+            usage.insert(format!("requests.{name}"), *request);
         }
         if let Some(limit) = limits.get(name) {
-            all.insert(format!("limits.{name}"), *limit);
+            usage.insert(format!("limits.{name}"), *limit);
         }
     }
+
     for (name, request) in requests {
-        if name.starts_with("hugepages-") {
-            all.insert(name.clone(), *request);
+        let is_huge_pages = name.starts_with("hugepages-");
+        let is_device_class = name.starts_with("deviceclass.resource.kubernetes.io/");
+        if is_huge_pages {
+            usage.insert(name.clone(), *request);
         }
-        if name.starts_with("hugepages-")
-            || !is_native(name)
-            || name.starts_with("deviceclass.resource.kubernetes.io/")
-        {
-            all.insert(format!("requests.{name}"), *request);
+        if is_huge_pages || is_device_class || is_extended_resource(name) {
+            usage.insert(format!("requests.{name}"), *request);
         }
     }
-    all
+    usage
 }
 
-fn of_one_pod(pod: &Value, now: Timestamp) -> Amounts {
-    let mut all = Amounts::from([("count/pods".to_owned(), Quantity::of(1))]);
-    let ended = matches!(pod.str_at(&["status", "phase"]), "Failed" | "Succeeded");
-    let grace = pod.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
-    let deleted = pod.deletion_timestamp().and_then(|time| time.parse::<Timestamp>().ok());
-    let gone = deleted.zip(grace).is_some_and(|(time, grace)| time.as_second() + grace < now.as_second());
-    if ended || gone {
-        return all;
+fn pod_usage(pod: &Value, now: Timestamp) -> Amounts {
+    let mut usage = Amounts::from([("count/pods".to_owned(), Quantity::of(1))]);
+    if has_stopped(pod, now) {
+        return usage;
     }
-    let (mut requests, mut limits) = (of_pod(pod, "requests"), of_pod(pod, "limits"));
+
+    let mut requests = of_pod(pod, "requests");
+    let mut limits = of_pod(pod, "limits");
+
+    // The runtime's overhead adds to every request, but only to the limits that the pod sets.
     let overhead = amounts(pod, &["spec", "overhead"]);
     add(&mut requests, &overhead);
     for (name, quantity) in &overhead {
         limits.entry(name.clone()).and_modify(|limit| *limit = limit.plus(*quantity));
     }
-    add(&mut all, &computed(&requests, &limits));
-    all
+
+    add(&mut usage, &compute_usage(&requests, &limits));
+    usage
 }
 
-fn of_service(service: &Value) -> Amounts {
-    let ports = service.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
-    let count = |count: usize| Quantity::of(i64::try_from(count).unwrap_or(i64::MAX));
-    let kind = service.str_at(&["spec", "type"]);
+/// Whether a pod no longer uses compute resources: it has finished, or the grace period of its deletion is over.
+fn has_stopped(pod: &Value, now: Timestamp) -> bool {
+    let has_finished = matches!(pod.str_at(&["status", "phase"]), "Failed" | "Succeeded");
+    let grace = pod.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
+    let deleted = pod.deletion_timestamp().and_then(|time| time.parse::<Timestamp>().ok());
+    let is_overdue =
+        deleted.zip(grace).is_some_and(|(time, grace)| time.as_second() + grace < now.as_second());
+    has_finished || is_overdue
+}
+
+fn service_usage(service: &Value) -> Amounts {
+    let ports = service.items_at(&["spec", "ports"]);
+    let service_type = service.str_at(&["spec", "type"]);
     let allocates = service.at(&["spec", "allocateLoadBalancerNodePorts"]).and_then(Value::as_bool);
-    let own = ports.iter().filter(|port| port.get("nodePort").and_then(Value::as_i64).unwrap_or(0) != 0);
-    let node_ports = match kind {
-        "NodePort" => ports.len(),
-        "LoadBalancer" if allocates == Some(false) => own.count(),
-        "LoadBalancer" => ports.len(),
+    let has_node_port = |port: &&Value| port.get("nodePort").and_then(Value::as_i64).unwrap_or(0) != 0;
+
+    let node_ports = match service_type {
+        "LoadBalancer" if allocates == Some(false) => ports.iter().filter(has_node_port).count(),
+        "LoadBalancer" | "NodePort" => ports.len(),
         _ => 0,
     };
-    let balancers = usize::from(kind == "LoadBalancer");
-    let counts = [1, 1, balancers, node_ports].map(count);
-    OF_SERVICES.into_iter().map(str::to_owned).zip(counts).collect()
+    let load_balancers = usize::from(service_type == "LoadBalancer");
+
+    let quantity = |count: usize| Quantity::of(i64::try_from(count).unwrap_or(i64::MAX));
+    let counts = [1, 1, load_balancers, node_ports].map(quantity);
+    SERVICE_RESOURCES.into_iter().map(str::to_owned).zip(counts).collect()
 }
 
-fn of_claim(claim: &Value) -> Amounts {
-    let names = ["persistentvolumeclaims", "count/persistentvolumeclaims"];
-    let mut all: Amounts = names.into_iter().map(|name| (name.to_owned(), Quantity::of(1))).collect();
-    let annotation = claim.str_at(&["metadata", "annotations", "volume.beta.kubernetes.io/storage-class"]);
-    let class = match annotation {
-        "" => claim.str_at(&["spec", "storageClassName"]),
-        class => class,
-    };
-    let mut sums = vec![("persistentvolumeclaims", Quantity::of(1))];
+fn claim_usage(claim: &Value) -> Amounts {
+    let mut resources = vec![("persistentvolumeclaims", Quantity::of(1))];
     let storage = |path: &[&str]| amounts(claim, path).get("storage").copied();
-    if let Some(wanted) = storage(&["spec", "resources", "requests"]) {
-        let allocated = storage(&["status", "allocatedResources"]).unwrap_or(wanted);
-        let most = wanted.max(allocated).rounded_up();
-        all.insert("requests.storage".to_owned(), most);
-        sums.push(("requests.storage", most));
+    if let Some(requested) = storage(&["spec", "resources", "requests"]) {
+        let allocated = storage(&["status", "allocatedResources"]).unwrap_or(requested);
+        resources.push(("requests.storage", requested.max(allocated).rounded_up()));
     }
-    if !class.is_empty() {
-        all.extend(sums.into_iter().map(|(name, sum)| (format!("{class}{CLASS_SUFFIX}{name}"), sum)));
+
+    let class = match claim.str_at(&["metadata", "annotations", "volume.beta.kubernetes.io/storage-class"]) {
+        "" => claim.str_at(&["spec", "storageClassName"]),
+        annotated => annotated,
+    };
+
+    // Each resource counts for the namespace as a whole, and again for the claim's storage class.
+    let mut usage = Amounts::from([("count/persistentvolumeclaims".to_owned(), Quantity::of(1))]);
+    for (name, amount) in resources {
+        usage.insert(name.to_owned(), amount);
+        if !class.is_empty() {
+            usage.insert(format!("{class}{STORAGE_CLASS_SUFFIX}{name}"), amount);
+        }
     }
-    all
+    usage
 }

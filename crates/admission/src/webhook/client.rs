@@ -1,4 +1,4 @@
-//! One POST to a webhook.
+//! The HTTP client that posts reviews to a webhook, and reports failures in the wording of upstream's Go client.
 
 use std::error::Error;
 use std::fmt;
@@ -27,30 +27,227 @@ use super::pieces::Pieces;
 use super::service::Resolve;
 use super::target::Target;
 
-/// Go's words for a time that is over.
-const OVERDUE: &str = "context deadline exceeded";
-/// The largest answer.
-const ANSWER_LIMIT: usize = 64 * 1024 * 1024;
-/// Idle connections that are kept.
-const IDLE: usize = 4;
+/// Go's message for an expired timeout.
+const DEADLINE_EXCEEDED: &str = "context deadline exceeded";
+/// The maximum size of a response body.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
+const MAX_IDLE_CONNECTIONS: usize = 4;
 
-/// The open connections.
+/// A client of one webhook, with its own connection pool.
+pub struct WebhookClient {
+    target: Target,
+    dialer: Dialer,
+    connections: Mutex<Connections>,
+    users: Option<Arc<Users>>,
+    clock: Arc<dyn Clock>,
+    max_response_bytes: usize,
+    /// The cause that an error names when the webhook sends no response headers in time.
+    pub overdue: &'static str,
+}
+
+/// A connection pool, with the client certificate that its connections present.
+struct Connections {
+    certificate: Option<Vec<u8>>,
+    pool: Pool,
+}
+
+impl WebhookClient {
+    /// Creates a client, which fails if the target's CA bundle is invalid.
+    pub fn new(target: Target, services: Arc<dyn Resolve>, clock: Arc<dyn Clock>) -> Result<Self, String> {
+        let dialer = Dialer { service: target.service.clone(), services, clock: clock.clone() };
+        let pool = Pool::with_tls(&target.bundle, None, dialer.clone())?;
+        Ok(Self {
+            target,
+            dialer,
+            connections: Mutex::new(Connections { certificate: None, pool }),
+            users: None,
+            clock,
+            max_response_bytes: MAX_RESPONSE_BYTES,
+            overdue: DEADLINE_EXCEEDED,
+        })
+    }
+
+    /// Authenticates as the kubeconfig user whose name matches the webhook's host.
+    pub(crate) fn with_users(self, users: Option<Arc<Users>>) -> Self {
+        Self { users, ..self }
+    }
+
+    /// Posts a JSON body and returns the response body. `limit` covers the whole call, including reading the response.
+    pub async fn post(&self, body: Pieces, limit: Duration) -> Result<Bytes, CallError> {
+        let url = self.target.url(limit);
+        let post_error =
+            |cause: &str| CallError { text: format!("Post {}: {cause}", quote(&url)), code: None };
+        let request = Request::post(&url)
+            .header(CONTENT_TYPE, "application/json")
+            .header(ACCEPT, "application/json, */*")
+            .header(USER_AGENT, "kube-apiserver-admission")
+            .body(body)
+            .map_err(|_| post_error("the address is not valid"))?;
+
+        let mut received_headers = false;
+        let exchange = self.exchange(request, &mut received_headers);
+        let outcome = tokio::select! {
+            outcome = exchange => Some(outcome),
+            () = self.clock.sleep(limit) => None,
+        };
+
+        match outcome {
+            Some(Ok(body)) => Ok(body),
+            Some(Err(ExchangeError::NoResponse(cause))) => Err(post_error(&cause)),
+            Some(Err(ExchangeError::Body(text))) => Err(CallError { text, code: None }),
+            Some(Err(ExchangeError::Status(code))) => {
+                Err(CallError { text: status_message(code), code: Some(code) })
+            }
+            None if received_headers => {
+                Err(CallError { text: body_read_error(DEADLINE_EXCEEDED), code: None })
+            }
+            None => Err(post_error(self.overdue)),
+        }
+    }
+
+    /// Sends a request and reads the response. `received_headers` shows how far a call got that has timed out.
+    async fn exchange(
+        &self,
+        mut request: Request<Pieces>,
+        received_headers: &mut bool,
+    ) -> Result<Bytes, ExchangeError> {
+        let pool = self.authenticate(&mut request).await.map_err(ExchangeError::NoResponse)?;
+        let response = pool.client.request(request).await;
+
+        // After a failure, the next call opens a new connection, which may reach a healthier endpoint.
+        if response.as_ref().map_or(true, |response| response.status().is_server_error()) {
+            pool.lifetime.end();
+        }
+        let response = response.map_err(|error| ExchangeError::NoResponse(cause(&error)))?;
+        *received_headers = true;
+
+        let code = response.status().as_u16();
+        if !response.status().is_success() {
+            return Err(ExchangeError::Status(code));
+        }
+        let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let content_type = content_type.unwrap_or_default().to_owned();
+
+        let body = match Limited::new(response.into_body(), self.max_response_bytes).collect().await {
+            Ok(collected) => collected.to_bytes(),
+            Err(error) if error.is::<http_body_util::LengthLimitError>() => {
+                let message = format!("the response is larger than {} bytes", self.max_response_bytes);
+                return Err(ExchangeError::Body(message));
+            }
+            Err(_) => return Err(ExchangeError::Body(body_read_error("unexpected EOF"))),
+        };
+        if body.is_empty() {
+            let message =
+                format!("0-length response with status code: {code} and content type: {content_type}");
+            return Err(ExchangeError::Body(message));
+        }
+        Ok(body)
+    }
+
+    /// Adds credentials to a request, and returns the pool whose connections present the current client certificate.
+    async fn authenticate(&self, request: &mut Request<Pieces>) -> Result<Pool, String> {
+        let Some(users) = &self.users else {
+            return Ok(self.connections.lock().pool.current(self.clock.monotonic()));
+        };
+
+        let port = if request.uri().port().is_some() { "" } else { ":443" };
+        let login = users.credentials(&format!("{}{port}", self.target.authority), &*self.clock).await?;
+        request.headers_mut().extend(login.headers);
+
+        let identity =
+            login.identity.as_ref().map(|(certificate, key)| (certificate.as_slice(), key.expose()));
+        let certificate = identity.map(|(certificate, _)| certificate);
+        let mut connections = self.connections.lock();
+        if connections.certificate.as_deref() != certificate {
+            let pool = Pool::with_tls(&self.target.bundle, identity, self.dialer.clone())?;
+            *connections = Connections { certificate: certificate.map(Vec::from), pool };
+        }
+        Ok(connections.pool.current(self.clock.monotonic()))
+    }
+}
+
+/// The reason why a call to a webhook returned no usable response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CallError {
+    /// The message, in upstream's wording. It contains nothing of the request body or the response body.
+    pub text: String,
+    /// The HTTP status code, if the call failed because it was not a success.
+    pub code: Option<u16>,
+}
+
+enum ExchangeError {
+    /// The credentials, the connection or the request failed, for this cause.
+    NoResponse(String),
+    /// The response has a status code outside of 2xx.
+    Status(u16),
+    /// The response body is empty, too large or cut off.
+    Body(String),
+}
+
+fn body_read_error(cause: &str) -> String {
+    format!("unexpected error when reading response body. Please retry. Original error: {cause}")
+}
+
+/// Returns the generic message of upstream's client for a status code. Unlike upstream, it never quotes the response.
+fn status_message(code: u16) -> String {
+    let message = match code {
+        400 => "the server rejected our request for an unknown reason",
+        401 => "the server has asked for the client to provide credentials",
+        403 => "unknown",
+        404 => "the server could not find the requested resource",
+        405 => "the server does not allow this method on the requested resource",
+        406 => "the server was unable to respond with a content type that the client supports",
+        409 => "the server reported a conflict",
+        422 => "the server rejected our request due to an error in our request",
+        429 => "the server has received too many requests and has asked us to try again later",
+        503 => "the server is currently unable to handle the request",
+        504 => {
+            "the server was unable to return a response in the time allotted, but may still be processing the request"
+        }
+        500.. => "an error on the server (\"unknown\") has prevented the request from succeeding",
+        _ => {
+            return format!(
+                "the server responded with the status code {code} but did not return more information"
+            );
+        }
+    };
+    message.to_owned()
+}
+
+/// The connections to one webhook, which are replaced together when their lifetime ends. Clones share them.
 #[derive(Clone)]
 struct Pool {
-    client: Client<HttpsConnector<Dial>, Pieces>,
-    connector: HttpsConnector<Dial>,
+    client: Client<HttpsConnector<Dialer>, Pieces>,
+    connector: HttpsConnector<Dialer>,
     lifetime: Lifetime,
 }
 
 impl Pool {
-    fn new(connector: HttpsConnector<Dial>, now: Duration) -> Self {
-        let client =
-            Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE).build(connector.clone());
+    fn new(connector: HttpsConnector<Dialer>, now: Duration) -> Self {
+        let client = Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
+            .build(connector.clone());
         Self { client, connector, lifetime: Lifetime::starting(now) }
     }
 
-    /// The connections for a request at the monotonic time `now`.
-    fn at(&mut self, now: Duration) -> Self {
+    /// Creates a pool that trusts the CAs in `bundle` and presents `identity`, a client certificate with its key.
+    fn with_tls(bundle: &[u8], identity: Option<(&[u8], &[u8])>, dialer: Dialer) -> Result<Self, String> {
+        const INVALID_BUNDLE: &str = "unable to load root certificates: unable to parse bytes as PEM block";
+        let trust = Trust::new((!bundle.is_empty()).then_some(bundle)).map_err(|_| INVALID_BUNDLE)?;
+        let tls = client_config(trust, identity).map_err(|error| error.to_string())?;
+
+        let now = dialer.clock.monotonic();
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_http1()
+            .wrap_connector(dialer);
+        Ok(Self::new(connector, now))
+    }
+
+    /// Returns a handle to the pool, after replacing its connections if their lifetime is over.
+    /// `now` is the monotonic time.
+    fn current(&mut self, now: Duration) -> Self {
         if self.lifetime.is_over(now) {
             *self = Self::new(self.connector.clone(), now);
         }
@@ -58,169 +255,16 @@ impl Pool {
     }
 }
 
-/// A client of one webhook, with connections of its own.
-pub struct WebhookClient {
-    target: Target,
-    dial: Dial,
-    /// The client certificate, and the connections that present it.
-    pool: Mutex<(Option<Vec<u8>>, Pool)>,
-    users: Option<Arc<Users>>,
-    clock: Arc<dyn Clock>,
-    answer_limit: usize,
-    /// What is said of a webhook that does not answer in time.
-    pub overdue: &'static str,
-}
-
-impl WebhookClient {
-    /// Creates a client; fails if the CA bundle is invalid.
-    pub fn new(target: Target, services: Arc<dyn Resolve>, clock: Arc<dyn Clock>) -> Result<Self, String> {
-        let dial = Dial { service: target.service.clone(), services, clock: clock.clone() };
-        let pool = Mutex::new((None, pool(&target.bundle, None, dial.clone())?));
-        Ok(Self { target, dial, pool, users: None, clock, answer_limit: ANSWER_LIMIT, overdue: OVERDUE })
-    }
-
-    /// Authenticates as the user whose name matches the webhook's host.
-    pub(crate) fn with_users(self, users: Option<Arc<Users>>) -> Self {
-        Self { users, ..self }
-    }
-
-    /// Adds credentials to a request and returns the connections to send it on.
-    async fn authenticate(&self, request: &mut Request<Pieces>) -> Result<Pool, String> {
-        let Some(users) = &self.users else { return Ok(self.pool.lock().1.at(self.clock.monotonic())) };
-        let port = if request.uri().port().is_some() { "" } else { ":443" };
-        let login = users.credentials(&format!("{}{port}", self.target.authority), &*self.clock).await?;
-        request.headers_mut().extend(login.headers);
-        let identity =
-            login.identity.as_ref().map(|(certificate, key)| (certificate.as_slice(), key.expose()));
-        let certificate = identity.map(|(certificate, _)| certificate);
-        let mut current = self.pool.lock();
-        if current.0.as_deref() != certificate {
-            *current = (certificate.map(Vec::from), pool(&self.target.bundle, identity, self.dial.clone())?);
-        }
-        Ok(current.1.at(self.clock.monotonic()))
-    }
-
-    /// Sends JSON and gives the JSON that is answered. `limit` is for all of it, the answer included.
-    pub async fn post(&self, body: Pieces, limit: Duration) -> Result<Bytes, CallError> {
-        let url = self.target.url(limit);
-        let failed = |why: String| CallError { text: format!("Post {}: {why}", quote(&url)), code: None };
-        let request = Request::post(&url)
-            .header(CONTENT_TYPE, "application/json")
-            .header(ACCEPT, "application/json, */*")
-            .header(USER_AGENT, "kube-apiserver-admission")
-            .body(body)
-            .map_err(|_| failed("the address is not valid".to_owned()))?;
-        let mut answered = false;
-        let exchange = self.exchange(request, &mut answered);
-        let outcome = tokio::select! {
-            outcome = exchange => Some(outcome),
-            () = self.clock.sleep(limit) => None,
-        };
-        match outcome {
-            Some(Ok(body)) => Ok(body),
-            Some(Err(Failure::Call(why))) => Err(failed(why)),
-            Some(Err(Failure::Answer(text))) => Err(CallError { text, code: None }),
-            Some(Err(Failure::Refused(code))) => Err(CallError { text: refused(code), code: Some(code) }),
-            None if answered => Err(CallError { text: unreadable(OVERDUE), code: None }),
-            None => Err(failed(self.overdue.to_owned())),
-        }
-    }
-
-    async fn exchange(&self, mut request: Request<Pieces>, answered: &mut bool) -> Result<Bytes, Failure> {
-        let pool = self.authenticate(&mut request).await.map_err(Failure::Call)?;
-        let response = pool.client.request(request).await;
-        if response.as_ref().map_or(true, |response| response.status().is_server_error()) {
-            pool.lifetime.end();
-        }
-        let response = response.map_err(|error| Failure::Call(cause(&error)))?;
-        *answered = true;
-        let code = response.status().as_u16();
-        if !(200..300).contains(&code) {
-            return Err(Failure::Refused(code));
-        }
-        let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-        let kind = kind.unwrap_or_default().to_owned();
-        let body = Limited::new(response.into_body(), self.answer_limit).collect().await;
-        let body = body.map(http_body_util::Collected::to_bytes).map_err(|error| {
-            Failure::Answer(if error.is::<http_body_util::LengthLimitError>() {
-                format!("the response is larger than {} bytes", self.answer_limit)
-            } else {
-                unreadable("unexpected EOF")
-            })
-        })?;
-        if body.is_empty() {
-            let text = format!("0-length response with status code: {code} and content type: {kind}");
-            return Err(Failure::Answer(text));
-        }
-        Ok(body)
-    }
-}
-
-/// Why a call gave no answer that can be used.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CallError {
-    /// In upstream's words, without anything of what was sent or answered.
-    pub text: String,
-    /// The status code, when that is why.
-    pub code: Option<u16>,
-}
-
-fn unreadable(why: &str) -> String {
-    format!("unexpected error when reading response body. Please retry. Original error: {why}")
-}
-
-enum Failure {
-    /// There was no answer.
-    Call(String),
-    /// The answer cannot be used.
-    Answer(String),
-    /// The answer has this code.
-    Refused(u16),
-}
-
-/// What upstream's client makes of a status code when nothing else is known. It quotes the answer; here
-/// an answer is never shown.
-fn refused(code: u16) -> String {
-    match code {
-        400 => "the server rejected our request for an unknown reason".to_owned(),
-        401 => "the server has asked for the client to provide credentials".to_owned(),
-        403 => "unknown".to_owned(),
-        404 => "the server could not find the requested resource".to_owned(),
-        405 => "the server does not allow this method on the requested resource".to_owned(),
-        406 => "the server was unable to respond with a content type that the client supports".to_owned(),
-        409 => "the server reported a conflict".to_owned(),
-        422 => "the server rejected our request due to an error in our request".to_owned(),
-        429 => "the server has received too many requests and has asked us to try again later".to_owned(),
-        503 => "the server is currently unable to handle the request".to_owned(),
-        504 => "the server was unable to return a response in the time allotted, but may still be processing the \
-                request"
-            .to_owned(),
-        code if 500 <= code => {
-            "an error on the server (\"unknown\") has prevented the request from succeeding".to_owned()
-        }
-        code => format!("the server responded with the status code {code} but did not return more information"),
-    }
-}
-
-fn pool(bundle: &[u8], identity: Option<(&[u8], &[u8])>, dial: Dial) -> Result<Pool, String> {
-    const UNREADABLE: &str = "unable to load root certificates: unable to parse bytes as PEM block";
-    let trust = Trust::new((!bundle.is_empty()).then_some(bundle)).map_err(|_| UNREADABLE)?;
-    let tls = client_config(trust, identity).map_err(|error| error.to_string())?;
-    let now = dial.clock.monotonic();
-    let connector =
-        HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(dial);
-    Ok(Pool::new(connector, now))
-}
-
-/// Opens connections: to where the address says, or to an endpoint of the service.
+/// Opens TCP connections, either to an endpoint of the webhook's Service or to the host in its URL.
 #[derive(Clone)]
-struct Dial {
+struct Dialer {
+    /// The namespace, name and port of the Service, if the webhook is configured with one.
     service: Option<(String, String, u16)>,
     services: Arc<dyn Resolve>,
     clock: Arc<dyn Clock>,
 }
 
-/// Why no connection was opened, in Go's words.
+/// The reason why no connection was opened, in Go's wording.
 #[derive(Debug)]
 struct DialError(String);
 
@@ -232,7 +276,7 @@ impl fmt::Display for DialError {
 
 impl Error for DialError {}
 
-impl tower::Service<Uri> for Dial {
+impl tower::Service<Uri> for Dialer {
     type Response = TokioIo<TcpStream>;
     type Error = DialError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, DialError>> + Send>>;
@@ -242,12 +286,12 @@ impl tower::Service<Uri> for Dial {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let dial = self.clone();
-        Box::pin(async move { dial.open(&uri).await.map(TokioIo::new).map_err(DialError) })
+        let dialer = self.clone();
+        Box::pin(async move { dialer.open(&uri).await.map(TokioIo::new).map_err(DialError) })
     }
 }
 
-impl Dial {
+impl Dialer {
     async fn open(&self, uri: &Uri) -> Result<TcpStream, String> {
         let (host, port) = match &self.service {
             Some((namespace, name, port)) => self.services.endpoint(namespace, name, *port).await?,
@@ -257,26 +301,29 @@ impl Dial {
                 (host.to_owned(), uri.port_u16().unwrap_or(default))
             }
         };
+
         let addresses = tokio::net::lookup_host((host.as_str(), port)).await;
         let addresses = addresses.map(Vec::from_iter).unwrap_or_default();
         let last = addresses.last().ok_or_else(|| format!("dial tcp: lookup {host}: no such host"))?;
+
         let stream = coffer_http::dial::connect(&addresses, &*self.clock).await;
-        stream.map_err(|error| format!("dial tcp {last}: connect: {}", in_go(&error)))
+        stream.map_err(|error| format!("dial tcp {last}: connect: {}", connect_cause(&error)))
     }
 }
 
-fn in_go(error: &io::Error) -> String {
+/// Returns Go's wording for the error of a failed `connect`.
+fn connect_cause(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-        io::ErrorKind::ConnectionReset => "connection reset by peer".to_owned(),
-        io::ErrorKind::HostUnreachable => "no route to host".to_owned(),
-        io::ErrorKind::NetworkUnreachable => "network is unreachable".to_owned(),
-        io::ErrorKind::TimedOut => "connection timed out".to_owned(),
-        _ => "connection failed".to_owned(),
+        io::ErrorKind::ConnectionRefused => "connection refused",
+        io::ErrorKind::ConnectionReset => "connection reset by peer",
+        io::ErrorKind::HostUnreachable => "no route to host",
+        io::ErrorKind::NetworkUnreachable => "network is unreachable",
+        io::ErrorKind::TimedOut => "connection timed out",
+        _ => "connection failed",
     }
 }
 
-/// The cause of a failed call: ours, or what TLS says, or that the connection broke.
+/// Describes a failed request by the dial or TLS error in its chain of sources. Any other failure is Go's `EOF`.
 fn cause(error: &(dyn Error + 'static)) -> String {
     known_cause(error).unwrap_or_else(|| "EOF".to_owned())
 }
@@ -288,7 +335,8 @@ fn known_cause(error: &(dyn Error + 'static)) -> Option<String> {
     if let Some(tls) = error.downcast_ref::<rustls::Error>() {
         return Some(tls_cause(tls));
     }
-    // What an error of the system wraps is not its source.
+
+    // `io::Error::source` skips the error that it wraps, so that one is inspected separately.
     let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     if let Some(inner) = wrapped
         && let Some(found) = known_cause(inner)
@@ -327,6 +375,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
+    /// A resolver that finds only the Service `ns/hook`, at this port on loopback.
     struct At(u16);
 
     #[async_trait]
@@ -347,7 +396,7 @@ mod tests {
         WebhookClient::new(target, Arc::new(At(port)), Arc::new(SystemClock::new())).expect("a client")
     }
 
-    /// Serves one connection with `answer`, and tells what came.
+    /// Responds to one connection with `answer`. Returns the port, and a task that yields the request.
     async fn serve(answer: &'static [u8]) -> (u16, tokio::task::JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
@@ -379,11 +428,12 @@ mod tests {
             coffer_types::Value::from([("namespace", "ns"), ("name", "hook"), ("path", "/c")]),
         )]);
         let mut hook = Target::of(&service).expect("a target");
-        // Without TLS, to see the request.
+        // Plain HTTP lets the test read the request.
         hook.scheme = "http".to_owned();
         assert_eq!(client(hook, port).post(Vec::new().into(), LIMIT).await.as_deref(), Ok(&b"{}"[..]));
         let sent = server.await.expect("served");
         assert!(sent.contains("host: hook.ns.svc:443\r\n"), "{sent}");
+
         let other = coffer_types::Value::from([(
             "service",
             coffer_types::Value::from([("namespace", "ns"), ("name", "other")]),
@@ -413,6 +463,7 @@ mod tests {
             let hook = client(target(&format!("http://127.0.0.1:{port}/")), 0);
             assert_eq!(hook.post(Vec::new().into(), LIMIT).await.expect_err("refused").text, expected);
         }
+
         // A bound socket that does not listen refuses connections and keeps the port from other tests.
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
@@ -493,7 +544,7 @@ mod tests {
     async fn an_answer_has_a_largest_size() {
         let (port, _server) = serve(b"HTTP/1.1 200 OK\r\ncontent-length: 11\r\n\r\nhello world").await;
         let mut hook = client(target(&format!("http://127.0.0.1:{port}/")), 0);
-        hook.answer_limit = 10;
+        hook.max_response_bytes = 10;
         assert_eq!(
             hook.post(Vec::new().into(), LIMIT).await.expect_err("too large").text,
             "the response is larger than 10 bytes"

@@ -1,7 +1,7 @@
-//! Webhooks that the server calls: where they are, whom to trust, and one POST.
+//! The transport for calls to admission and conversion webhooks: addresses, trusted CAs and the HTTP client.
 //!
-//! Redirects are not followed, an answer has a largest size and a latest time, and neither what is
-//! sent nor what is answered is part of an error or of the log.
+//! The client follows no redirects, and limits the size and duration of a response. Neither a request body nor
+//! a response body ever appears in an error or in the log.
 
 mod client;
 mod pieces;

@@ -1,4 +1,4 @@
-//! A body of several parts, which are sent without being put together: webhooks share the large ones.
+//! A request body that is sent in chunks without joining them, so that calls can share one encoded object.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -8,12 +8,12 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-/// Parts, in the order in which they are sent.
+/// An HTTP body of known length that consists of several buffers, which are sent in order.
 #[derive(Debug, Default)]
 pub struct Pieces(VecDeque<Bytes>);
 
 impl Pieces {
-    /// Adds a part, unless it is empty.
+    /// Appends a buffer to the body, unless it is empty.
     pub fn push(&mut self, piece: Bytes) {
         if !piece.is_empty() {
             self.0.push_back(piece);

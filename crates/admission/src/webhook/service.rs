@@ -1,4 +1,4 @@
-//! From a service to the address of one of its endpoints: there is no service network here.
+//! Resolves a Service to the address of one of its endpoints, because the server cannot rely on a service network.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use coffer_types::Value;
 use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::Meta as _;
 
-/// Finds where a port of a service is served.
+/// Finds the address at which a port of a Service can be reached.
 #[async_trait]
 pub trait Resolve: Send + Sync + 'static {
-    /// Host and port, or why there is none.
+    /// Returns the host and port of a ready endpoint, or a message that explains why there is none.
     async fn endpoint(&self, namespace: &str, name: &str, port: u16) -> Result<(String, u16), String>;
 }
 
-/// Services and their endpoints as they are stored.
+/// A resolver that reads the stored Services, EndpointSlices and Endpoints.
 pub struct Services(pub Arc<dyn Objects>);
 
 #[async_trait]
@@ -26,62 +26,64 @@ impl Resolve for Services {
             .map_err(|status| status.message)?
             .ok_or_else(|| format!("service {} not found", quote(name)))?;
         let port_name = port_name(&service, port)?;
+
+        // EndpointSlices take precedence, but they may not be served, or no controller may create them.
         let slices = GroupResource::new("discovery.k8s.io", "endpointslices");
-        // Slices count where they are served at all, and somebody makes them.
-        if let Ok(slices) = self.0.list(&slices, namespace).await {
-            let own = slices
-                .iter()
-                .filter(|slice| slice.str_at(&["metadata", "labels", "kubernetes.io/service-name"]) == name);
-            if let Some(found) = own.filter_map(|slice| in_slice(slice, &port_name)).next() {
-                return Ok(found);
-            }
+        let slices = self.0.list(&slices, namespace).await.unwrap_or_default();
+        let from_slices = slices
+            .iter()
+            .filter(|slice| slice.str_at(&["metadata", "labels", "kubernetes.io/service-name"]) == name)
+            .find_map(|slice| address_in_slice(slice, &port_name));
+        if let Some(address) = from_slices {
+            return Ok(address);
         }
+
         let endpoints = self.0.get(&GroupResource::new("", "endpoints"), namespace, name, false).await;
-        let endpoints = endpoints.map_err(|status| status.message)?;
         endpoints
-            .as_ref()
-            .and_then(|endpoints| in_endpoints(endpoints, &port_name))
+            .map_err(|status| status.message)?
+            .and_then(|endpoints| address_in_endpoints(&endpoints, &port_name))
             .ok_or_else(|| format!("no endpoints available for service {}", quote(name)))
     }
 }
 
-/// The name of a service's port, "" when it has none.
+/// Returns the name of a Service's port, by which its endpoints list that port. The name may be empty.
 fn port_name(service: &Value, port: u16) -> Result<String, String> {
-    let kind = service.str_at(&["spec", "type"]);
-    if !matches!(kind, "" | "ClusterIP" | "LoadBalancer" | "NodePort") {
-        return Err(format!("unsupported service type {}", quote(kind)));
+    let service_type = service.str_at(&["spec", "type"]);
+    if !matches!(service_type, "" | "ClusterIP" | "LoadBalancer" | "NodePort") {
+        return Err(format!("unsupported service type {}", quote(service_type)));
     }
-    let ports = service.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
-    let found = ports.iter().find(|one| one.get("port").and_then(Value::as_i64) == Some(i64::from(port)));
-    found
-        .map(|one| one.str_at(&["name"]).to_owned())
-        .ok_or_else(|| format!("no service port {port} found for service {}", quote(service.name())))
+
+    match service.items_at(&["spec", "ports"]).iter().find(|entry| port_number(entry) == Some(port)) {
+        Some(entry) => Ok(entry.str_at(&["name"]).to_owned()),
+        None => Err(format!("no service port {port} found for service {}", quote(service.name()))),
+    }
 }
 
-fn number(port: &Value) -> Option<u16> {
-    port.get("port").and_then(Value::as_i64).and_then(|port| u16::try_from(port).ok())
+fn port_number(entry: &Value) -> Option<u16> {
+    u16::try_from(entry.get("port")?.as_i64()?).ok()
 }
 
-fn named<'v>(ports: Option<&'v Value>, name: &str) -> Option<&'v Value> {
-    ports.and_then(Value::as_array)?.iter().find(|port| port.str_at(&["name"]) == name)
+/// Returns the number of a named port in an EndpointSlice or in a subset of an Endpoints object.
+fn named_port(parent: &Value, name: &str) -> Option<u16> {
+    parent.items_at(&["ports"]).iter().find(|entry| entry.str_at(&["name"]) == name).and_then(port_number)
 }
 
-fn in_slice(slice: &Value, port_name: &str) -> Option<(String, u16)> {
-    let port = named(slice.get("ports"), port_name).and_then(number)?;
-    let endpoints = slice.get("endpoints").and_then(Value::as_array)?;
-    let ready =
-        |endpoint: &&Value| endpoint.at(&["conditions", "ready"]).and_then(Value::as_bool).unwrap_or(true);
-    let address = |endpoint: &Value| {
-        endpoint.get("addresses").and_then(Value::as_array)?.first()?.as_str().map(str::to_owned)
-    };
-    endpoints.iter().filter(ready).find_map(address).map(|address| (address, port))
+/// Returns the first ready address of an EndpointSlice. An endpoint without a `ready` condition counts as ready.
+fn address_in_slice(slice: &Value, port_name: &str) -> Option<(String, u16)> {
+    let port = named_port(slice, port_name)?;
+    let address = slice
+        .items_at(&["endpoints"])
+        .iter()
+        .filter(|endpoint| endpoint.at(&["conditions", "ready"]).and_then(Value::as_bool).unwrap_or(true))
+        .find_map(|endpoint| endpoint.items_at(&["addresses"]).first()?.as_str())?;
+    Some((address.to_owned(), port))
 }
 
-fn in_endpoints(endpoints: &Value, port_name: &str) -> Option<(String, u16)> {
-    let subsets = endpoints.get("subsets").and_then(Value::as_array)?;
-    subsets.iter().find_map(|subset| {
-        let port = named(subset.get("ports"), port_name).and_then(number)?;
-        let addresses = subset.get("addresses").and_then(Value::as_array)?;
+/// Returns the first ready address of an Endpoints object that has the named port.
+fn address_in_endpoints(endpoints: &Value, port_name: &str) -> Option<(String, u16)> {
+    endpoints.items_at(&["subsets"]).iter().find_map(|subset| {
+        let port = named_port(subset, port_name)?;
+        let addresses = subset.items_at(&["addresses"]);
         let address = addresses.iter().map(|address| address.str_at(&["ip"])).find(|ip| !ip.is_empty())?;
         Some((address.to_owned(), port))
     })
@@ -119,13 +121,14 @@ mod tests {
             "{ports: [{name: web, port: 8080}], endpoints: [{addresses: [10.0.0.1], conditions: {ready: false}}, \
              {addresses: [10.0.0.2, 10.0.0.3]}]}",
         );
-        assert_eq!(in_slice(&slice, "web"), Some(("10.0.0.2".to_owned(), 8080)));
-        assert_eq!(in_slice(&slice, ""), None);
+        assert_eq!(address_in_slice(&slice, "web"), Some(("10.0.0.2".to_owned(), 8080)));
+        assert_eq!(address_in_slice(&slice, ""), None);
+
         let endpoints = yaml(
             "{subsets: [{notReadyAddresses: [{ip: 10.0.0.1}], ports: [{port: 1}]}, \
              {addresses: [{ip: 10.0.0.2}], ports: [{port: 9443}]}]}",
         );
-        assert_eq!(in_endpoints(&endpoints, ""), Some(("10.0.0.2".to_owned(), 9443)));
-        assert_eq!(in_endpoints(&endpoints, "web"), None);
+        assert_eq!(address_in_endpoints(&endpoints, ""), Some(("10.0.0.2".to_owned(), 9443)));
+        assert_eq!(address_in_endpoints(&endpoints, "web"), None);
     }
 }

@@ -1,42 +1,45 @@
-//! Where a webhook is and whom it is trusted by: the `clientConfig` of a definition or a configuration.
+//! Parses the `clientConfig` of a webhook configuration or a CRD: the webhook's address and its trusted CAs.
 
 use std::time::Duration;
 
 use coffer_types::Value;
 use coffer_types::validation::webhook::{Parts, bundle_bytes};
 
-/// A webhook.
+/// The address of a webhook, and the CAs against which its certificate is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// `http` or `https`.
     pub scheme: String,
-    /// Host and port as the address has them.
+    /// The host and, if the URL has one, the port.
     pub authority: String,
-    /// The path, from its slash on.
+    /// The path, including its leading slash.
     pub path: String,
-    /// The service behind the host, with its port.
+    /// The namespace, name and port of the Service, if the webhook is configured with one instead of a URL.
     pub service: Option<(String, String, u16)>,
-    /// PEM of the authorities that sign for it; the system's when there is none.
+    /// The trusted CA certificates in PEM. If this is empty, the system's CAs are trusted.
     pub bundle: Vec<u8>,
 }
 
 impl Target {
-    /// Reads a `clientConfig`.
+    /// Parses a `clientConfig`, which has either a `service` or a `url`.
     pub fn of(config: &Value) -> Result<Self, String> {
         let bundle = config.get("caBundle").and_then(bundle_bytes).unwrap_or_default();
         let bundle = if bundle.iter().all(u8::is_ascii_whitespace) { Vec::new() } else { bundle };
-        if let Some(service) = config.get("service").filter(|service| !service.is_null()) {
-            let (namespace, name) = (service.str_at(&["namespace"]), service.str_at(&["name"]));
+
+        if let Some(service) = config.present("service") {
+            let namespace = service.str_at(&["namespace"]);
+            let name = service.str_at(&["name"]);
             let port = service.get("port").and_then(Value::as_i64).unwrap_or(443);
             let port = u16::try_from(port).map_err(|_| format!("invalid port {port}"))?;
             return Ok(Self {
                 scheme: "https".to_owned(),
                 authority: format!("{name}.{namespace}.svc:{port}"),
-                path: path_of(service.str_at(&["path"])),
+                path: normalize_path(service.str_at(&["path"])),
                 service: Some((namespace.to_owned(), name.to_owned(), port)),
                 bundle,
             });
         }
+
         let parts = Parts::of(config.str_at(&["url"]))?;
         if parts.scheme.is_empty() && parts.host.is_empty() {
             return Err("webhook configuration must have either service or URL".to_owned());
@@ -44,21 +47,21 @@ impl Target {
         Ok(Self {
             scheme: parts.scheme.to_owned(),
             authority: parts.host.to_owned(),
-            path: path_of(parts.path),
+            path: normalize_path(parts.path),
             service: None,
             bundle,
         })
     }
 
-    /// The address as errors name it. The webhook is told how long it may take, in whole seconds.
+    /// Returns the URL of a call. Its `timeout` parameter passes `limit` to the webhook, rounded up to whole seconds.
     pub fn url(&self, limit: Duration) -> String {
         let seconds = limit.as_secs() + u64::from(limit.subsec_nanos() > 0);
         format!("{}://{}{}?timeout={seconds}s", self.scheme, self.authority, self.path)
     }
 }
 
-/// A path with one slash before and none behind.
-fn path_of(path: &str) -> String {
+/// Gives a path exactly one leading slash and no trailing one.
+fn normalize_path(path: &str) -> String {
     format!("/{}", path.trim_matches('/'))
 }
 

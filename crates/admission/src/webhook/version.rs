@@ -1,16 +1,16 @@
-//! The version in which a webhook is spoken to.
+//! Negotiates the API version of the reviews that are exchanged with a webhook.
 
-/// The versions of reviews.
+/// The API version of an AdmissionReview or a ConversionReview.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReviewVersion {
-    /// `v1`.
+    /// In `v1`, a response must repeat the type and the UID of its request.
     V1,
-    /// `v1beta1`: neither the type nor the identity of an answer is looked at.
+    /// In `v1beta1`, the UID of a response is not checked, and its type may be omitted.
     V1Beta1,
 }
 
 impl ReviewVersion {
-    /// The first of the versions that a webhook understands which this server speaks.
+    /// Returns the first of a webhook's preferred versions that this server supports.
     pub fn choose<'a>(versions: impl IntoIterator<Item = &'a str>) -> Option<Self> {
         versions.into_iter().find_map(|version| match version {
             "v1" => Some(Self::V1),

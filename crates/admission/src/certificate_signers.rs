@@ -1,12 +1,14 @@
-//! Who may approve and sign certificates, and for whom none are asked: the plugins
-//! CertificateApproval, CertificateSigning and CertificateSubjectRestriction.
+//! The plugins that guard CertificateSigningRequests: CertificateApproval, CertificateSigning and
+//! CertificateSubjectRestriction.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit, Attributes, Authorizer, Decision, Operation};
+use coffer_types::go::quote::go_quote;
 use coffer_types::validation::pem;
 use coffer_types::{Status, Value};
+use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer as _;
 
 use super::forbid;
@@ -16,25 +18,25 @@ const GROUP: &str = "certificates.k8s.io";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 const MASTERS: &str = "system:masters";
 
-/// The plugins.
+/// Checks who approves or signs a certificate, and rejects requests for a client certificate in `system:masters`.
 pub struct CertificateSigners {
     authorizer: Arc<dyn Authorizer>,
     selection: Selection,
 }
 
 impl CertificateSigners {
-    /// `authorizer` decides on `approve` and `sign` of signers.
+    /// Creates all three plugins. `authorizer` decides who may `approve` and `sign` for a signer.
     pub fn new(authorizer: Arc<dyn Authorizer>) -> Self {
         Self::selected(authorizer, Selection::default())
     }
 
-    /// Runs only the enabled plugins.
+    /// Creates those of the three plugins that `selection` enables.
     pub(crate) fn selected(authorizer: Arc<dyn Authorizer>, selection: Selection) -> Self {
         Self { authorizer, selection }
     }
 
-    /// Whether the user may do that for a signer, by its name or for its whole domain.
-    async fn may(&self, request: &Admission<'_>, verb: &str, signer: &str) -> bool {
+    /// Whether the user may use `verb` on a signer, either by its name or through `DOMAIN/*`.
+    async fn is_authorized(&self, request: &Admission<'_>, verb: &str, signer: &str) -> bool {
         let domain = signer.split('/').next().unwrap_or_default();
         for name in [signer.to_owned(), format!("{domain}/*")] {
             let attributes = Attributes {
@@ -67,64 +69,56 @@ impl Admit for CertificateSigners {
         _warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let attributes = request.attributes;
-        let Some(object) = object
-            .filter(|_| attributes.group == GROUP && attributes.resource == "certificatesigningrequests")
-        else {
+        if attributes.group != GROUP || attributes.resource != "certificatesigningrequests" {
             return Ok(());
-        };
-        let signer = request.old.unwrap_or(object).str_at(&["spec", "signerName"]).to_owned();
-        let on = |plugin| self.selection.contains(plugin);
+        }
+        let Some(csr) = object else { return Ok(()) };
+
+        let enabled = |plugin| self.selection.contains(plugin);
         let verb = match (request.operation, attributes.subresource.as_str()) {
-            (Operation::Create, "") if on("CertificateSubjectRestriction") => {
-                return match asks_for_masters(object) {
-                    true => {
-                        let why =
-                            format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed");
-                        Err(forbid(request, Some(object), why))
-                    }
-                    false => Ok(()),
-                };
+            (Operation::Create, "") if enabled("CertificateSubjectRestriction") && requests_masters(csr) => {
+                let message = format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed");
+                return Err(forbid(request, object, message));
             }
-            (Operation::Update, "approval") if on("CertificateApproval") => "approve",
-            (Operation::Update, "status") if on("CertificateSigning") && issues(object, request.old) => {
+            (Operation::Update, "approval") if enabled("CertificateApproval") => "approve",
+            (Operation::Update, "status")
+                if enabled("CertificateSigning") && changes_signing_result(csr, request.old) =>
+            {
                 "sign"
             }
             _ => return Ok(()),
         };
-        if self.may(request, verb, &signer).await {
+
+        let signer = request.old.unwrap_or(csr).str_at(&["spec", "signerName"]);
+        if self.is_authorized(request, verb, signer).await {
             return Ok(());
         }
-        let why = format!(
-            "user not permitted to {verb} requests with signerName {}",
-            coffer_types::go::quote::go_quote(&signer)
-        );
-        Err(forbid(request, Some(object), why))
+        let message = format!("user not permitted to {verb} requests with signerName {}", go_quote(signer));
+        Err(forbid(request, object, message))
     }
 }
 
-/// Whether a write of the status issues a certificate or says that it failed.
-fn issues(new: &Value, old: Option<&Value>) -> bool {
-    let certificate = ["status", "certificate"];
-    let failed = |request: &Value| {
-        let conditions = request.at(&["status", "conditions"]).and_then(Value::as_array).unwrap_or_default();
-        conditions.iter().filter(|one| one.str_at(&["type"]) == "Failed").cloned().collect::<Vec<_>>()
+/// Whether a status update changes the issued certificate or the `Failed` conditions, as only a signer may.
+fn changes_signing_result(new: &Value, old: Option<&Value>) -> bool {
+    const CERTIFICATE: [&str; 2] = ["status", "certificate"];
+    let failures = |csr: &Value| -> Vec<Value> {
+        let conditions = csr.items_at(&["status", "conditions"]).iter();
+        conditions.filter(|condition| condition.str_at(&["type"]) == "Failed").cloned().collect()
     };
-    let before = old.map(failed).unwrap_or_default();
-    new.at(&certificate) != old.and_then(|old| old.at(&certificate)) || failed(new) != before
+
+    let changes_certificate = new.at(&CERTIFICATE) != old.and_then(|old| old.at(&CERTIFICATE));
+    changes_certificate || failures(new) != old.map(failures).unwrap_or_default()
 }
 
-/// Whether a client certificate is asked for whose bearer would be above all rules.
-fn asks_for_masters(request: &Value) -> bool {
-    if request.str_at(&["spec", "signerName"]) != CLIENT_SIGNER {
+/// Whether a CSR requests a client certificate in `system:masters`, the group that bypasses authorization.
+fn requests_masters(csr: &Value) -> bool {
+    if csr.str_at(&["spec", "signerName"]) != CLIENT_SIGNER {
         return false;
     }
-    let Some(bytes) = request.at(&["spec", "request"]).and_then(Value::as_bytes) else { return false };
+    let Some(bytes) = csr.at(&["spec", "request"]).and_then(Value::as_bytes) else { return false };
+
     pem::blocks(bytes.expose()).iter().any(|block| {
-        let Ok((_, parsed)) =
-            x509_parser::certification_request::X509CertificationRequest::from_der(block.der.expose())
-        else {
-            return false;
-        };
+        let Ok((_, parsed)) = X509CertificationRequest::from_der(block.der.expose()) else { return false };
         let mut groups = parsed.certification_request_info.subject.iter_organization();
         groups.any(|group| group.as_str().is_ok_and(|group| group == MASTERS))
     })

@@ -1,4 +1,4 @@
-//! NamespaceLifecycle: nothing new in a namespace that is missing or going away, and three that stay.
+//! NamespaceLifecycle: rejects new objects in a missing or terminating namespace, and protects system namespaces.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,86 +14,100 @@ use super::forbid;
 
 /// The namespaces that may not be deleted.
 pub const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
-/// How long a namespace that is missing from the cache is waited for.
-const MISSING_WAIT: Duration = Duration::from_millis(50);
-/// How long after a deletion the cache is not believed that a namespace lives.
-const DISTRUST: Duration = Duration::from_secs(30);
-/// The phase of a namespace that is going away.
+/// How long to wait for a namespace that is missing from the cache, which may have been created a moment ago.
+const CACHE_DELAY: Duration = Duration::from_millis(50);
+/// How long after a namespace's deletion its phase is read from storage, because the cache may still show it as active.
+const LIVE_READ_PERIOD: Duration = Duration::from_secs(30);
+/// The phase of a namespace that is being deleted.
 const TERMINATING: &str = "Terminating";
-/// How many recent deletions are remembered at most.
-const MAX_REMEMBERED: usize = 100;
+/// The number of recently deleted namespaces that the plugin tracks before it clears the list.
+const MAX_RECENT_DELETIONS: usize = 100;
 
-/// The plugin.
+/// Admits new objects only into active namespaces, and rejects the deletion of the [`IMMORTAL`] ones.
 pub struct NamespaceLifecycle {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    /// Recently deleted namespaces and until when they are distrusted (monotonic).
+    /// Recently deleted namespaces, each with the monotonic time until which its cached phase may be stale.
     deleted: Mutex<HashMap<String, Duration>>,
 }
 
 impl NamespaceLifecycle {
-    /// Over the stored namespaces.
+    /// Creates the plugin, which reads namespaces from `objects`.
     pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) -> Self {
         Self { objects, clock, deleted: Mutex::new(HashMap::new()) }
     }
 
-    fn remember_deletion(&self, name: &str) {
-        let now = self.clock.monotonic();
-        let mut deleted = self.deleted.lock();
-        deleted.retain(|_, until| now < *until);
-        if MAX_REMEMBERED <= deleted.len() {
-            deleted.clear();
+    async fn check(&self, request: &Admission<'_>, object: Option<&Value>) -> Result<(), Status> {
+        let attributes = request.attributes;
+        if attributes.group.is_empty() && request.kind == "Namespace" {
+            return self.check_namespace_deletion(request);
         }
-        deleted.insert(name.to_owned(), now + DISTRUST);
+
+        // Rejecting an access review would reveal to an unprivileged user whether the namespace exists.
+        let is_access_review =
+            attributes.group == "authorization.k8s.io" && attributes.resource == "localsubjectaccessreviews";
+        let name = &attributes.namespace;
+        if name.is_empty() || request.operation != Operation::Create || is_access_review {
+            return Ok(());
+        }
+
+        let phase =
+            self.current_phase(name).await?.ok_or_else(|| Status::not_found("", "namespaces", name))?;
+        if phase != TERMINATING {
+            return Ok(());
+        }
+        let message =
+            format!("unable to create new content in namespace {name} because it is being terminated");
+        let cause = format!("namespace {name} is being terminated");
+        Err(forbid(request, object, message).with_cause("NamespaceTerminating", cause, "metadata.namespace"))
     }
 
-    fn is_distrusted(&self, name: &str) -> bool {
-        let now = self.clock.monotonic();
-        self.deleted.lock().get(name).is_some_and(|until| now < *until)
+    fn check_namespace_deletion(&self, request: &Admission<'_>) -> Result<(), Status> {
+        if request.operation != Operation::Delete {
+            return Ok(());
+        }
+        let name = request.attributes.name.as_str();
+        if IMMORTAL.contains(&name) {
+            return Err(forbid(request, None, "this namespace may not be deleted"));
+        }
+
+        self.record_deletion(name);
+        Ok(())
     }
 
-    /// The phase of a namespace.
-    async fn find(&self, name: &str, live: bool) -> Result<Option<String>, Status> {
+    /// Returns the phase of a namespace if it exists. Storage is read only when the cache may be behind.
+    async fn current_phase(&self, name: &str) -> Result<Option<String>, Status> {
+        let mut cached = self.read_phase(name, false).await?;
+        if cached.is_none() {
+            self.clock.sleep(CACHE_DELAY).await;
+            cached = self.read_phase(name, false).await?;
+        }
+
+        match cached {
+            Some(phase) if phase == TERMINATING || !self.was_recently_deleted(name) => Ok(Some(phase)),
+            _ => self.read_phase(name, true).await,
+        }
+    }
+
+    async fn read_phase(&self, name: &str, live: bool) -> Result<Option<String>, Status> {
         let resource = GroupResource::new("", "namespaces");
         let phase = self.objects.field(&resource, "", name, "status.phase", live).await;
         phase.map_err(|status| Status::internal(status.message))
     }
 
-    async fn check(&self, request: &Admission<'_>, object: Option<&Value>) -> Result<(), Status> {
-        let attributes = request.attributes;
-        let is_namespace = attributes.group.is_empty() && request.kind == "Namespace";
-        if is_namespace {
-            if request.operation == Operation::Delete {
-                if IMMORTAL.contains(&attributes.name.as_str()) {
-                    return Err(forbid(request, None, "this namespace may not be deleted"));
-                }
-                self.remember_deletion(&attributes.name);
-            }
-            return Ok(());
+    fn record_deletion(&self, name: &str) {
+        let now = self.clock.monotonic();
+        let mut deleted = self.deleted.lock();
+        deleted.retain(|_, until| now < *until);
+        if MAX_RECENT_DELETIONS <= deleted.len() {
+            deleted.clear();
         }
-        let is_review =
-            attributes.group == "authorization.k8s.io" && attributes.resource == "localsubjectaccessreviews";
-        let name = &attributes.namespace;
-        // Whether the namespace is there would tell a secret to those who only ask about access.
-        if name.is_empty() || request.operation != Operation::Create || is_review {
-            return Ok(());
-        }
-        let mut phase = self.find(name, false).await?;
-        if phase.is_none() {
-            self.clock.sleep(MISSING_WAIT).await;
-            phase = self.find(name, false).await?;
-        }
-        let stale = phase.as_ref().is_some_and(|phase| phase != TERMINATING && self.is_distrusted(name));
-        if phase.is_none() || stale {
-            phase = self.find(name, true).await?;
-        }
-        let Some(phase) = phase else { return Err(Status::not_found("", "namespaces", name)) };
-        if phase != TERMINATING {
-            return Ok(());
-        }
-        let why = format!("unable to create new content in namespace {name} because it is being terminated");
-        let cause = format!("namespace {name} is being terminated");
-        Err(forbid(request, object, why).with_cause("NamespaceTerminating", cause, "metadata.namespace"))
+        deleted.insert(name.to_owned(), now + LIVE_READ_PERIOD);
+    }
+
+    fn was_recently_deleted(&self, name: &str) -> bool {
+        let now = self.clock.monotonic();
+        self.deleted.lock().get(name).is_some_and(|until| now < *until)
     }
 }
 

@@ -1,6 +1,6 @@
-//! NodeRestriction: a node changes its own Node, its own lease and its own pods, and no other's.
+//! NodeRestriction: a kubelet may change only its own Node, its own Lease and the pods that are bound to it.
 //!
-//! Texts are upstream's. Absent: claims, CSINodes and resource slices, which are not served.
+//! The messages are upstream's. Upstream's checks of claims, CSINodes and ResourceSlices are not implemented.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use coffer_types::{Status, Value};
 
 use super::{forbid, token_audience};
 
-/// Labels below these domains that a node may set on itself.
-const OWN_LABELS: [&str; 9] = [
+/// The labels in Kubernetes' own domains that a node may set on itself.
+const KUBELET_LABELS: [&str; 9] = [
     "kubernetes.io/hostname",
     "kubernetes.io/arch",
     "kubernetes.io/os",
@@ -27,20 +27,21 @@ const OWN_LABELS: [&str; 9] = [
     "topology.kubernetes.io/region",
     "topology.kubernetes.io/zone",
 ];
-const OLD_LABELS: [&str; 2] =
+const DEPRECATED_KUBELET_LABELS: [&str; 2] =
     ["failure-domain.beta.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/region"];
-const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
-/// Labels that say what a node may be trusted with: never its own word.
+/// The domains in which a node may set any label on itself.
+const KUBELET_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
+/// The domain of the labels with which administrators isolate workloads. A node may never set them.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
-/// The plugin.
+/// Limits what a node's credentials can write. Requests of other users pass unchecked.
 pub struct NodeRestriction {
     objects: Arc<dyn Objects>,
     authorizer: Option<Arc<dyn Authorizer>>,
 }
 
 impl NodeRestriction {
-    /// Over the stored pods.
+    /// Creates the plugin, which reads pods from `objects` to learn which node they are bound to.
     pub fn new(objects: Arc<dyn Objects>) -> Self {
         Self { objects, authorizer: None }
     }
@@ -61,7 +62,7 @@ impl Admit for NodeRestriction {
     ) -> Result<(), Status> {
         let attributes = request.attributes;
         let Some(node) = node_name(&attributes.user) else { return Ok(()) };
-        let refused = if node.is_empty() {
+        let result = if node.is_empty() {
             Err(format!("could not determine node from user {}", quote(&attributes.user.name)))
         } else {
             match (attributes.group.as_str(), attributes.resource.as_str()) {
@@ -77,10 +78,12 @@ impl Admit for NodeRestriction {
                 _ => Ok(()),
             }
         };
-        refused.map_err(|why| forbid(request, object, why))
+
+        result.map_err(|message| forbid(request, object, message))
     }
 }
 
+/// The result of one check. The error is the message of the 403 response.
 type Check = Result<(), String>;
 
 impl NodeRestriction {
@@ -90,75 +93,72 @@ impl NodeRestriction {
         let pods = GroupResource::new("", "pods");
         let pod = self.objects.get(&pods, &request.attributes.namespace, name, true).await?;
         let pod = pod.ok_or_else(|| Status::not_found("", "pod", name))?;
-        if pod.str_at(&["spec", "nodeName"]) != node {
+
+        if !is_bound_to(&pod, node) {
             return Ok(Err(format!("node {node} can only evict pods with spec.nodeName set to itself")));
         }
         Ok(Ok(()))
     }
 
-    /// A node asks for tokens that are bound to its pods only.
+    /// Allows a node's TokenRequest only if the token is bound to a pod on that node.
     async fn check_token(
         &self,
         node: &str,
         request: &Admission<'_>,
         object: Option<&Value>,
     ) -> Result<Check, Status> {
-        let reference = object.and_then(|object| object.at(&["spec", "boundObjectRef"]));
-        let Some(reference) = reference.filter(|reference| {
+        let is_pod = |reference: &&Value| {
             reference.str_at(&["apiVersion"]) == "v1"
                 && reference.str_at(&["kind"]) == "Pod"
                 && !reference.str_at(&["name"]).is_empty()
-        }) else {
+        };
+        let Some(reference) = object.and_then(|token| token.at(&["spec", "boundObjectRef"])).filter(is_pod)
+        else {
             return Ok(Err("node requested token not bound to a pod".to_owned()));
         };
         let uid = reference.str_at(&["uid"]);
         if uid.is_empty() {
             return Ok(Err("node requested token with a pod binding without a uid".to_owned()));
         }
+
+        let name = reference.str_at(&["name"]);
         let pods = GroupResource::new("", "pods");
-        let namespace = &request.attributes.namespace;
-        let pod = self.objects.get(&pods, namespace, reference.str_at(&["name"]), true).await?;
-        let Some(pod) = pod else {
-            return Err(Status::not_found("", "pods", reference.str_at(&["name"])));
-        };
+        let pod = self.objects.get(&pods, &request.attributes.namespace, name, true).await?;
+        let pod = pod.ok_or_else(|| Status::not_found("", "pods", name))?;
         if pod.uid() != uid {
             return Ok(Err(format!(
                 "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
             )));
         }
-        if pod.str_at(&["spec", "nodeName"]) != node {
+        if !is_bound_to(&pod, node) {
             return Ok(Err("node requested token bound to a pod scheduled on a different node".to_owned()));
         }
+
         let (Some(authorizer), Some(token)) = (&self.authorizer, object) else { return Ok(Ok(())) };
         Ok(token_audience::check(&*self.objects, &**authorizer, request.attributes, token, &pod).await)
     }
 }
 
+fn is_bound_to(pod: &Value, node: &str) -> bool {
+    pod.str_at(&["spec", "nodeName"]) == node
+}
+
+/// Allows a node to create mirror pods, and to delete its pods and update their status.
 fn check_pod(node: &str, request: &Admission<'_>, object: Option<&Value>) -> Check {
-    let node_text = quote(node);
-    let of = |pod: &Value| pod.str_at(&["spec", "nodeName"]).to_owned();
+    let quoted = quote(node);
     match (request.attributes.subresource.as_str(), request.operation) {
         ("", Operation::Create) => object.map_or(Ok(()), |pod| check_new_pod(node, pod)),
         ("", Operation::Delete) => match request.old {
-            Some(pod) if of(pod) != node => {
-                Err(format!("node {node_text} can only delete pods with spec.nodeName set to itself"))
+            Some(pod) if !is_bound_to(pod, node) => {
+                Err(format!("node {quoted} can only delete pods with spec.nodeName set to itself"))
             }
             _ => Ok(()),
         },
         ("", Operation::Update) => Err(format!(
-            "unexpected operation \"UPDATE\", node {node_text} can only create and delete mirror pods"
+            "unexpected operation \"UPDATE\", node {quoted} can only create and delete mirror pods"
         )),
         ("status", Operation::Update) => {
-            let (Some(old), Some(new)) = (request.old, object) else { return Ok(()) };
-            if of(old) != node {
-                return Err(format!(
-                    "node {node_text} can only update pod status for pods with spec.nodeName set to itself"
-                ));
-            }
-            if old.at(&["metadata", "labels"]) != new.at(&["metadata", "labels"]) {
-                return Err(format!("node {node_text} cannot update labels through pod status"));
-            }
-            Ok(())
+            request.old.zip(object).map_or(Ok(()), |(old, new)| check_pod_status(node, old, new))
         }
         (other, _) => Err(format!(
             "unexpected pod subresource {}, only 'status' and 'eviction' are allowed",
@@ -167,76 +167,106 @@ fn check_pod(node: &str, request: &Admission<'_>, object: Option<&Value>) -> Che
     }
 }
 
-fn check_new_pod(node: &str, pod: &Value) -> Check {
-    let node_text = quote(node);
-    if pod.annotation(MIRROR_ANNOTATION).is_none() {
+fn check_pod_status(node: &str, old: &Value, new: &Value) -> Check {
+    let quoted = quote(node);
+    if !is_bound_to(old, node) {
         return Err(format!(
-            "pod does not have {} annotation, node {node_text} can only create mirror pods",
-            quote(MIRROR_ANNOTATION)
+            "node {quoted} can only update pod status for pods with spec.nodeName set to itself"
         ));
     }
-    if pod.str_at(&["spec", "nodeName"]) != node {
-        return Err(format!("node {node_text} can only create pods with spec.nodeName set to itself"));
+    if old.at(&["metadata", "labels"]) != new.at(&["metadata", "labels"]) {
+        return Err(format!("node {quoted} cannot update labels through pod status"));
     }
+    Ok(())
+}
+
+/// Allows only a mirror pod that is bound to the node and would give it access to no other object.
+fn check_new_pod(node: &str, pod: &Value) -> Check {
+    let quoted = quote(node);
+    if pod.annotation(MIRROR_ANNOTATION).is_none() {
+        let annotation = quote(MIRROR_ANNOTATION);
+        return Err(format!(
+            "pod does not have {annotation} annotation, node {quoted} can only create mirror pods"
+        ));
+    }
+    if !is_bound_to(pod, node) {
+        return Err(format!("node {quoted} can only create pods with spec.nodeName set to itself"));
+    }
+
     match pod.owner_references() {
         [] => {}
         [owner] if owner.str_at(&["kind"]) == "Node" && owner.str_at(&["name"]) == node => {}
         [_] => {
-            return Err(format!(
-                "node {node_text} can only create pods with an owner reference set to itself"
-            ));
+            return Err(format!("node {quoted} can only create pods with an owner reference set to itself"));
         }
         _ => {
             return Err(format!(
-                "node {node_text} can only create pods with a single owner reference set to itself"
+                "node {quoted} can only create pods with a single owner reference set to itself"
             ));
         }
     }
-    let empty = Value::object();
-    let spec = pod.get("spec").unwrap_or(&empty);
-    let refers = if !spec.str_at(&["serviceAccountName"]).is_empty() {
-        "serviceaccounts"
-    } else if !secret_references(spec).is_empty() {
-        "secrets"
-    } else if config_maps(spec).next().is_some() {
-        "configmaps"
-    } else {
-        return Ok(());
-    };
-    Err(format!("node {node_text} can not create pods that reference {refers}"))
+
+    match pod.get("spec").and_then(referenced_resource) {
+        Some(resource) => Err(format!("node {quoted} can not create pods that reference {resource}")),
+        None => Ok(()),
+    }
 }
 
+/// Returns the first resource that a pod spec refers to and that the node authorizer would let its node access.
+fn referenced_resource(spec: &Value) -> Option<&'static str> {
+    if !spec.str_at(&["serviceAccountName"]).is_empty() {
+        Some("serviceaccounts")
+    } else if !secret_references(spec).is_empty() {
+        Some("secrets")
+    } else if config_maps(spec).next().is_some() {
+        Some("configmaps")
+    } else {
+        None
+    }
+}
+
+/// Allows a node to write its own Node, except for reserved labels and, in an update, taints and owners.
 fn check_node(node: &str, request: &Admission<'_>, object: Option<&Value>) -> Check {
-    let node_text = quote(node);
-    let name = match (request.operation, object) {
-        (Operation::Create, Some(new)) => new.name(),
-        _ => request.attributes.name.as_str(),
-    };
-    let forbidden = |changed: BTreeSet<&str>| {
-        let forbidden: Vec<&str> = changed.into_iter().filter(|label| is_forbidden(label)).collect();
-        (!forbidden.is_empty()).then(|| forbidden.join(", "))
-    };
+    let quoted = quote(node);
     if request.operation == Operation::Create
-        && let Some(labels) = object.and_then(|new| forbidden(changed_labels(None, new)))
+        && let Some(labels) = object.and_then(|new| forbidden_label_changes(None, new))
     {
-        return Err(format!("node {node_text} is not allowed to set the following labels: {labels}"));
+        return Err(format!("node {quoted} is not allowed to set the following labels: {labels}"));
     }
+
+    let name = target_name(request, object);
     if name != node {
-        return Err(format!("node {node_text} is not allowed to modify node {}", quote(name)));
+        return Err(format!("node {quoted} is not allowed to modify node {}", quote(name)));
     }
+
     let (Operation::Update, Some(old), Some(new)) = (request.operation, request.old, object) else {
         return Ok(());
     };
     if old.at(&["spec", "taints"]) != new.at(&["spec", "taints"]) {
-        return Err(format!("node {node_text} is not allowed to modify taints"));
+        return Err(format!("node {quoted} is not allowed to modify taints"));
     }
-    if let Some(labels) = forbidden(changed_labels(Some(old), new)) {
+    if let Some(labels) = forbidden_label_changes(Some(old), new) {
         return Err(format!("is not allowed to modify labels: {labels}"));
     }
     if old.owner_references() != new.owner_references() {
-        return Err(format!("node {node_text} is not allowed to modify ownerReferences"));
+        return Err(format!("node {quoted} is not allowed to modify ownerReferences"));
     }
     Ok(())
+}
+
+/// Returns the name of the object that a request writes. A creation has it in the body instead of the path.
+fn target_name<'a>(request: &'a Admission<'_>, object: Option<&'a Value>) -> &'a str {
+    match (request.operation, object) {
+        (Operation::Create, Some(new)) => new.name(),
+        _ => &request.attributes.name,
+    }
+}
+
+/// Lists the added, changed or removed labels that a node may not set, if there are any.
+fn forbidden_label_changes(old: Option<&Value>, new: &Value) -> Option<String> {
+    let forbidden: Vec<&str> =
+        changed_labels(old, new).into_iter().filter(|label| is_forbidden(label)).collect();
+    (!forbidden.is_empty()).then(|| forbidden.join(", "))
 }
 
 fn changed_labels<'a>(old: Option<&'a Value>, new: &'a Value) -> BTreeSet<&'a str> {
@@ -244,35 +274,33 @@ fn changed_labels<'a>(old: Option<&'a Value>, new: &'a Value) -> BTreeSet<&'a st
         let labels = object.at(&["metadata", "labels"]).and_then(Value::as_object);
         labels.map(|labels| labels.iter().map(|(key, value)| (key.as_ref(), value.as_str())).collect())
     };
-    let held: BTreeSet<(&str, Option<&str>)> = old.and_then(labels).unwrap_or_default();
-    let wanted: BTreeSet<(&str, Option<&str>)> = labels(new).unwrap_or_default();
-    held.symmetric_difference(&wanted).map(|(key, _)| *key).collect()
+
+    let before: BTreeSet<(&str, Option<&str>)> = old.and_then(labels).unwrap_or_default();
+    let after: BTreeSet<(&str, Option<&str>)> = labels(new).unwrap_or_default();
+    before.symmetric_difference(&after).map(|(key, _)| *key).collect()
 }
 
 fn is_forbidden(label: &str) -> bool {
     let domain = label.split_once('/').map_or("", |(domain, _)| domain);
-    let below = |parent: &str| {
+    let is_within = |parent: &str| {
         domain == parent || domain.strip_suffix(parent).is_some_and(|rest| rest.ends_with('.'))
     };
-    if below(RESTRICTED_DOMAIN) {
+    if is_within(RESTRICTED_DOMAIN) {
         return true;
     }
-    if !below("kubernetes.io") && !below("k8s.io") {
-        return false;
-    }
-    let own = OWN_LABELS.contains(&label) || OLD_LABELS.contains(&label);
-    !own && !OWN_DOMAINS.iter().any(|domain| below(domain))
+
+    let is_reserved = is_within("kubernetes.io") || is_within("k8s.io");
+    let is_kubelet_label = KUBELET_LABELS.contains(&label)
+        || DEPRECATED_KUBELET_LABELS.contains(&label)
+        || KUBELET_DOMAINS.into_iter().any(is_within);
+    is_reserved && !is_kubelet_label
 }
 
 fn check_lease(node: &str, request: &Admission<'_>, object: Option<&Value>) -> Check {
     if request.attributes.namespace != LEASE_NAMESPACE {
         return Err(format!("can only access leases in the {} system namespace", quote(LEASE_NAMESPACE)));
     }
-    let name = match (request.operation, object) {
-        (Operation::Create, Some(new)) => new.name(),
-        _ => request.attributes.name.as_str(),
-    };
-    if name != node {
+    if target_name(request, object) != node {
         return Err("can only access node lease with the same name as the requesting node".to_owned());
     }
     Ok(())
@@ -304,6 +332,8 @@ mod tests {
         tree(&format!(r#"{{"metadata":{{"name":"{name}"{more}}},"spec":{{}}}}"#))
     }
 
+    /// Sends a request as node `n1`, and returns "yes" or the reason for the rejection.
+    /// `what` has the form `OPERATION [GROUP:]RESOURCE[/SUBRESOURCE]`.
     fn check(what: &str, name: &str, old: Option<Value>, new: Option<Value>) -> String {
         let (operation, resource) = what.split_once(' ').expect("operation and resource");
         let (group, resource) = resource.split_once(':').unwrap_or(("", resource));
@@ -338,6 +368,7 @@ mod tests {
             dry_run: false,
             context: &context,
         };
+
         let plugin = NodeRestriction::new(MemoryObjects::with(&[
             ("", "pods", pod("n1", "")),
             (
@@ -358,7 +389,7 @@ mod tests {
         let labels = |text: &str| format!(r#","labels":{{{text}}}"#);
         let tainted = tree(r#"{"metadata":{"name":"n1"},"spec":{"taints":[{"key":"x"}]}}"#);
         let token = |reference: &str| Some(tree(&format!(r#"{{"spec":{{"boundObjectRef":{reference}}}}}"#)));
-        // What is done, the name in the path, the object before and after, and the answer.
+        // The request, the name in its path, the old and the new object, and the expected result.
         type Case<'a> = (&'a str, &'a str, Option<Value>, Option<Value>, &'a str);
         let cases: Vec<Case<'_>> = vec![
             (

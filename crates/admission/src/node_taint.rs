@@ -1,4 +1,4 @@
-//! TaintNodesByCondition: a new node takes no pods until something has seen it ready.
+//! TaintNodesByCondition: taints a new node, so that no pod is scheduled there before the node is ready.
 
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit, Operation};
@@ -6,7 +6,7 @@ use coffer_types::{Status, Value};
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
-/// Taints new nodes.
+/// Adds the `node.kubernetes.io/not-ready` taint to every new Node.
 pub struct NodeTaint;
 
 #[async_trait]
@@ -17,26 +17,21 @@ impl Admit for NodeTaint {
         object: Option<&mut Value>,
         _warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let attributes = request.attributes;
-        let new_node = request.operation == Operation::Create
-            && attributes.group.is_empty()
-            && attributes.resource == "nodes"
-            && attributes.subresource.is_empty();
-        if let Some(node) = object.filter(|_| new_node) {
-            let taint = Value::from([("key", NOT_READY), ("effect", "NoSchedule")]);
-            let taints = node.object_at_mut(&["spec"]).entry("taints".to_owned()).or_default();
-            match taints {
-                Value::Array(taints) if taints.iter().any(|one| is_same(one, &taint)) => {}
-                Value::Array(taints) => taints.push(taint),
-                other => *other = Value::Array(vec![taint]),
-            }
+        let is_new_node = request.operation == Operation::Create && crate::is_core(request, "nodes");
+        let Some(node) = object.filter(|_| is_new_node) else { return Ok(()) };
+
+        let not_ready = Value::from([("key", NOT_READY), ("effect", "NoSchedule")]);
+        match node.object_at_mut(&["spec"]).entry("taints".to_owned()).or_default() {
+            Value::Array(taints) if taints.iter().any(|taint| is_same_taint(taint, &not_ready)) => {}
+            Value::Array(taints) => taints.push(not_ready),
+            unset => *unset = Value::Array(vec![not_ready]),
         }
         Ok(())
     }
 }
 
-fn is_same(one: &Value, other: &Value) -> bool {
-    ["key", "effect"].iter().all(|field| one.str_at(&[field]) == other.str_at(&[field]))
+fn is_same_taint(left: &Value, right: &Value) -> bool {
+    ["key", "effect"].iter().all(|field| left.str_at(&[field]) == right.str_at(&[field]))
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
-//! OwnerReferencesPermissionEnforcement: who gives an object an owner may delete the object, and who lets it
-//! block the owner's deletion may set finalizers on the owner. Off unless it is switched on, as upstream.
+//! OwnerReferencesPermissionEnforcement: keeps users from gaining permissions through the garbage collector.
+//!
+//! Changing an object's owners requires permission to delete the object. Setting `blockOwnerDeletion` requires
+//! permission to update the owner's finalizers. As upstream, the plugin is disabled by default.
 
 use std::sync::Arc;
 
@@ -11,55 +13,108 @@ use coffer_types::{Status, Value};
 
 use super::forbid;
 
-/// Resources whose strategies look after their owners themselves.
-const ELSEWHERE: [(&str, &str, &str); 1] = [("", "pods", "status")];
+/// The group, resource and subresource of writes whose changes to owner references the server discards anyway.
+const EXEMPT: [(&str, &str, &str); 1] = [("", "pods", "status")];
 
-/// The plugin.
+/// Checks the permissions that a change to `metadata.ownerReferences` requires.
 pub struct OwnerReferences {
     objects: Arc<dyn Objects>,
     authorizer: Arc<dyn Authorizer>,
 }
 
 impl OwnerReferences {
-    /// Over what is served, for the resources of owners.
+    /// Creates the plugin, which uses `objects` to map an owner's kind to its resource.
     pub fn new(objects: Arc<dyn Objects>, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { objects, authorizer }
     }
 
-    /// Why the user may not; `None` when they may.
-    async fn refused(&self, attributes: &Attributes) -> Option<String> {
-        match self.authorizer.authorize(attributes).await {
-            (Decision::Allow(_), _) => None,
-            (Decision::Deny(reason) | Decision::NoOpinion(reason), error) => {
-                Some(format!("{reason}, {}", error.as_deref().unwrap_or("<nil>")))
+    /// Checks a change of owners, and returns the message for the 403 response if the user lacks a permission.
+    async fn check(&self, request: &Admission<'_>, object: &Value) -> Result<(), String> {
+        let attributes = request.attributes;
+        if request.operation != Operation::Create {
+            let deletion = Attributes { verb: "delete".to_owned(), ..attributes.clone() };
+            if let Err(reason) = self.authorize(&deletion).await {
+                return Err(format!("cannot set an ownerRef on a resource you can't delete: {reason}"));
             }
         }
+
+        let blocking = newly_blocking(owners(Some(object)), owners(request.old));
+        if blocking.is_empty() || self.may_update_all_finalizers(attributes).await {
+            return Ok(());
+        }
+
+        for reference in blocking {
+            for update in self.finalizer_updates(reference, attributes)? {
+                if let Err(reason) = self.authorize(&update).await {
+                    return Err(format!(
+                        "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {reason}"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
-    /// What the user must be allowed to do to the owner of a reference.
-    fn finalizing(&self, reference: &Value, attributes: &Attributes) -> Result<Vec<Attributes>, String> {
-        let (api_version, kind) = (reference.str_at(&["apiVersion"]), reference.str_at(&["kind"]));
+    async fn may_update_all_finalizers(&self, attributes: &Attributes) -> bool {
+        let update = Attributes {
+            user: attributes.user.clone(),
+            verb: "update".to_owned(),
+            group: "*".to_owned(),
+            version: "*".to_owned(),
+            resource: "*".to_owned(),
+            subresource: "finalizers".to_owned(),
+            name: "*".to_owned(),
+            resource_request: true,
+            ..Attributes::default()
+        };
+        self.authorize(&update).await.is_ok()
+    }
+
+    /// Returns the requests that would update the finalizers of an owner, one for each resource of its kind.
+    fn finalizer_updates(
+        &self,
+        reference: &Value,
+        attributes: &Attributes,
+    ) -> Result<Vec<Attributes>, String> {
+        let api_version = reference.str_at(&["apiVersion"]);
+        let kind = reference.str_at(&["kind"]);
         let (group, _) = split_api_version(api_version);
+
         let served = self.objects.served();
-        let owners = served.iter().filter(|one| one.kind == kind && one.name.group == group);
-        let records: Vec<Attributes> = owners
-            .map(|one| Attributes {
+        let updates: Vec<Attributes> = served
+            .iter()
+            .filter(|resource| resource.kind == kind && resource.name.group == group)
+            .map(|resource| Attributes {
                 user: attributes.user.clone(),
                 verb: "update".to_owned(),
                 group: group.to_owned(),
-                version: one.version.clone(),
-                resource: one.name.resource.clone(),
+                version: resource.version.clone(),
+                resource: resource.name.resource.clone(),
                 subresource: "finalizers".to_owned(),
                 name: reference.str_at(&["name"]).to_owned(),
-                namespace: if one.namespaced { attributes.namespace.clone() } else { String::new() },
+                namespace: if resource.namespaced { attributes.namespace.clone() } else { String::new() },
                 resource_request: true,
                 ..Attributes::default()
             })
             .collect();
-        if records.is_empty() {
-            return Err(format!("no matches for kind {} in version {}", quote(kind), quote(api_version)));
+
+        if updates.is_empty() {
+            let reason = format!("no matches for kind {} in version {}", quote(kind), quote(api_version));
+            return Err(format!(
+                "cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion {api_version} Kind {kind}: {reason}"
+            ));
         }
-        Ok(records)
+        Ok(updates)
+    }
+
+    /// Calls the authorizer. A denial is returned as its reason and its error, formatted as Go prints them.
+    async fn authorize(&self, attributes: &Attributes) -> Result<(), String> {
+        match self.authorizer.authorize(attributes).await {
+            (Decision::Allow(_), _) => Ok(()),
+            (Decision::Deny(reason) | Decision::NoOpinion(reason), error) => {
+                Err(format!("{reason}, {}", error.as_deref().unwrap_or("<nil>")))
+            }
+        }
     }
 }
 
@@ -75,72 +130,28 @@ impl Admit for OwnerReferences {
         let written =
             (attributes.group.as_str(), attributes.resource.as_str(), attributes.subresource.as_str());
         let Some(new) = object else { return Ok(()) };
-        if ELSEWHERE.contains(&written) || owners(Some(new)) == owners(request.old) {
+        if EXEMPT.contains(&written) || owners(object) == owners(request.old) {
             return Ok(());
         }
-        if request.operation != Operation::Create {
-            let deleting = Attributes { verb: "delete".to_owned(), ..attributes.clone() };
-            if let Some(why) = self.refused(&deleting).await {
-                let why = format!("cannot set an ownerRef on a resource you can't delete: {why}");
-                return Err(forbid(request, object, why));
-            }
-        }
-        let blocking = newly_blocking(owners(Some(new)), owners(request.old));
-        if blocking.is_empty() {
-            return Ok(());
-        }
-        let any = Attributes {
-            user: attributes.user.clone(),
-            verb: "update".to_owned(),
-            group: "*".to_owned(),
-            version: "*".to_owned(),
-            resource: "*".to_owned(),
-            subresource: "finalizers".to_owned(),
-            name: "*".to_owned(),
-            resource_request: true,
-            ..Attributes::default()
-        };
-        if self.refused(&any).await.is_none() {
-            return Ok(());
-        }
-        for reference in blocking {
-            let records = self.finalizing(reference, attributes).map_err(|why| {
-                let (api_version, kind) = (reference.str_at(&["apiVersion"]), reference.str_at(&["kind"]));
-                let why = format!(
-                    "cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion {api_version} Kind {kind}: {why}"
-                );
-                forbid(request, object, why)
-            })?;
-            for record in records {
-                if let Some(why) = self.refused(&record).await {
-                    let why = format!(
-                        "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {why}"
-                    );
-                    return Err(forbid(request, object, why));
-                }
-            }
-        }
-        Ok(())
+
+        self.check(request, new).await.map_err(|message| forbid(request, object, message))
     }
 }
 
 fn owners(object: Option<&Value>) -> &[Value] {
-    object
-        .and_then(|object| object.at(&["metadata", "ownerReferences"]))
-        .and_then(Value::as_array)
-        .unwrap_or_default()
+    object.map(|object| object.items_at(&["metadata", "ownerReferences"])).unwrap_or_default()
 }
 
-/// The references that block now and did not before.
+/// Returns the owner references in `new` that set `blockOwnerDeletion` and did not set it in `old`.
 fn newly_blocking<'v>(new: &'v [Value], old: &[Value]) -> Vec<&'v Value> {
     let blocks =
-        |reference: &&Value| reference.get("blockOwnerDeletion").and_then(Value::as_bool) == Some(true);
-    let uid = |reference: &Value| reference.str_at(&["uid"]).to_owned();
-    let blocked = |wanted: &Value| {
-        // Of two with one identity the last counts.
-        old.iter().rfind(|other| uid(other) == uid(wanted)).is_some_and(|other| blocks(&other))
+        |reference: &Value| reference.get("blockOwnerDeletion").and_then(Value::as_bool) == Some(true);
+    let blocked_before = |reference: &Value| {
+        // If several old references have the same UID, the last one counts.
+        let uid = reference.str_at(&["uid"]);
+        old.iter().rfind(|other| other.str_at(&["uid"]) == uid).is_some_and(blocks)
     };
-    new.iter().filter(blocks).filter(|reference| !blocked(reference)).collect()
+    new.iter().filter(|reference| blocks(reference) && !blocked_before(reference)).collect()
 }
 
 #[cfg(test)]
@@ -151,7 +162,7 @@ mod tests {
     use coffer_auth::ports::{GroupResource, ServedResource};
     use coffer_auth::testing::{ContextParts, MemoryObjects, OneForm, block_on};
 
-    /// Verbs that the user has, by `verb resource/subresource`.
+    /// An authorizer that allows the listed requests, each written as `VERB RESOURCE/SUBRESOURCE`.
     struct Rights(&'static [&'static str]);
 
     #[async_trait]
@@ -205,7 +216,8 @@ mod tests {
             name: "a".to_owned(),
             ..Attributes::default()
         };
-        let (forms, parts) = (OneForm::default(), ContextParts::default());
+        let forms = OneForm::default();
+        let parts = ContextParts::default();
         let request = Admission {
             attributes: &attributes,
             operation: if old.is_some() { Operation::Update } else { Operation::Create },
@@ -214,6 +226,7 @@ mod tests {
             dry_run: false,
             context: &parts.context(&forms),
         };
+
         let found = block_on(plugin.validate(&request, Some(&new), &mut Vec::new()));
         let expected = expected.map(|why| format!("pods \"a\" is forbidden: {why}"));
         assert_eq!(found.err().map(|status| status.message), expected, "{rights:?}");

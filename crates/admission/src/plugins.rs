@@ -28,7 +28,7 @@ pub struct Plugins {
     config: AdmissionConfiguration,
     mutating_users: Option<Arc<Users>>,
     validating_users: Option<Arc<Users>>,
-    /// `--allow-privileged=false`.
+    /// Whether to reject privileged containers, as `--allow-privileged=false` requires.
     pub deny_privileged: bool,
 }
 
@@ -50,9 +50,11 @@ impl Plugins {
                 "staticManifestsDir is not supported; create the objects through the API",
             ));
         }
+
         if selection.contains("EventRateLimit") && config.event_limits.is_empty() {
             return Err(failed("EventRateLimit", "limits: Invalid value: null: must not be empty"));
         }
+
         let users = |plugin: &str, file: &Option<PathBuf>| {
             let users = file.as_deref().map(|file| Users::load(file, variables.clone()).map(Arc::new));
             users.transpose().map_err(|error| failed(plugin, &error))
@@ -69,14 +71,19 @@ impl Plugins {
     /// Returns the plugins in upstream's order. Checks that upstream makes in storage cannot be disabled.
     pub fn chain(self, dependencies: Dependencies) -> AdmissionChain {
         let Dependencies { objects, clock, random, rbac, authorizer, enabled } = dependencies;
-        let (objects, clock, authorizer) = (|| objects.clone(), || clock.clone(), || authorizer.clone());
+        // Each plugin gets its own handle to the shared dependencies.
+        let objects = || objects.clone();
+        let clock = || clock.clone();
+        let authorizer = || authorizer.clone();
         let webhooks = |phase, users| {
             Webhooks::with_users(phase, objects(), clock(), random.clone(), authorizer(), users)
         };
+
         let on = |name| self.selection.contains(name);
         let namespaces = on("NamespaceLifecycle") || on("NamespaceExists");
         let owners = enabled.owner_references || on("OwnerReferencesPermissionEnforcement");
         let AdmissionConfiguration { pod_security, event_limits, limited_resources, .. } = self.config;
+
         let plugins: Vec<(bool, Arc<dyn Admit>)> = vec![
             (self.deny_privileged, Arc::new(DenyPrivileged)),
             (namespaces, Arc::new(NamespaceLifecycle::new(objects(), clock()))),

@@ -1,4 +1,4 @@
-//! Priority: a pod has the number of its class, and how it treats others.
+//! Priority: sets a pod's priority and preemption policy from its PriorityClass, and allows only one default class.
 
 use std::sync::Arc;
 
@@ -7,57 +7,90 @@ use coffer_auth::ports::{Admission, Admit, GroupResource, Objects, Operation};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
-use super::forbid;
+use super::{forbid, is_core};
 
-const PREEMPTS: &str = "PreemptLowerPriority";
+const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
-/// The plugin.
+/// Resolves the PriorityClass of each new pod.
 pub struct PodPriority {
     objects: Arc<dyn Objects>,
 }
 
+/// The values that a pod takes from its PriorityClass.
+struct Priority {
+    /// Empty if the pod names no class and the cluster has no default class.
+    class_name: String,
+    value: i64,
+    preemption_policy: String,
+}
+
 impl PodPriority {
-    /// Over the stored classes.
+    /// Creates the plugin, which reads PriorityClasses from `objects`.
     pub fn new(objects: Arc<dyn Objects>) -> Self {
         Self { objects }
     }
 
-    /// Name, number and policy of the class that a pod has.
-    async fn class(&self, request: &Admission<'_>, pod: &Value) -> Result<(String, i64, String), Status> {
-        let resource = GroupResource::new("scheduling.k8s.io", "priorityclasses");
-        let parts = |class: &Value| {
-            let value = class.get("value").and_then(Value::as_i64).unwrap_or_default();
-            let policy = match class.str_at(&["preemptionPolicy"]) {
-                "" => PREEMPTS,
-                policy => policy,
-            };
-            (class.name().to_owned(), value, policy.to_owned())
-        };
+    /// Returns the priority of the class that a pod names, or else that of the default class.
+    async fn resolve(&self, request: &Admission<'_>, pod: &Value) -> Result<Priority, Status> {
         let name = pod.str_at(&["spec", "priorityClassName"]);
         if !name.is_empty() {
-            let found = self.objects.get(&resource, "", name, false).await?;
-            return match found {
-                Some(class) => Ok(parts(&class)),
-                None => {
-                    Err(forbid(request, Some(pod), format!("no PriorityClass with name {name} was found")))
-                }
-            };
+            let class = self.objects.get(&priority_classes(), "", name, false).await?;
+            let missing =
+                || forbid(request, Some(pod), format!("no PriorityClass with name {name} was found"));
+            return class.as_ref().map(Priority::of).ok_or_else(missing);
         }
-        // Of several defaults, which a race can leave behind, the lowest counts.
-        let classes = self.objects.list(&resource, "").await?;
-        let defaults = classes.iter().filter(|class| is_default(class)).map(parts);
-        let lowest = defaults.min_by_key(|(_, value, _)| *value);
-        Ok(lowest.unwrap_or_else(|| (String::new(), 0, PREEMPTS.to_owned())))
+
+        // A race can leave several default classes behind. The one with the lowest value applies.
+        let classes = self.objects.list(&priority_classes(), "").await?;
+        let defaults = classes.iter().filter(|class| is_default(class)).map(Priority::of);
+        Ok(defaults.min_by_key(|priority| priority.value).unwrap_or_else(|| Priority {
+            class_name: String::new(),
+            value: 0,
+            preemption_policy: DEFAULT_PREEMPTION_POLICY.to_owned(),
+        }))
     }
 }
 
-fn is_default(class: &Value) -> bool {
-    class.get("globalDefault").and_then(Value::as_bool) == Some(true)
-}
+impl Priority {
+    fn of(class: &Value) -> Self {
+        let preemption_policy = match class.str_at(&["preemptionPolicy"]) {
+            "" => DEFAULT_PREEMPTION_POLICY,
+            policy => policy,
+        };
+        Self {
+            class_name: class.name().to_owned(),
+            value: class.get("value").and_then(Value::as_i64).unwrap_or_default(),
+            preemption_policy: preemption_policy.to_owned(),
+        }
+    }
 
-fn is(request: &Admission<'_>, group: &str, resource: &str) -> bool {
-    let attributes = request.attributes;
-    attributes.group == group && attributes.resource == resource && attributes.subresource.is_empty()
+    /// Writes the priority into a new pod. Fails if the pod already has a different value or preemption policy.
+    fn apply(self, pod: &mut Value) -> Result<(), String> {
+        let Self { class_name, value, preemption_policy } = self;
+        if let Some(given) = pod.at(&["spec", "priority"]).and_then(Value::as_i64)
+            && given != value
+        {
+            return Err(format!(
+                "the integer value of priority ({given}) must not be provided in pod spec; priority admission \
+                 controller computed {value} from the given PriorityClass name"
+            ));
+        }
+
+        let given = pod.str_at(&["spec", "preemptionPolicy"]);
+        if !given.is_empty() && given != preemption_policy {
+            return Err(format!(
+                "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; priority \
+                 admission controller computed {preemption_policy} from the given PriorityClass name"
+            ));
+        }
+
+        if !class_name.is_empty() {
+            pod.set(&["spec", "priorityClassName"], class_name);
+        }
+        pod.set(&["spec", "priority"], value);
+        pod.set(&["spec", "preemptionPolicy"], preemption_policy);
+        Ok(())
+    }
 }
 
 #[async_trait]
@@ -68,72 +101,64 @@ impl Admit for PodPriority {
         object: Option<&mut Value>,
         _warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let Some(pod) = object.filter(|_| is(request, "", "pods")) else { return Ok(()) };
-        match request.operation {
-            Operation::Create => {}
-            Operation::Update => {
-                // What a client leaves out stays as it was.
-                for field in ["priority", "preemptionPolicy"] {
-                    let path = ["spec", field];
-                    if let (None, Some(before)) = (pod.at(&path), request.old.and_then(|old| old.at(&path))) {
-                        pod.set(&path, before.clone());
-                    }
-                }
-                return Ok(());
+        let Some(pod) = object.filter(|_| is_core(request, "pods")) else { return Ok(()) };
+
+        match (request.operation, request.old) {
+            (Operation::Create, _) => {
+                let priority = self.resolve(request, pod).await?;
+                priority.apply(pod).map_err(|message| forbid(request, Some(pod), message))?;
             }
-            _ => return Ok(()),
+            (Operation::Update, Some(old)) => keep_omitted_fields(pod, old),
+            _ => {}
         }
-        let (name, value, policy) = self.class(request, pod).await?;
-        if let Some(own) = pod.at(&["spec", "priority"]).and_then(Value::as_i64)
-            && own != value
-        {
-            let why = format!(
-                "the integer value of priority ({own}) must not be provided in pod spec; priority admission \
-                 controller computed {value} from the given PriorityClass name"
-            );
-            return Err(forbid(request, Some(pod), why));
-        }
-        let own = pod.str_at(&["spec", "preemptionPolicy"]);
-        if !own.is_empty() && own != policy {
-            let why = format!(
-                "the string value of PreemptionPolicy ({own}) must not be provided in pod spec; priority \
-                 admission controller computed {policy} from the given PriorityClass name"
-            );
-            return Err(forbid(request, Some(pod), why));
-        }
-        if !name.is_empty() {
-            pod.set(&["spec", "priorityClassName"], name);
-        }
-        pod.set(&["spec", "priority"], value);
-        pod.set(&["spec", "preemptionPolicy"], policy);
         Ok(())
     }
 
+    /// Rejects a PriorityClass that would become a second default.
     async fn validate(
         &self,
         request: &Admission<'_>,
         object: Option<&Value>,
         _warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let resource = GroupResource::new("scheduling.k8s.io", "priorityclasses");
-        let writes = matches!(request.operation, Operation::Create | Operation::Update);
-        let Some(class) = object.filter(|_| writes && is(request, &resource.group, &resource.resource))
-        else {
-            return Ok(());
-        };
+        let attributes = request.attributes;
+        let resource = priority_classes();
+        let writes_class = matches!(request.operation, Operation::Create | Operation::Update)
+            && attributes.group == resource.group
+            && attributes.resource == resource.resource
+            && attributes.subresource.is_empty();
+        let Some(class) = object.filter(|_| writes_class) else { return Ok(()) };
         if !is_default(class) || request.old.is_some_and(is_default) {
             return Ok(());
         }
-        let others = self.objects.list(&resource, "").await?;
-        match others.iter().find(|other| is_default(other) && other.name() != class.name()) {
-            None => Ok(()),
-            Some(other) => {
-                let why = format!(
-                    "PriorityClass {} is already marked as default. Only one default can exist",
-                    other.name()
-                );
-                Err(forbid(request, Some(class), why))
-            }
+
+        let classes = self.objects.list(&resource, "").await?;
+        let Some(other) = classes.iter().find(|other| is_default(other) && other.name() != class.name())
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "PriorityClass {} is already marked as default. Only one default can exist",
+            other.name()
+        );
+        Err(forbid(request, object, message))
+    }
+}
+
+/// Copies the priority fields from the stored pod if an update omits them.
+fn keep_omitted_fields(pod: &mut Value, old: &Value) {
+    for field in ["priority", "preemptionPolicy"] {
+        let path = ["spec", field];
+        if let (None, Some(stored)) = (pod.at(&path), old.at(&path)) {
+            pod.set(&path, stored.clone());
         }
     }
+}
+
+fn priority_classes() -> GroupResource {
+    GroupResource::new("scheduling.k8s.io", "priorityclasses")
+}
+
+fn is_default(class: &Value) -> bool {
+    class.get("globalDefault").and_then(Value::as_bool) == Some(true)
 }

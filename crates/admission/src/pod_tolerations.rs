@@ -1,4 +1,4 @@
-//! DefaultTolerationSeconds: a pod stays for five minutes on a node that is not heard of.
+//! DefaultTolerationSeconds: lets a pod stay for five minutes on a node that is not ready or unreachable.
 
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit, Operation};
@@ -7,7 +7,7 @@ use coffer_types::{Status, Value};
 const SECONDS: i64 = 300;
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
-/// The plugin.
+/// Adds tolerations for the `not-ready` and `unreachable` taints to pods that have none for them.
 #[derive(Default)]
 pub struct PodTolerations;
 
@@ -19,42 +19,42 @@ impl Admit for PodTolerations {
         object: Option<&mut Value>,
         _warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let attributes = request.attributes;
-        let is_pod = attributes.group.is_empty()
-            && attributes.resource == "pods"
-            && attributes.subresource.is_empty()
+        let writes_pod = crate::is_core(request, "pods")
             && matches!(request.operation, Operation::Create | Operation::Update);
-        if let Some(pod) = object.filter(|_| is_pod) {
-            tolerate(pod);
+        if let Some(pod) = object.filter(|_| writes_pod) {
+            add_default_tolerations(pod);
         }
         Ok(())
     }
 }
 
-fn tolerate(pod: &mut Value) {
-    let own = pod.at(&["spec", "tolerations"]).and_then(Value::as_array).unwrap_or_default().to_vec();
-    let tolerates = |taint: &str| {
-        own.iter().any(|one| {
-            let key = one.str_at(&["key"]);
-            (key.is_empty() || key == taint) && matches!(one.str_at(&["effect"]), "" | "NoExecute")
-        })
-    };
+fn add_default_tolerations(pod: &mut Value) {
+    let existing = pod.items_at(&["spec", "tolerations"]);
     let missing: Vec<Value> = TAINTS
         .into_iter()
-        .filter(|taint| !tolerates(taint))
-        .map(|taint| {
-            Value::from([
-                ("key", Value::from(taint)),
-                ("operator", "Exists".into()),
-                ("effect", "NoExecute".into()),
-                ("tolerationSeconds", SECONDS.into()),
-            ])
-        })
+        .filter(|taint| !existing.iter().any(|toleration| tolerates(toleration, taint)))
+        .map(default_toleration)
         .collect();
+
     if !missing.is_empty() {
-        let all: Vec<Value> = own.into_iter().chain(missing).collect();
-        pod.set(&["spec", "tolerations"], all);
+        let tolerations = [existing, &missing].concat();
+        pod.set(&["spec", "tolerations"], tolerations);
     }
+}
+
+/// Whether a toleration covers the `NoExecute` effect of a taint. An empty key or effect matches any.
+fn tolerates(toleration: &Value, taint: &str) -> bool {
+    let key = toleration.str_at(&["key"]);
+    (key.is_empty() || key == taint) && matches!(toleration.str_at(&["effect"]), "" | "NoExecute")
+}
+
+fn default_toleration(taint: &str) -> Value {
+    Value::from([
+        ("key", Value::from(taint)),
+        ("operator", "Exists".into()),
+        ("effect", "NoExecute".into()),
+        ("tolerationSeconds", SECONDS.into()),
+    ])
 }
 
 #[cfg(test)]
@@ -63,14 +63,14 @@ mod tests {
 
     #[test]
     fn only_what_is_not_tolerated_is_added() {
-        let keys = |own: &[(&str, &str)]| -> Vec<String> {
+        let keys = |given: &[(&str, &str)]| -> Vec<String> {
             let mut pod = Value::object();
-            let own = own.iter().map(|(key, effect)| Value::from([("key", *key), ("effect", *effect)]));
-            pod.set(&["spec", "tolerations"], own.collect::<Vec<_>>());
-            tolerate(&mut pod);
-            let all = pod.at(&["spec", "tolerations"]).and_then(Value::as_array).unwrap_or_default();
-            all.iter().map(|one| one.str_at(&["key"]).to_owned()).collect()
+            let given = given.iter().map(|(key, effect)| Value::from([("key", *key), ("effect", *effect)]));
+            pod.set(&["spec", "tolerations"], given.collect::<Vec<_>>());
+            add_default_tolerations(&mut pod);
+            pod.items_at(&["spec", "tolerations"]).iter().map(|it| it.str_at(&["key"]).to_owned()).collect()
         };
+
         assert_eq!(keys(&[]), TAINTS);
         assert_eq!(keys(&[("", "")]), [""]);
         assert_eq!(keys(&[("a", "")]), ["a", TAINTS[0], TAINTS[1]]);

@@ -1,4 +1,4 @@
-//! `--allow-privileged=false`, which upstream enforces as part of pod validation.
+//! Rejects privileged containers under `--allow-privileged=false`. Upstream does so as part of pod validation.
 
 use async_trait::async_trait;
 use coffer_auth::ports::{Admission, Admit};
@@ -23,7 +23,9 @@ impl Admit for DenyPrivileged {
         let Some(pod) = object.at(template).filter(|_| attributes.subresource != "status") else {
             return Ok(());
         };
-        let (spec, mut errors) = (Path::of(&[template, &["spec"]].concat()), Vec::new());
+
+        let spec = Path::of(&[template, &["spec"]].concat());
+        let mut errors = Vec::new();
         let is_true = |parent: &Value, path: &[&str]| parent.at(path) == Some(&Value::Bool(true));
         for list in CONTAINER_LISTS {
             for (index, container) in pod.items_at(&["spec", list]).iter().enumerate() {
@@ -33,6 +35,7 @@ impl Admit for DenyPrivileged {
                 }
             }
         }
+
         let is_host_process = |parent| is_true(parent, &["securityContext", "windowsOptions", "hostProcess"]);
         if containers(pod).chain(pod.get("spec")).any(is_host_process) {
             errors.push(FieldError::forbidden(
@@ -40,6 +43,7 @@ impl Admit for DenyPrivileged {
                 "hostProcess containers are disallowed by cluster policy",
             ));
         }
+
         if errors.is_empty() {
             Ok(())
         } else {

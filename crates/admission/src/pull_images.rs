@@ -39,6 +39,7 @@ impl Admit for AlwaysPullImages {
     }
 }
 
+/// Whether the request creates a pod, or gives an existing pod an image that it did not have.
 fn has_new_image(request: &Admission<'_>, pod: &Value) -> bool {
     fn images(pod: &Value) -> BTreeSet<&str> {
         containers(pod).map(|container| container.str_at(&["image"])).collect()

@@ -1,4 +1,4 @@
-//! The check of `authz::escalation` as the last step before validation.
+//! Runs RBAC's check against privilege escalation, after all other plugins have mutated the object.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use coffer_auth::authz::{Rbac, escalation};
 use coffer_auth::ports::{Admission, Admit, Authorizer, Operation};
 use coffer_types::{Status, Value};
 
-/// The step.
+/// Rejects a role or binding that grants permissions which its author does not have.
 pub struct RbacEscalation {
     rbac: Arc<Rbac>,
     authorizer: Arc<dyn Authorizer>,
 }
 
 impl RbacEscalation {
-    /// Over the server's policy; `authorizer` decides on `escalate` and `bind`.
+    /// Creates the plugin. `authorizer` decides who may bypass the check with `escalate` or `bind`.
     pub fn new(rbac: Arc<Rbac>, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { rbac, authorizer }
     }

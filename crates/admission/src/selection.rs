@@ -77,8 +77,9 @@ impl Selection {
     /// Every name that is unknown, in both lists, or cannot be enabled.
     pub fn parse(enable: &[String], disable: &[String]) -> Result<Self, Vec<String>> {
         let mut errors = Vec::new();
-        let (enable, disable) =
-            (resolve("enable", enable, &mut errors), resolve("disable", disable, &mut errors));
+        let enable = resolve("enable", enable, &mut errors);
+        let disable = resolve("disable", disable, &mut errors);
+
         let overlap = Vec::from_iter(&enable & &disable).join(" ");
         if !overlap.is_empty() {
             errors.push(format!(
@@ -88,7 +89,12 @@ impl Selection {
         for name in enable.iter().filter(|name| MISSING_RESTRICTIVE.contains(name)) {
             errors.push(format!("enable-admission-plugins plugin \"{name}\" is not implemented"));
         }
-        if errors.is_empty() { Ok(Self(&(&Self::default().0 - &disable) | &enable)) } else { Err(errors) }
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+
+        let remaining_defaults = &Self::default().0 - &disable;
+        Ok(Self(&remaining_defaults | &enable))
     }
 
     /// Whether a plugin is enabled.
@@ -107,8 +113,10 @@ pub fn all() -> BTreeSet<&'static str> {
     BTreeSet::from_iter([DEFAULT, OPTIONAL, MISSING_DEFAULT, MISSING_HARMLESS, MISSING_RESTRICTIVE].concat())
 }
 
+/// Returns the known plugins among the `names` of one flag, and adds an error for each unknown name.
 fn resolve(verb: &str, names: &[String], errors: &mut Vec<String>) -> BTreeSet<&'static str> {
-    let (known, mut found) = (all(), BTreeSet::new());
+    let known = all();
+    let mut found = BTreeSet::new();
     for name in names.iter().filter(|name| !name.is_empty()) {
         match known.get(name.as_str()) {
             Some(name) => _ = found.insert(*name),

@@ -1,4 +1,4 @@
-//! One decision table for each plugin; texts as a real kube-apiserver v1.37.2 answered them.
+//! Decision tables for the built-in plugins. The expected messages are those of kube-apiserver v1.37.2.
 
 use std::sync::Arc;
 
@@ -12,13 +12,15 @@ use super::*;
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
-/// A tree from `path=text` pairs; `[]` after a field makes a list, `path:=true` a boolean.
+/// Builds an object from assignments such as `metadata.name=a`.
+///
+/// `field[]` is a list with one item, `path:=true` assigns a boolean, and `|` stands for a dot within a field name.
 fn tree(pairs: &[&str]) -> Value {
     fn set(value: &mut Value, path: &str, leaf: Value) {
         let (field, rest) = path.split_once('.').map_or((path, None), |(field, rest)| (field, Some(rest)));
-        // `/` stands for a dot inside a field's name.
         let (field, list) = field.strip_suffix("[]").map_or((field, false), |field| (field, true));
         let field = field.replace('|', ".");
+
         let members = value.object_at_mut(&[]);
         let slot = members.entry(field).or_insert(Value::Null);
         if list && slot.is_null() {
@@ -33,6 +35,7 @@ fn tree(pairs: &[&str]) -> Value {
             None => *slot = leaf,
         }
     }
+
     let mut value = Value::object();
     for pair in pairs {
         match pair.split_once(":=") {
@@ -46,6 +49,7 @@ fn tree(pairs: &[&str]) -> Value {
     value
 }
 
+/// A request. `resource` has the form `[GROUP:]RESOURCE[/SUBRESOURCE]`.
 struct Case<'a> {
     operation: Operation,
     resource: &'a str,
@@ -69,7 +73,7 @@ fn attributes(case: &Case<'_>) -> Attributes {
     }
 }
 
-/// Both phases, as the handlers run them.
+/// Runs a plugin's mutating and then its validating phase, as the server does, and returns the admitted object.
 fn run(plugin: &dyn Admit, case: &Case<'_>, object: Option<Value>) -> Result<Option<Value>, Status> {
     let attributes = attributes(case);
     let forms = OneForm::default();
@@ -82,6 +86,7 @@ fn run(plugin: &dyn Admit, case: &Case<'_>, object: Option<Value>) -> Result<Opt
         dry_run: false,
         context: &parts.context(&forms),
     };
+
     let mut object = object;
     let mut warnings = Vec::new();
     block_on(async {
@@ -174,6 +179,7 @@ fn pod(changes: &[&str]) -> Value {
     tree(&[&["metadata.name=p", "spec.containers[].name=c"], changes].concat())
 }
 
+/// Runs the ServiceAccount plugin on a pod. `account` holds the assignments for the stored account `sa`.
 fn admit(account: &[&str], operation: Operation, resource: &str, pod: Value) -> Result<Value, String> {
     let plugin = ServiceAccounts::new(accounts(account), TestClock::at(NOW), Arc::new(FixedRandom(0)));
     let case = Case { operation, resource, kind: "Pod", namespace: "ns", name: "p" };
@@ -296,7 +302,7 @@ fn pods_are_refused_as_upstream() {
 }
 
 #[test]
-fn s9_only_the_accounts_own_secrets_in_every_place() {
+fn only_the_accounts_own_secrets_in_every_place() {
     let enforce = "metadata.annotations.kubernetes|io/enforce-mountable-secrets=true";
     let account = [enforce, "secrets[].name=mine", "imagePullSecrets[].name=pull"];
     let because = "is not allowed because service account sa does not reference that secret";
@@ -318,7 +324,7 @@ fn s9_only_the_accounts_own_secrets_in_every_place() {
         let own = if path.contains("imagePull") { "pull" } else { "mine" };
         assert!(admit(&account, Operation::Create, "pods", with(own)).is_ok(), "{path}");
         assert!(admit(&account[1..], Operation::Create, "pods", with("other")).is_ok(), "{path} not enforced");
-        // Ephemeral containers come later, through their own subresource, which looks at nothing else.
+        // Ephemeral containers are added through their own subresource, which checks no other reference.
         let later = admit(&account, Operation::Update, "pods/ephemeralcontainers", with("other"));
         let expected = if path.contains("ephemeral") { Err(expected) } else { Ok(with("other")) };
         assert_eq!(later, expected, "{path} later");
@@ -363,7 +369,8 @@ fn the_chain_is_in_order() {
         enabled: Enabled::default(),
     });
     assert_eq!(chain.len(), 17);
-    // The missing namespace is seen before the missing account, and before PodSecurity fails to read it.
+
+    // The missing namespace is reported before the missing account, and before PodSecurity fails to read it.
     let case =
         Case { operation: Operation::Create, resource: "pods", kind: "Pod", namespace: "gone", name: "p" };
     let refusals: Vec<u16> = chain
@@ -371,7 +378,7 @@ fn the_chain_is_in_order() {
         .filter_map(|plugin| run(&**plugin, &case, Some(pod(&[]))).err())
         .map(|status| status.code)
         .collect();
-    // Of policies and webhooks nothing is known before the server is put together.
+    // The last four are the policy and webhook plugins, which reject everything until their watches have started.
     assert_eq!(refusals, [404, 403, 500, 403, 403, 403, 403]);
     assert_eq!(pod(&[]).name(), "p");
 }
@@ -388,7 +395,8 @@ fn a_quota_whose_use_is_not_known_lets_nothing_in() {
     let refused = create("configmaps", "ConfigMap").expect_err("a refusal");
     let expected = "configmaps \"x\" is forbidden: status unknown for quota: q, resources: configmaps";
     assert_eq!((refused.code, refused.message.as_str()), (403, expected));
-    // What the quota is not about.
+
+    // The quota does not limit Secrets.
     create("secrets", "Secret").expect("let in");
 }
 

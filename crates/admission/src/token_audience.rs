@@ -5,7 +5,8 @@ use coffer_types::Value;
 use coffer_types::go::quote::{aggregate, go_quote};
 use coffer_types::meta::Meta as _;
 
-/// Grants further audiences. The resource is the audience, and the name is the service account.
+/// The RBAC verb that grants a node further audiences. The resource is the audience, and the name is
+/// the service account.
 const VERB: &str = "request-serviceaccounts-token-audience";
 
 /// In-tree volume types and the CSI drivers that serve them.
@@ -19,7 +20,7 @@ const MIGRATED: [(&str, &str); 7] = [
     ("vsphereVolume", "csi.vsphere.vmware.com"),
 ];
 
-/// Checks a node's TokenRequest that is bound to `pod`.
+/// Checks the audience of a node's TokenRequest: a volume of `pod` must use it, or the authorizer must grant it.
 pub(crate) async fn check(
     objects: &dyn Objects,
     authorizer: &dyn Authorizer,
@@ -29,19 +30,24 @@ pub(crate) async fn check(
 ) -> Result<(), String> {
     let audience = match token.items_at(&["spec", "audiences"]) {
         [] => "",
-        [one] => one.as_str().unwrap_or_default(),
+        [only] => only.as_str().unwrap_or_default(),
         _ => return Err("node may only request 0 or 1 audiences".to_owned()),
     };
-    let (node, quoted, mut errors) = (&request.user.name, go_quote(audience), Vec::new());
+    let quoted = go_quote(audience);
+
+    let mut errors = Vec::new();
     for volume in pod.items_at(&["spec", "volumes"]) {
-        match uses(objects, pod, volume, audience).await {
+        match uses_audience(objects, pod, volume, audience).await {
             Ok(true) => return Ok(()),
-            other => errors.extend(other.err()),
+            Ok(false) => {}
+            Err(error) => errors.push(error),
         }
     }
     if !errors.is_empty() {
         return Err(format!("error validating audience {quoted}: {}", aggregate(&errors)));
     }
+
+    let node = &request.user.name;
     let grant = Attributes {
         verb: VERB.to_owned(),
         resource: audience.to_owned(),
@@ -57,24 +63,32 @@ pub(crate) async fn check(
     }
 }
 
-async fn uses(objects: &dyn Objects, pod: &Value, volume: &Value, audience: &str) -> Result<bool, String> {
+/// Whether a volume projects a token for `audience`, or has a CSI driver that requests one.
+async fn uses_audience(
+    objects: &dyn Objects,
+    pod: &Value,
+    volume: &Value,
+    audience: &str,
+) -> Result<bool, String> {
     let matches = |token: &Value| token.str_at(&["audience"]) == audience;
     let sources = volume.items_at(&["projected", "sources"]);
     if sources.iter().any(|source| source.present("serviceAccountToken").is_some_and(matches)) {
         return Ok(true);
     }
+
     let Some(driver) = driver(objects, pod, volume).await? else { return Ok(false) };
     let driver = get(objects, "storage.k8s.io", "csidriver", "", &driver).await?;
     Ok(driver.items_at(&["spec", "tokenRequests"]).iter().any(matches))
 }
 
-/// The CSI driver of a pod's volume, directly or through its claim.
+/// Returns the name of a volume's CSI driver. For a claim, that is the driver of the bound PersistentVolume.
 async fn driver(objects: &dyn Objects, pod: &Value, volume: &Value) -> Result<Option<String>, String> {
     let claim = match (volume.present("ephemeral"), volume.present("persistentVolumeClaim")) {
         (Some(_), _) => format!("{}-{}", pod.name(), volume.str_at(&["name"])),
         (None, Some(claim)) => claim.str_at(&["claimName"]).to_owned(),
         (None, None) => return Ok(driver_of_source(volume)),
     };
+
     let claim = get(objects, "", "persistentvolumeclaim", pod.namespace(), &claim).await?;
     let bound = get(objects, "", "persistentvolume", "", claim.str_at(&["spec", "volumeName"])).await?;
     Ok(bound.get("spec").and_then(driver_of_source))
@@ -86,6 +100,7 @@ fn driver_of_source(source: &Value) -> Option<String> {
     source.present("csi").map(|csi| csi.str_at(&["driver"])).or(migrated).map(str::to_owned)
 }
 
+/// Reads an object from storage. A missing object is an error that names its resource in the singular, as upstream.
 async fn get(
     objects: &dyn Objects,
     group: &str,

@@ -1,6 +1,7 @@
-//! Admission: plugins that change or refuse objects before they are stored, one a file.
+//! Admission plugins, which change or reject an object before the API server stores it.
 //!
-//! Webhooks and policies stand at the end of the chain in rooms of their own.
+//! Each built-in plugin has a module of its own, and [`Plugins`] puts them in order. Near the end of the chain,
+//! [`webhooks`] and [`policies`] run the rules that a cluster's administrators have configured.
 //!
 //! This example passes a new Node, in the context of its request, through the plugin that taints it.
 //!
@@ -8,7 +9,8 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # use coffer_auth::testing::{ContextParts, OneForm};
-//! # let (parts, forms) = (ContextParts::default(), OneForm::default());
+//! # let parts = ContextParts::default();
+//! # let forms = OneForm::default();
 //! # let context = &parts.context(&forms);
 //! use coffer_auth::ports::{Admission, Admit, Attributes, Operation};
 //!
@@ -27,7 +29,6 @@ pub mod certificate_signers;
 mod event_rate_limit;
 pub mod expressions;
 mod external_ips;
-mod followed;
 pub mod limit_ranges;
 mod matching;
 mod mutated;
@@ -52,6 +53,7 @@ pub mod runtime_class;
 pub mod selection;
 pub mod service_account;
 mod token_audience;
+mod watched;
 pub mod webhook;
 pub mod webhooks;
 
@@ -61,7 +63,7 @@ mod tests;
 use std::sync::Arc;
 
 use coffer_auth::authz::Rbac;
-use coffer_auth::ports::{Admission, AdmissionChain, Authorizer, Objects};
+use coffer_auth::ports::{Admission, AdmissionChain, Authorizer, Objects, Operation};
 use coffer_types::meta::Meta as _;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -83,19 +85,19 @@ pub use self::runtime_class::RuntimeClasses;
 pub use self::service_account::ServiceAccounts;
 pub use self::webhooks::Webhooks;
 
-/// What the plugins need.
+/// The parts of the server that the plugins use.
 pub struct Dependencies {
-    /// Stored objects.
+    /// Reads and watches the stored objects.
     pub objects: Arc<dyn Objects>,
-    /// Time.
+    /// The clock for timeouts, retries and metrics.
     pub clock: Arc<dyn Clock>,
-    /// Names of generated volumes.
+    /// The source of generated volume names and of the UIDs of webhook requests.
     pub random: Arc<dyn Random>,
-    /// Roles and bindings.
+    /// The roles and bindings against which privilege escalation is checked.
     pub rbac: Arc<Rbac>,
-    /// Who may escalate and bind.
+    /// Decides on the additional permissions that plugins require, such as `escalate`, `bind` and `approve`.
     pub authorizer: Arc<dyn Authorizer>,
-    /// What is on beside the plugins that always are.
+    /// The optional plugins to run in addition to those that [`Plugins`] selects.
     pub enabled: Enabled,
 }
 
@@ -110,7 +112,7 @@ impl Enabled {
     /// Reads the names of `--enable-admission-plugins`.
     ///
     /// # Errors
-    /// The first name that no plugin here has, in upstream's words.
+    /// Returns upstream's message for the first name that is not a known plugin.
     #[deprecated(note = "use `selection::Selection::parse`")]
     pub fn parse<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<Self, String> {
         let mut enabled = Self::default();
@@ -140,8 +142,13 @@ fn is_core(request: &Admission<'_>, resource: &str) -> bool {
     attributes.group.is_empty() && attributes.resource == resource && attributes.subresource.is_empty()
 }
 
-/// The 403 of a refused request; an object without a name yet is called by what its name begins with.
-fn forbid(request: &Admission<'_>, object: Option<&Value>, why: impl std::fmt::Display) -> Status {
+/// Whether the request creates a pod, as opposed to a subresource such as a binding or an eviction.
+fn is_new_pod(request: &Admission<'_>) -> bool {
+    request.operation == Operation::Create && is_core(request, "pods")
+}
+
+/// Builds the 403 status for a rejected request. An object that has no name yet is identified by its `generateName`.
+fn forbid(request: &Admission<'_>, object: Option<&Value>, message: impl std::fmt::Display) -> Status {
     let attributes = request.attributes;
     let names = [
         attributes.name.as_str(),
@@ -150,5 +157,5 @@ fn forbid(request: &Admission<'_>, object: Option<&Value>, why: impl std::fmt::D
         "Unknown",
     ];
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
-    Status::forbidden(&attributes.group, &attributes.resource, name, why)
+    Status::forbidden(&attributes.group, &attributes.resource, name, message)
 }

@@ -1,4 +1,4 @@
-//! What rules, equivalent resources, and the labels of namespace and object say of a request.
+//! Decides whether a webhook, policy or binding applies to a request, by its rules and label selectors.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,9 +8,9 @@ use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 use tokio::sync::OnceCell;
 
-use super::rule::{Asked, Invocation, Rule, name_of};
+use super::rule::{Invocation, Rule, RuleInput, operation_name};
 
-/// Kinds that no webhook is asked about, lest a cluster lock itself out.
+/// Kinds that are never sent to a webhook, so that a broken webhook can always be removed.
 const CONFIGURATIONS: [&str; 6] = [
     "ValidatingWebhookConfiguration",
     "MutatingWebhookConfiguration",
@@ -20,7 +20,7 @@ const CONFIGURATIONS: [&str; 6] = [
     "MutatingAdmissionPolicyBinding",
 ];
 
-/// Resources that store nothing and ask who somebody is or what they may.
+/// Review resources, which store nothing and only report a user's identity or permissions.
 const VIRTUAL: [(&str, &str); 6] = [
     ("authentication.k8s.io", "selfsubjectreviews"),
     ("authentication.k8s.io", "tokenreviews"),
@@ -30,7 +30,7 @@ const VIRTUAL: [(&str, &str); 6] = [
     ("authorization.k8s.io", "subjectaccessreviews"),
 ];
 
-/// Policies and their bindings, which no policy looks at.
+/// Resources that no policy applies to, so that a broken policy can always be removed.
 const POLICIES: [&str; 4] = [
     "validatingadmissionpolicies",
     "validatingadmissionpolicybindings",
@@ -38,15 +38,15 @@ const POLICIES: [&str; 4] = [
     "mutatingadmissionpolicybindings",
 ];
 
-/// Whether no webhook looks at a request.
-pub(super) fn is_exempt(request: &Admission<'_>) -> bool {
+/// Whether a request bypasses all webhooks.
+pub(super) fn is_exempt_from_webhooks(request: &Admission<'_>) -> bool {
     let kind = request.context.forms.kind();
     let is_configuration =
         kind.group == "admissionregistration.k8s.io" && CONFIGURATIONS.contains(&kind.kind.as_str());
     is_virtual(request) || is_configuration
 }
 
-/// Whether no policy looks at a request. They do look at the configurations of webhooks.
+/// Whether a request bypasses all policies. Webhook configurations do not.
 pub(super) fn is_exempt_from_policies(request: &Admission<'_>) -> bool {
     let attributes = request.attributes;
     let is_policy = attributes.group == "admissionregistration.k8s.io"
@@ -59,48 +59,49 @@ fn is_virtual(request: &Admission<'_>) -> bool {
     VIRTUAL.contains(&(attributes.group.as_str(), attributes.resource.as_str()))
 }
 
-/// Which requests a webhook, a policy or a binding is about.
+/// The rules and selectors that choose the requests to which a webhook, policy or binding applies.
 pub(super) struct Constraints {
-    /// Without any, every resource is meant.
+    /// `None` matches every resource, whereas an empty list matches none.
     rules: Option<Vec<Rule>>,
     excluded: Vec<Rule>,
-    /// Whether rules are held against equivalent resources too.
-    equivalent: bool,
-    namespaces: Result<LabelSelector, String>,
-    selected: Result<LabelSelector, String>,
+    /// `matchPolicy: Equivalent`: a rule also matches the same resource in another group or version.
+    matches_equivalents: bool,
+    namespace_selector: Result<LabelSelector, String>,
+    object_selector: Result<LabelSelector, String>,
 }
 
 impl Constraints {
-    /// Those of a webhook, which is asked about nothing when it has no rules.
+    /// Parses the constraints of a webhook. Unlike a policy, a webhook without rules matches nothing.
     pub(super) fn of_webhook(hook: &Value) -> Self {
-        Self { rules: Some(rules(hook, "rules")), ..Self::of_policy(hook) }
+        Self { rules: Some(parse_rules(hook, "rules")), ..Self::of_policy(hook) }
     }
 
-    /// Those of a policy's `matchConstraints` or a binding's `matchResources`.
+    /// Parses a policy's `matchConstraints` or a binding's `matchResources`.
     pub(super) fn of_policy(match_resources: &Value) -> Self {
         let selector = |field: &str| {
             LabelSelector::from_object(match_resources.get(field)).map_err(|error| error.to_string())
         };
         Self {
-            rules: Some(rules(match_resources, "resourceRules")).filter(|rules| !rules.is_empty()),
-            excluded: rules(match_resources, "excludeResourceRules"),
-            equivalent: match_resources.str_at(&["matchPolicy"]) == "Equivalent",
-            namespaces: selector("namespaceSelector"),
-            selected: selector("objectSelector"),
+            rules: Some(parse_rules(match_resources, "resourceRules")).filter(|rules| !rules.is_empty()),
+            excluded: parse_rules(match_resources, "excludeResourceRules"),
+            matches_equivalents: match_resources.str_at(&["matchPolicy"]) == "Equivalent",
+            namespace_selector: selector("namespaceSelector"),
+            object_selector: selector("objectSelector"),
         }
     }
 }
 
-fn rules(of: &Value, field: &str) -> Vec<Rule> {
-    of.get(field).and_then(Value::as_array).unwrap_or_default().iter().map(Rule::of).collect()
+fn parse_rules(parent: &Value, field: &str) -> Vec<Rule> {
+    parent.items_at(&[field]).iter().map(Rule::of).collect()
 }
 
-/// A request that webhooks and policies are held against.
+/// Matches one request against any number of [`Constraints`].
+///
+/// The request's namespace and its equivalent resources are each looked up at most once.
 pub(super) struct Matcher<'a> {
     objects: &'a Arc<dyn Objects>,
     request: &'a Admission<'a>,
     equivalents: OnceLock<Vec<Equivalent>>,
-    /// Looked for once.
     namespace: OnceCell<Result<Value, Status>>,
 }
 
@@ -109,46 +110,50 @@ impl<'a> Matcher<'a> {
         Self { objects, request, equivalents: OnceLock::new(), namespace: OnceCell::new() }
     }
 
-    /// As what the request matches with the object as it is now, if it does.
+    /// Returns the resource and kind under which the request matches, or `None` if it does not match.
+    ///
+    /// The caller passes the current `object`, because an earlier mutation may have changed its labels.
     pub(super) async fn matches(
         &self,
         constraints: &Constraints,
         object: Option<&Value>,
     ) -> Result<Option<Invocation>, Status> {
-        if self.by_rules(&constraints.excluded, constraints.equivalent).is_some() {
+        if self.match_rules(&constraints.excluded, constraints.matches_equivalents).is_some() {
             return Ok(None);
         }
         let invocation = match &constraints.rules {
-            Some(rules) => self.by_rules(rules, constraints.equivalent),
-            None => Some(self.itself()),
+            Some(rules) => self.match_rules(rules, constraints.matches_equivalents),
+            None => Some(self.as_requested()),
         };
         let Some(invocation) = invocation else { return Ok(None) };
-        let by_namespace = self.by_namespace(constraints, object).await;
-        if matches!(by_namespace, Ok(false)) {
+
+        // An error in one selector matters only if the other selector does not exclude the request.
+        let namespace_matches = self.matches_namespace(constraints, object).await;
+        let object_matches = self.matches_object(constraints, object);
+        if matches!(namespace_matches, Ok(false)) || matches!(object_matches, Ok(false)) {
             return Ok(None);
         }
-        let by_labels = self.by_labels(constraints, object);
-        if matches!(by_labels, Ok(false)) {
-            return Ok(None);
-        }
-        by_namespace?;
-        by_labels?;
+        namespace_matches?;
+        object_matches?;
         Ok(Some(invocation))
     }
 
-    fn itself(&self) -> Invocation {
+    /// Returns the resource and kind that the client itself used.
+    fn as_requested(&self) -> Invocation {
         let attributes = self.request.attributes;
         let resource = [&attributes.group, &attributes.version, &attributes.resource].map(Clone::clone);
         Invocation { resource, kind: self.request.context.forms.kind().clone() }
     }
 
-    fn by_rules(&self, rules: &[Rule], equivalent: bool) -> Option<Invocation> {
+    /// Matches the requested resource against `rules` first, and then, if allowed, its equivalent resources.
+    fn match_rules(&self, rules: &[Rule], matches_equivalents: bool) -> Option<Invocation> {
         if rules.is_empty() {
             return None;
         }
+
         let attributes = self.request.attributes;
-        let asked = Asked {
-            operation: name_of(self.request.operation),
+        let requested = RuleInput {
+            operation: operation_name(self.request.operation),
             group: &attributes.group,
             version: &attributes.version,
             resource: &attributes.resource,
@@ -156,69 +161,74 @@ impl<'a> Matcher<'a> {
             namespace: &attributes.namespace,
             name: self.request.context.name,
         };
-        if rules.iter().any(|rule| rule.matches(&asked)) {
-            return Some(self.itself());
+        if rules.iter().any(|rule| rule.matches(&requested)) {
+            return Some(self.as_requested());
         }
-        if !equivalent {
+        if !matches_equivalents {
             return None;
         }
+
         let equivalents = self.equivalents.get_or_init(|| self.request.context.forms.equivalents());
-        let matching = rules.iter().find_map(|rule| {
-            equivalents.iter().find(|other| {
-                rule.matches(&Asked {
-                    group: &other.group,
-                    version: &other.version,
-                    resource: &other.resource,
-                    ..asked
-                })
+        let matched = rules.iter().find_map(|rule| {
+            equivalents.iter().find(|Equivalent { group, version, resource, .. }| {
+                rule.matches(&RuleInput { group, version, resource, ..requested })
             })
-        });
-        matching.map(|other| Invocation {
-            resource: [&other.group, &other.version, &other.resource].map(Clone::clone),
-            kind: other.kind.clone(),
+        })?;
+        Some(Invocation {
+            resource: [&matched.group, &matched.version, &matched.resource].map(Clone::clone),
+            kind: matched.kind.clone(),
         })
     }
 
-    fn by_labels(&self, constraints: &Constraints, object: Option<&Value>) -> Result<bool, Status> {
-        let selector = constraints.selected.as_ref().map_err(Status::internal)?;
+    /// Whether the `objectSelector` matches the labels of either the new or the old object.
+    fn matches_object(&self, constraints: &Constraints, object: Option<&Value>) -> Result<bool, Status> {
+        let selector = constraints.object_selector.as_ref().map_err(Status::internal)?;
         let matches = |object: Option<&Value>| object.is_some_and(|object| selector.matches(object.labels()));
         Ok(selector.is_everything() || matches(object) || matches(self.request.old))
     }
 
-    async fn by_namespace(&self, constraints: &Constraints, object: Option<&Value>) -> Result<bool, Status> {
+    /// Whether the `namespaceSelector` matches. It matches every cluster-scoped object other than a Namespace.
+    async fn matches_namespace(
+        &self,
+        constraints: &Constraints,
+        object: Option<&Value>,
+    ) -> Result<bool, Status> {
         let attributes = self.request.attributes;
-        let is_namespaces = attributes.resource == "namespaces";
-        if attributes.namespace.is_empty() && !is_namespaces {
+        let is_namespace = attributes.resource == "namespaces";
+        if attributes.namespace.is_empty() && !is_namespace {
             return Ok(true);
         }
-        let selector = constraints.namespaces.as_ref().map_err(Status::internal)?;
+        let selector = constraints.namespace_selector.as_ref().map_err(Status::internal)?;
         if selector.is_everything() {
             return Ok(true);
         }
-        // A namespace that is being written is selected by what it will be.
-        let own = is_namespaces
+
+        // A Namespace that is being written is selected by its new labels, not by the stored ones.
+        let writes_namespace = is_namespace
             && attributes.subresource.is_empty()
             && matches!(self.request.operation, Operation::Create | Operation::Update);
-        if let Some(object) = object.filter(|_| own) {
-            return Ok(selector.matches(object.labels()));
-        }
-        self.namespace().await.map(|namespace| selector.matches(namespace.labels()))
+        let namespace = match object {
+            Some(object) if writes_namespace => object,
+            _ => self.namespace().await?,
+        };
+        Ok(selector.matches(namespace.labels()))
     }
 
-    /// The namespace of the request.
+    /// Returns the stored Namespace of the request, or a 404 status if it does not exist.
     pub(super) async fn namespace(&self) -> Result<&Value, Status> {
-        let found = self.namespace.get_or_init(|| self.find(&self.request.attributes.namespace)).await;
-        found.as_ref().map_err(Clone::clone)
+        let name = &self.request.attributes.namespace;
+        self.namespace.get_or_init(|| self.read_namespace(name)).await.as_ref().map_err(Clone::clone)
     }
 
-    async fn find(&self, namespace: &str) -> Result<Value, Status> {
+    /// Reads a Namespace from the cache, and then from storage in case it was created a moment ago.
+    async fn read_namespace(&self, name: &str) -> Result<Value, Status> {
         let resource = GroupResource::new("", "namespaces");
         for live in [false, true] {
-            let found = self.objects.get(&resource, "", namespace, live).await;
-            if let Some(found) = found.map_err(|status| Status::internal(status.message))? {
-                return Ok(found);
+            let found = self.objects.get(&resource, "", name, live).await;
+            if let Some(namespace) = found.map_err(|status| Status::internal(status.message))? {
+                return Ok(namespace);
             }
         }
-        Err(Status::not_found("", "namespaces", namespace))
+        Err(Status::not_found("", "namespaces", name))
     }
 }

@@ -1,13 +1,15 @@
-//! The AdmissionRequest without its objects: what a webhook is sent, and `request` in expressions.
+//! Builds the AdmissionRequest that webhooks receive and that expressions see as `request`.
 
 use coffer_auth::ports::Admission;
 use coffer_types::Value;
 use coffer_types::meta::GroupVersionKind;
 
-use super::rule::{Invocation, name_of};
+use super::rule::{Invocation, operation_name};
 
-/// What of a request is told beside its objects; conditions see the same.
-pub(super) fn told(invocation: &Invocation, admission: &Admission<'_>) -> Value {
+/// Builds an AdmissionRequest without its `uid`, `object` and `oldObject`.
+///
+/// `kind` and `resource` are those that matched, while `requestKind` and `requestResource` are the client's.
+pub(super) fn admission_request(invocation: &Invocation, admission: &Admission<'_>) -> Value {
     let context = admission.context;
     let attributes = admission.attributes;
     let kind = |kind: &GroupVersionKind| {
@@ -20,13 +22,14 @@ pub(super) fn told(invocation: &Invocation, admission: &Admission<'_>) -> Value 
     let resource = |[group, version, resource]: [&str; 3]| {
         Value::from([("group", group), ("version", version), ("resource", resource)])
     };
-    let own = [attributes.group.as_str(), &attributes.version, &attributes.resource];
+
+    let requested = [attributes.group.as_str(), &attributes.version, &attributes.resource];
     let mut request = Value::from([
         ("kind", kind(&invocation.kind)),
         ("resource", resource(invocation.resource.each_ref().map(String::as_str))),
         ("requestKind", kind(context.forms.kind())),
-        ("requestResource", resource(own)),
-        ("operation", name_of(admission.operation).into()),
+        ("requestResource", resource(requested)),
+        ("operation", operation_name(admission.operation).into()),
         ("dryRun", admission.dry_run.into()),
         ("options", context.options.clone()),
     ]);

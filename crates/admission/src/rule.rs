@@ -1,4 +1,4 @@
-//! Rules of webhooks and policies, and as what one is asked.
+//! The rules with which webhooks and policies select requests by operation, resource and scope.
 
 use coffer_auth::ports::Operation;
 use coffer_types::Value;
@@ -9,81 +9,88 @@ use coffer_types::meta::GroupVersionKind;
 pub(super) struct Rule {
     groups: Vec<String>,
     versions: Vec<String>,
-    /// Resource and subresource.
+    /// Pairs of a resource and a subresource. The subresource is empty if the rule names none.
     resources: Vec<(String, String)>,
     operations: Vec<String>,
     scope: String,
-    /// Any name, if there are none.
+    /// The object names that the rule is limited to. An empty list matches every name.
     names: Vec<String>,
 }
 
-/// What a rule is held against.
+/// The properties of a request that a [`Rule`] is matched against.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked<'a> {
+pub(super) struct RuleInput<'a> {
     pub(super) operation: &'a str,
     pub(super) group: &'a str,
     pub(super) version: &'a str,
     pub(super) resource: &'a str,
     pub(super) subresource: &'a str,
-    /// That of the object; a namespace is in itself.
+    /// The object's namespace. For a Namespace, this is its own name.
     pub(super) namespace: &'a str,
-    /// As the request has it.
     pub(super) name: &'a str,
 }
 
-/// As what a webhook or a policy is asked about a request.
+/// The resource and kind under which a request is presented to a webhook or policy.
+///
+/// They differ from those that the client used when a rule has matched an equivalent resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Invocation {
-    /// Group, version and plural.
+    /// The group, version and plural name of the resource that matched.
     pub(super) resource: [String; 3],
-    /// The kind that it sees.
+    /// The kind to which objects are converted before the webhook or policy sees them.
     pub(super) kind: GroupVersionKind,
 }
 
 impl Rule {
-    /// Reads a rule.
     pub(super) fn of(rule: &Value) -> Self {
-        let texts = |field: &str| -> Vec<String> {
-            let items = rule.get(field).and_then(Value::as_array).unwrap_or_default();
-            items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+        let strings = |field: &str| -> Vec<String> {
+            rule.items_at(&[field]).iter().filter_map(Value::as_str).map(str::to_owned).collect()
         };
         let split = |resource: String| match resource.split_once('/') {
             Some((resource, subresource)) => (resource.to_owned(), subresource.to_owned()),
             None => (resource, String::new()),
         };
+
         Self {
-            groups: texts("apiGroups"),
-            versions: texts("apiVersions"),
-            resources: texts("resources").into_iter().map(split).collect(),
-            operations: texts("operations"),
+            groups: strings("apiGroups"),
+            versions: strings("apiVersions"),
+            resources: strings("resources").into_iter().map(split).collect(),
+            operations: strings("operations"),
             scope: rule.str_at(&["scope"]).to_owned(),
-            names: texts("resourceNames"),
+            names: strings("resourceNames"),
         }
     }
 
-    pub(super) fn matches(&self, asked: &Asked<'_>) -> bool {
-        let is_namespace = (asked.group, asked.version, asked.resource) == ("", "v1", "namespaces");
-        let in_scope = match self.scope.as_str() {
+    pub(super) fn matches(&self, input: &RuleInput<'_>) -> bool {
+        let covers = |pattern: &str, value: &str| pattern == "*" || pattern == value;
+        let any_covers = |patterns: &[String], value: &str| patterns.iter().any(|it| covers(it, value));
+
+        let matches_name = self.names.is_empty() || self.names.iter().any(|name| name == input.name);
+        let matches_resource = self.resources.iter().any(|(resource, subresource)| {
+            covers(resource, input.resource) && covers(subresource, input.subresource)
+        });
+        self.matches_scope(input)
+            && matches_name
+            && matches_resource
+            && any_covers(&self.operations, input.operation)
+            && any_covers(&self.groups, input.group)
+            && any_covers(&self.versions, input.version)
+    }
+
+    fn matches_scope(&self, input: &RuleInput<'_>) -> bool {
+        let is_namespace = (input.group, input.version, input.resource) == ("", "v1", "namespaces");
+        let is_cluster_scoped = is_namespace || input.namespace.is_empty();
+        match self.scope.as_str() {
             "" | "*" => true,
-            "Namespaced" => !is_namespace && !asked.namespace.is_empty(),
-            "Cluster" => is_namespace || asked.namespace.is_empty(),
+            "Namespaced" => !is_cluster_scoped,
+            "Cluster" => is_cluster_scoped,
             _ => false,
-        };
-        let has = |items: &[String], wanted: &str| items.iter().any(|item| item == "*" || item == wanted);
-        let is = |item: &str, wanted: &str| item == "*" || item == wanted;
-        in_scope
-            && (self.names.is_empty() || self.names.iter().any(|name| name == asked.name))
-            && has(&self.operations, asked.operation)
-            && has(&self.groups, asked.group)
-            && has(&self.versions, asked.version)
-            && self.resources.iter().any(|(resource, subresource)| {
-                is(resource, asked.resource) && is(subresource, asked.subresource)
-            })
+        }
     }
 }
 
-/// The operation as rules, reviews and metrics name it.
-pub(super) fn name_of(operation: Operation) -> &'static str {
+/// Returns the name of an operation as it appears in rules, AdmissionReviews and metrics.
+pub(super) fn operation_name(operation: Operation) -> &'static str {
     match operation {
         Operation::Create => "CREATE",
         Operation::Update => "UPDATE",
@@ -103,7 +110,7 @@ mod tests {
     /// Cases of upstream's TestGroup, TestVersion, TestOperation, TestResource and TestScope.
     #[test]
     fn rules_match_as_upstream() {
-        let all = Asked {
+        let all = RuleInput {
             operation: "CREATE",
             group: "g",
             version: "v",
@@ -112,13 +119,14 @@ mod tests {
             namespace: "ns",
             name: "b",
         };
-        let sub = Asked { subresource: "exec", ..all };
+        let sub = RuleInput { subresource: "exec", ..all };
         let wild = |resources: &str| {
             rule(&format!(
                 "{{apiGroups: ['*'], apiVersions: ['*'], operations: ['*'], resources: {resources}}}"
             ))
         };
-        for (rule, asked, expected) in [
+
+        for (rule, input, expected) in [
             (rule("{apiGroups: ['*'], apiVersions: [v], operations: [CREATE], resources: [r]}"), all, true),
             (rule("{apiGroups: [g1, g], apiVersions: [v], operations: [CREATE], resources: [r]}"), all, true),
             (rule("{apiGroups: [g1], apiVersions: [v], operations: [CREATE], resources: [r]}"), all, false),
@@ -147,7 +155,7 @@ mod tests {
             (wild("[r], resourceNames: [a, b]"), all, true),
             (wild("[r], resourceNames: [a]"), all, false),
         ] {
-            assert_eq!(rule.matches(&asked), expected, "{rule:?} {asked:?}");
+            assert_eq!(rule.matches(&input), expected, "{rule:?} {input:?}");
         }
     }
 
@@ -158,7 +166,7 @@ mod tests {
                 "{{apiGroups: [''], apiVersions: ['*'], operations: ['*'], resources: ['*'], scope: '{scope}'}}"
             ))
         };
-        let asked = |resource: &'static str, namespace: &'static str| Asked {
+        let input = |resource: &'static str, namespace: &'static str| RuleInput {
             operation: "CREATE",
             group: "",
             version: "v1",
@@ -178,7 +186,7 @@ mod tests {
             ("Cluster", "namespaces", "ns", true),
             ("Other", "nodes", "", false),
         ] {
-            let found = scoped(scope).matches(&asked(resource, namespace));
+            let found = scoped(scope).matches(&input(resource, namespace));
             assert_eq!(found, expected, "{scope} {resource} {namespace}");
         }
     }

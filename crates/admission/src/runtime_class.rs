@@ -1,59 +1,42 @@
-//! RuntimeClass: a pod's class exists, and the pod has its overhead, node selector and tolerations.
+//! RuntimeClass: gives a new pod the overhead, node selector and tolerations of the RuntimeClass that it names.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_auth::ports::{Admission, Admit, GroupResource, Objects, Operation};
+use coffer_auth::ports::{Admission, Admit, GroupResource, Objects};
+use coffer_types::go::quote::go_quote;
 use coffer_types::{Status, Value};
 
-use super::forbid;
+use super::{forbid, is_new_pod};
 use crate::quota::amounts::amounts;
 
-/// The plugin.
+const OVERHEAD_MISMATCH: &str = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
+
+/// Applies RuntimeClasses to new pods, and rejects a pod whose class is missing or conflicts with its spec.
 pub struct RuntimeClasses {
     objects: Arc<dyn Objects>,
 }
 
 impl RuntimeClasses {
-    /// Over the stored classes.
+    /// Creates the plugin, which reads RuntimeClasses from `objects`.
     pub fn new(objects: Arc<dyn Objects>) -> Self {
         Self { objects }
     }
 
+    /// Returns the RuntimeClass that a pod names, if it names one. Storage is read if the cache lacks the class.
     async fn class(&self, request: &Admission<'_>, pod: &Value) -> Result<Option<Value>, Status> {
         let Some(name) = pod.at(&["spec", "runtimeClassName"]).and_then(Value::as_str) else {
             return Ok(None);
         };
+
         let resource = GroupResource::new("node.k8s.io", "runtimeclasses");
-        let found = match self.objects.get(&resource, "", name, false).await? {
-            Some(class) => Some(class),
-            None => self.objects.get(&resource, "", name, true).await?,
-        };
-        if found.is_none() {
-            let why =
-                format!("pod rejected: RuntimeClass {} not found", coffer_types::go::quote::go_quote(name));
-            return Err(forbid(request, Some(pod), why));
+        for live in [false, true] {
+            if let Some(class) = self.objects.get(&resource, "", name, live).await? {
+                return Ok(Some(class));
+            }
         }
-        Ok(found)
+        Err(forbid(request, Some(pod), format!("pod rejected: RuntimeClass {} not found", go_quote(name))))
     }
-}
-
-fn is_new_pod(request: &Admission<'_>) -> bool {
-    let attributes = request.attributes;
-    request.operation == Operation::Create
-        && attributes.group.is_empty()
-        && attributes.resource == "pods"
-        && attributes.subresource.is_empty()
-}
-
-fn overhead(class: Option<&Value>) -> Option<&Value> {
-    class?.at(&["overhead"]).filter(|overhead| !overhead.is_null())
-}
-
-const MISMATCH: &str = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
-
-fn same_overhead(pod: &Value, overhead: &Value) -> bool {
-    amounts(pod, &["spec", "overhead"]) == amounts(overhead, &["podFixed"])
 }
 
 #[async_trait]
@@ -66,33 +49,10 @@ impl Admit for RuntimeClasses {
     ) -> Result<(), Status> {
         let Some(pod) = object.filter(|_| is_new_pod(request)) else { return Ok(()) };
         let Some(class) = self.class(request, pod).await? else { return Ok(()) };
-        if let Some(overhead) = overhead(Some(&class)) {
-            if !amounts(pod, &["spec", "overhead"]).is_empty() && !same_overhead(pod, overhead) {
-                return Err(forbid(request, Some(pod), MISMATCH));
-            }
-            match overhead.at(&["podFixed"]) {
-                Some(fixed) => pod.set(&["spec", "overhead"], fixed.clone()),
-                None => drop(pod.remove(&["spec", "overhead"])),
-            }
-        }
-        let selector = class.at(&["scheduling", "nodeSelector"]).and_then(Value::as_object);
-        for (key, wanted) in selector.into_iter().flatten() {
-            let own = pod.at(&["spec", "nodeSelector", key]).and_then(Value::as_str);
-            let wanted = wanted.as_str().unwrap_or_default();
-            if let Some(own) = own.filter(|own| *own != wanted) {
-                let why = format!(
-                    "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {wanted}; pod.spec.nodeSelector[{key}] = {own}"
-                );
-                return Err(forbid(request, Some(pod), why));
-            }
-            pod.set(&["spec", "nodeSelector", key], wanted);
-        }
-        let more = class.at(&["scheduling", "tolerations"]).and_then(Value::as_array).unwrap_or_default();
-        if !more.is_empty() {
-            let own = pod.at(&["spec", "tolerations"]).and_then(Value::as_array).unwrap_or_default();
-            let merged = merged(own.iter().chain(more));
-            pod.set(&["spec", "tolerations"], merged);
-        }
+
+        set_overhead(pod, &class).map_err(|message| forbid(request, Some(pod), message))?;
+        merge_node_selector(pod, &class).map_err(|message| forbid(request, Some(pod), message))?;
+        merge_tolerations(pod, &class);
         Ok(())
     }
 
@@ -104,58 +64,97 @@ impl Admit for RuntimeClasses {
     ) -> Result<(), Status> {
         let Some(pod) = object.filter(|_| is_new_pod(request)) else { return Ok(()) };
         let class = self.class(request, pod).await?;
-        match overhead(class.as_ref()) {
-            Some(overhead) if same_overhead(pod, overhead) => Ok(()),
-            Some(_) => Err(forbid(request, Some(pod), MISMATCH)),
+
+        match class.as_ref().and_then(|class| class.present("overhead")) {
+            Some(overhead) if has_overhead(pod, overhead) => Ok(()),
+            Some(_) => Err(forbid(request, object, OVERHEAD_MISMATCH)),
             None if pod.at(&["spec", "overhead"]).is_none_or(Value::is_null) => Ok(()),
             None => {
-                let why =
+                let message =
                     "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead";
-                Err(forbid(request, Some(pod), why))
+                Err(forbid(request, object, message))
             }
         }
     }
 }
 
-/// Without those that another one covers; of two that are equal the first stays.
-fn merged<'a>(all: impl Iterator<Item = &'a Value>) -> Vec<Value> {
-    let all: Vec<&Value> = all.collect();
+fn set_overhead(pod: &mut Value, class: &Value) -> Result<(), &'static str> {
+    let Some(overhead) = class.present("overhead") else { return Ok(()) };
+    if !amounts(pod, &["spec", "overhead"]).is_empty() && !has_overhead(pod, overhead) {
+        return Err(OVERHEAD_MISMATCH);
+    }
+
+    match overhead.get("podFixed") {
+        Some(fixed) => pod.set(&["spec", "overhead"], fixed.clone()),
+        None => drop(pod.remove(&["spec", "overhead"])),
+    }
+    Ok(())
+}
+
+fn has_overhead(pod: &Value, overhead: &Value) -> bool {
+    amounts(pod, &["spec", "overhead"]) == amounts(overhead, &["podFixed"])
+}
+
+fn merge_node_selector(pod: &mut Value, class: &Value) -> Result<(), String> {
+    let selector = class.at(&["scheduling", "nodeSelector"]).and_then(Value::as_object);
+    for (key, required) in selector.into_iter().flatten() {
+        let required = required.as_str().unwrap_or_default();
+        if let Some(given) = pod.at(&["spec", "nodeSelector", key]).and_then(Value::as_str)
+            && given != required
+        {
+            return Err(format!(
+                "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {required}; pod.spec.nodeSelector[{key}] = {given}"
+            ));
+        }
+        pod.set(&["spec", "nodeSelector", key], required);
+    }
+    Ok(())
+}
+
+fn merge_tolerations(pod: &mut Value, class: &Value) {
+    let added = class.items_at(&["scheduling", "tolerations"]);
+    if !added.is_empty() {
+        let merged = without_redundant(pod.items_at(&["spec", "tolerations"]).iter().chain(added));
+        pod.set(&["spec", "tolerations"], merged);
+    }
+}
+
+/// Drops each toleration that another one covers. Of two equal tolerations, the first is kept.
+fn without_redundant<'a>(tolerations: impl Iterator<Item = &'a Value>) -> Vec<Value> {
+    let tolerations: Vec<&Value> = tolerations.collect();
     let mut kept: Vec<&Value> = Vec::new();
-    for (index, one) in all.iter().enumerate() {
-        let later = all[index + 1..].iter().any(|other| one != other && covers(other, one));
-        if !later && !kept.iter().any(|other| covers(other, one)) {
-            kept.push(one);
+    for (index, toleration) in tolerations.iter().enumerate() {
+        let later = &tolerations[index + 1..];
+        let is_covered_by_later = later.iter().any(|other| toleration != other && covers(other, toleration));
+        let is_covered_by_kept = kept.iter().any(|other| covers(other, toleration));
+        if !is_covered_by_later && !is_covered_by_kept {
+            kept.push(toleration);
         }
     }
     kept.into_iter().cloned().collect()
 }
 
-/// Whether whatever the second tolerates, the first does.
+/// Whether the toleration `wide` tolerates every taint that `narrow` tolerates, for at least as long.
 fn covers(wide: &Value, narrow: &Value) -> bool {
     if wide == narrow {
         return true;
     }
-    let text = |one: &Value, field: &str| one.str_at(&[field]).to_owned();
-    let seconds = |one: &Value| one.at(&["tolerationSeconds"]).and_then(Value::as_i64);
-    let everything = text(wide, "key").is_empty() && text(wide, "operator") == "Exists";
-    if text(wide, "key") != text(narrow, "key") && !everything {
-        return false;
-    }
-    let effect = text(wide, "effect");
-    if text(narrow, "effect") != effect && !effect.is_empty() {
-        return false;
-    }
-    if effect == "NoExecute"
-        && let Some(longest) = seconds(wide)
-        && seconds(narrow).is_none_or(|own| longest < own)
-    {
-        return false;
-    }
-    match text(wide, "operator").as_str() {
-        "Equal" | "" => text(narrow, "operator") == "Equal" && text(wide, "value") == text(narrow, "value"),
+
+    let same = |field: &str| wide.str_at(&[field]) == narrow.str_at(&[field]);
+    let seconds = |toleration: &Value| toleration.get("tolerationSeconds").and_then(Value::as_i64);
+    let operator = wide.str_at(&["operator"]);
+    let effect = wide.str_at(&["effect"]);
+
+    let covers_key = same("key") || (wide.str_at(&["key"]).is_empty() && operator == "Exists");
+    let covers_effect = same("effect") || effect.is_empty();
+    let expires_sooner = effect == "NoExecute"
+        && seconds(wide).is_some_and(|limit| seconds(narrow).is_none_or(|needed| limit < needed));
+    let covers_value = match operator {
+        "Equal" | "" => narrow.str_at(&["operator"]) == "Equal" && same("value"),
         "Exists" => true,
         _ => false,
-    }
+    };
+    covers_key && covers_effect && covers_value && !expires_sooner
 }
 
 #[cfg(test)]
@@ -185,7 +184,7 @@ mod tests {
         ] {
             let given: Vec<Value> = given.into_iter().map(of).collect();
             let expected: Vec<Value> = expected.into_iter().map(of).collect();
-            assert_eq!(merged(given.iter()), expected);
+            assert_eq!(without_redundant(given.iter()), expected);
         }
     }
 }

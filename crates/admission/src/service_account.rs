@@ -1,5 +1,7 @@
-//! ServiceAccount: a pod runs as a service account that exists, with its token mounted,
-//! and, where the account says so, with no Secrets but the account's own.
+//! ServiceAccount: makes a pod run as an existing service account, and mounts that account's token.
+//!
+//! An account with the annotation `kubernetes.io/enforce-mountable-secrets` also limits its pods to the Secrets
+//! that it lists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,23 +16,22 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
 
-use super::forbid;
+use super::{forbid, is_new_pod};
 
 const DEFAULT_ACCOUNT: &str = "default";
 const ENFORCE_ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME_PREFIX: &str = "kube-api-access-";
-/// 0644.
-const DEFAULT_MODE: i64 = 420;
-/// How often the account `default` is looked for: it comes into being right after its namespace.
+const DEFAULT_MODE: i64 = 0o644;
+/// How often the `default` account is looked up. A controller creates it shortly after its namespace.
 const ATTEMPTS_FOR_DEFAULT: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(150);
-/// Characters of generated names: nothing that reads as a word or as another character.
+/// The characters of generated names. Vowels and easily confused digits are left out.
 const NAME_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const NAME_LENGTH: usize = 5;
 
-/// The plugin.
+/// Gives new pods their service account, its token volume and its image pull secrets.
 pub struct ServiceAccounts {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
@@ -38,38 +39,44 @@ pub struct ServiceAccounts {
 }
 
 impl ServiceAccounts {
-    /// Over the stored service accounts.
+    /// Creates the plugin, which reads ServiceAccounts from `objects` and names token volumes with `random`.
     pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self { objects, clock, random }
     }
 
-    /// The account of a pod, or the 403.
+    /// Returns the ServiceAccount that a pod names, or a 403 status if it cannot be found.
     async fn account(&self, request: &Admission<'_>, pod: &Value) -> Result<Value, Status> {
         let namespace = &request.attributes.namespace;
         let name = pod.str_at(&["spec", "serviceAccountName"]);
         if name.is_empty() {
-            let why = format!("no service account specified for pod {namespace}/{}", pod.name());
-            return Err(forbid(request, Some(pod), why));
+            let message = format!("no service account specified for pod {namespace}/{}", pod.name());
+            return Err(forbid(request, Some(pod), message));
         }
-        let refuse = |why: &dyn std::fmt::Display| {
-            forbid(request, Some(pod), format!("error looking up service account {namespace}/{name}: {why}"))
+
+        let reject = |cause: &dyn std::fmt::Display| {
+            forbid(
+                request,
+                Some(pod),
+                format!("error looking up service account {namespace}/{name}: {cause}"),
+            )
         };
         let resource = GroupResource::new("", "serviceaccounts");
-        let attempts = if name == DEFAULT_ACCOUNT { ATTEMPTS_FOR_DEFAULT } else { 1 };
         let cached = self.objects.get(&resource, namespace, name, false).await;
-        if let Some(account) = cached.map_err(|error| refuse(&error))? {
+        if let Some(account) = cached.map_err(|error| reject(&error))? {
             return Ok(account);
         }
+
+        let attempts = if name == DEFAULT_ACCOUNT { ATTEMPTS_FOR_DEFAULT } else { 1 };
         for attempt in 0..attempts {
             if 0 < attempt {
                 self.clock.sleep(RETRY_INTERVAL).await;
             }
             let live = self.objects.get(&resource, namespace, name, true).await;
-            if let Some(account) = live.map_err(|error| refuse(&error))? {
+            if let Some(account) = live.map_err(|error| reject(&error))? {
                 return Ok(account);
             }
         }
-        Err(refuse(&format!("serviceaccount {} not found", quote(name))))
+        Err(reject(&format!("serviceaccount {} not found", quote(name))))
     }
 
     fn volume_name(&self) -> Result<String, Status> {
@@ -93,20 +100,17 @@ impl Admit for ServiceAccounts {
         if is_mirror(pod) {
             return Ok(());
         }
+
         if pod.str_at(&["spec", "serviceAccountName"]).is_empty() {
             pod.set(&["spec", "serviceAccountName"], DEFAULT_ACCOUNT);
             pod.set(&["spec", "serviceAccount"], DEFAULT_ACCOUNT);
         }
         let account = self.account(request, pod).await?;
+
         if automounts(&account, pod) {
             mount_token(pod, || self.volume_name())?;
         }
-        let own = pod.at(&["spec", "imagePullSecrets"]).and_then(Value::as_array).unwrap_or_default();
-        let of_account = account.get("imagePullSecrets").and_then(Value::as_array).unwrap_or_default();
-        if own.is_empty() && !of_account.is_empty() {
-            let names = of_account.iter().map(|secret| Value::from([("name", secret.str_at(&["name"]))]));
-            pod.set(&["spec", "imagePullSecrets"], names.collect::<Vec<_>>());
-        }
+        inherit_pull_secrets(pod, &account);
         Ok(())
     }
 
@@ -117,32 +121,39 @@ impl Admit for ServiceAccounts {
         _warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let Some(pod) = object else { return Ok(()) };
-        let ephemeral = is_ephemeral_containers(request);
-        if !is_new_pod(request) && !ephemeral {
+        let only_ephemeral = updates_ephemeral_containers(request);
+        if !is_new_pod(request) && !only_ephemeral {
             return Ok(());
         }
-        if !ephemeral && is_mirror(pod) {
-            return check_mirror(pod).map_err(|why| forbid(request, Some(pod), why));
+
+        let reject = |message: &str| forbid(request, object, message);
+        if !only_ephemeral && is_mirror(pod) {
+            return check_mirror(pod).map_err(reject);
         }
+
         let account = self.account(request, pod).await?;
         if enforces_mountable_secrets(&account) {
-            check_references(&account, pod, ephemeral).map_err(|why| forbid(request, Some(pod), why))?;
+            check_references(&account, pod, only_ephemeral).map_err(|message| reject(&message))?;
         }
         Ok(())
     }
 }
 
-fn is_pod(request: &Admission<'_>, subresource: &str) -> bool {
+fn updates_ephemeral_containers(request: &Admission<'_>) -> bool {
     let attributes = request.attributes;
-    attributes.group.is_empty() && attributes.resource == "pods" && attributes.subresource == subresource
+    request.operation == Operation::Update
+        && attributes.group.is_empty()
+        && attributes.resource == "pods"
+        && attributes.subresource == "ephemeralcontainers"
 }
 
-fn is_new_pod(request: &Admission<'_>) -> bool {
-    request.operation == Operation::Create && is_pod(request, "")
-}
-
-fn is_ephemeral_containers(request: &Admission<'_>) -> bool {
-    request.operation == Operation::Update && is_pod(request, "ephemeralcontainers")
+/// Copies the account's image pull secrets to a pod that names none itself.
+fn inherit_pull_secrets(pod: &mut Value, account: &Value) {
+    let inherited = account.items_at(&["imagePullSecrets"]);
+    if pod.items_at(&["spec", "imagePullSecrets"]).is_empty() && !inherited.is_empty() {
+        let names = inherited.iter().map(|secret| Value::from([("name", secret.str_at(&["name"]))]));
+        pod.set(&["spec", "imagePullSecrets"], names.collect::<Vec<_>>());
+    }
 }
 
 fn is_mirror(pod: &Value) -> bool {
@@ -157,10 +168,11 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
     if !secret_references(spec).is_empty() {
         return Err("a mirror pod may not reference secrets");
     }
-    let volumes = spec.get("volumes").and_then(Value::as_array).unwrap_or_default();
-    let projects_token = volumes
+
+    let projects_token = spec
+        .items_at(&["volumes"])
         .iter()
-        .flat_map(|volume| volume.at(&["projected", "sources"]).and_then(Value::as_array).unwrap_or_default())
+        .flat_map(|volume| volume.items_at(&["projected", "sources"]))
         .any(|source| source.get("serviceAccountToken").is_some());
     if projects_token {
         return Err("a mirror pod may not use ServiceAccountToken volume projections");
@@ -168,28 +180,23 @@ fn check_mirror(pod: &Value) -> Result<(), &'static str> {
     Ok(())
 }
 
+/// Whether the token is mounted. The pod's setting overrides the account's, and the default is to mount it.
 fn automounts(account: &Value, pod: &Value) -> bool {
     let of_pod = pod.at(&["spec", "automountServiceAccountToken"]).and_then(Value::as_bool);
     of_pod.or_else(|| account.get("automountServiceAccountToken")?.as_bool()).unwrap_or(true)
 }
 
-/// Go's `strconv.ParseBool`; anything else is false.
+/// Whether the account's annotation is true by the rules of Go's `strconv.ParseBool`.
 fn enforces_mountable_secrets(account: &Value) -> bool {
     matches!(account.annotation(ENFORCE_ANNOTATION), Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
 }
 
-/// Every Secret that the pod names must be one of the account's. Upstream looks at secret volumes,
-/// variables and pull secrets only; here every place is looked at, because each one hands out a Secret.
+/// Checks that the account lists every Secret that the pod refers to.
+///
+/// Upstream inspects only secret volumes, environment variables and pull secrets. This function inspects every
+/// reference, because each one gives the pod access to a Secret.
 fn check_references(account: &Value, pod: &Value, only_ephemeral: bool) -> Result<(), String> {
-    let names = |field: &str| -> Vec<&str> {
-        let items = account.get(field).and_then(Value::as_array).unwrap_or_default();
-        items.iter().map(|item| item.str_at(&["name"])).collect()
-    };
-    let mountable = names("secrets");
-    let pullable = names("imagePullSecrets");
-    let account = account.name();
-    for reference in secret_references(pod.get("spec").unwrap_or(&Value::Null)) {
-        let SecretReference { name, place } = reference;
+    for SecretReference { name, place } in secret_references(pod.get("spec").unwrap_or(&Value::Null)) {
         let is_ephemeral = matches!(
             place,
             Place::Variable { containers: "ephemeralContainers", .. }
@@ -198,34 +205,37 @@ fn check_references(account: &Value, pod: &Value, only_ephemeral: bool) -> Resul
         if only_ephemeral && !is_ephemeral {
             continue;
         }
-        let allowed = if matches!(place, Place::PullSecret { .. }) { &pullable } else { &mountable };
-        if allowed.contains(&name) {
-            continue;
-        }
-        let what = match place {
-            Place::SecretVolume => format!("volume with secret.secretName=\"{name}\""),
-            Place::OtherVolume { volume } => {
-                format!("volume {volume} referencing secret.secretName=\"{name}\"")
-            }
-            Place::Variable { containers, container, variable } => {
-                let kind = container_kind(containers);
-                format!("{kind} {container} with envVar {variable} referencing secret.secretName=\"{name}\"")
-            }
-            Place::AllVariables { containers, container } => {
-                let kind = container_kind(containers);
-                format!("{kind} {container} with envFrom referencing secret.secretName=\"{name}\"")
-            }
-            Place::PullSecret { index } => {
-                return Err(format!(
-                    "imagePullSecrets[{index}].name=\"{name}\" is not allowed because service account {account} does not reference that imagePullSecret"
-                ));
-            }
+
+        let (list, noun) = match place {
+            Place::PullSecret { .. } => ("imagePullSecrets", "imagePullSecret"),
+            _ => ("secrets", "secret"),
         };
-        return Err(format!(
-            "{what} is not allowed because service account {account} does not reference that secret"
-        ));
+        if !account.items_at(&[list]).iter().any(|listed| listed.str_at(&["name"]) == name) {
+            return Err(format!(
+                "{} is not allowed because service account {} does not reference that {noun}",
+                describe_reference(name, &place),
+                account.name()
+            ));
+        }
     }
     Ok(())
+}
+
+/// Describes where a pod refers to the Secret `name`, in upstream's wording.
+fn describe_reference(name: &str, place: &Place<'_>) -> String {
+    match place {
+        Place::SecretVolume => format!("volume with secret.secretName=\"{name}\""),
+        Place::OtherVolume { volume } => format!("volume {volume} referencing secret.secretName=\"{name}\""),
+        Place::Variable { containers, container, variable } => {
+            let kind = container_kind(containers);
+            format!("{kind} {container} with envVar {variable} referencing secret.secretName=\"{name}\"")
+        }
+        Place::AllVariables { containers, container } => {
+            let kind = container_kind(containers);
+            format!("{kind} {container} with envFrom referencing secret.secretName=\"{name}\"")
+        }
+        Place::PullSecret { index } => format!("imagePullSecrets[{index}].name=\"{name}\""),
+    }
 }
 
 fn container_kind(containers: &str) -> &'static str {
@@ -236,53 +246,59 @@ fn container_kind(containers: &str) -> &'static str {
     }
 }
 
-/// Mounts the token into every container that has nothing at its path, and adds the volume when one needs it.
+/// Mounts the token into each container that mounts nothing at its path, and adds the volume if the pod lacks it.
 fn mount_token(pod: &mut Value, new_name: impl FnOnce() -> Result<String, Status>) -> Result<(), Status> {
-    let volumes = pod.at(&["spec", "volumes"]).and_then(Value::as_array).unwrap_or_default();
-    let existing =
-        volumes.iter().map(|volume| volume.str_at(&["name"])).find(|name| name.starts_with(VOLUME_PREFIX));
-    let existing = existing.map(str::to_owned);
+    let mut volume_names = pod.items_at(&["spec", "volumes"]).iter().map(|volume| volume.str_at(&["name"]));
+    let existing = volume_names.find(|name| name.starts_with(VOLUME_PREFIX)).map(str::to_owned);
     let has_volume = existing.is_some();
-    let name = match existing {
-        Some(name) => name,
-        None => new_name()?,
-    };
-    let mut needed = false;
-    for field in ["initContainers", "containers"] {
+    let name = existing.map_or_else(new_name, Ok)?;
+
+    let mut needs_volume = false;
+    for list in ["initContainers", "containers"] {
         let containers =
-            pod.get_mut("spec").and_then(|spec| spec.get_mut(field)).and_then(Value::as_array_mut);
+            pod.get_mut("spec").and_then(|spec| spec.get_mut(list)).and_then(Value::as_array_mut);
         for container in containers.into_iter().flatten() {
-            let mut mounts =
-                container.get("volumeMounts").and_then(Value::as_array).unwrap_or_default().to_vec();
-            if mounts.iter().any(|mount| mount.str_at(&["mountPath"]) == MOUNT_PATH) {
-                continue;
-            }
-            let mut mount = Value::from([("name", name.as_str()), ("mountPath", MOUNT_PATH)]);
-            mount.set(&["readOnly"], true);
-            mounts.push(mount);
-            container.set(&["volumeMounts"], mounts);
-            needed = true;
+            needs_volume |= add_token_mount(container, &name);
         }
     }
-    if needed && !has_volume {
-        let mut volumes = pod.at(&["spec", "volumes"]).and_then(Value::as_array).unwrap_or_default().to_vec();
+
+    if needs_volume && !has_volume {
+        let mut volumes = pod.items_at(&["spec", "volumes"]).to_vec();
         volumes.push(token_volume(&name));
         pod.set(&["spec", "volumes"], volumes);
     }
     Ok(())
 }
 
+/// Mounts `volume` at the token's path unless the container already uses that path. Returns whether it did.
+fn add_token_mount(container: &mut Value, volume: &str) -> bool {
+    let mut mounts = container.items_at(&["volumeMounts"]).to_vec();
+    if mounts.iter().any(|mount| mount.str_at(&["mountPath"]) == MOUNT_PATH) {
+        return false;
+    }
+
+    let mut mount = Value::from([("name", volume), ("mountPath", MOUNT_PATH)]);
+    mount.set(&["readOnly"], true);
+    mounts.push(mount);
+    container.set(&["volumeMounts"], mounts);
+    true
+}
+
+/// Builds the projected volume with the files `token`, `ca.crt` and `namespace`.
 fn token_volume(name: &str) -> Value {
     let token =
         Value::from([("path", Value::from("token")), ("expirationSeconds", WARN_ONLY_SECONDS.into())]);
-    let key = Value::from([("key", "ca.crt"), ("path", "ca.crt")]);
-    let ca = Value::from([("name", Value::from("kube-root-ca.crt")), ("items", Value::from(vec![key]))]);
-    let field = Value::from([("apiVersion", "v1"), ("fieldPath", "metadata.namespace")]);
-    let file = Value::from([("path", Value::from("namespace")), ("fieldRef", field)]);
+
+    let ca_file = Value::from([("key", "ca.crt"), ("path", "ca.crt")]);
+    let ca = Value::from([("name", Value::from("kube-root-ca.crt")), ("items", Value::from(vec![ca_file]))]);
+
+    let namespace_field = Value::from([("apiVersion", "v1"), ("fieldPath", "metadata.namespace")]);
+    let namespace_file = Value::from([("path", Value::from("namespace")), ("fieldRef", namespace_field)]);
+
     let sources = vec![
         Value::from([("serviceAccountToken", token)]),
         Value::from([("configMap", ca)]),
-        Value::from([("downwardAPI", Value::from([("items", vec![file])]))]),
+        Value::from([("downwardAPI", Value::from([("items", vec![namespace_file])]))]),
     ];
     let projected =
         Value::from([("defaultMode", Value::from(DEFAULT_MODE)), ("sources", Value::from(sources))]);

@@ -1,4 +1,4 @@
-//! Expressions of webhooks and policies, compiled.
+//! Compiles the CEL expressions of webhooks and policies, in the environment that their purpose allows.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,70 +9,83 @@ use coffer_lang::cel::program::Program;
 use coffer_lang::cel::types::Type;
 use coffer_types::validation::field::{FieldError, Path};
 
-/// The name of the type of `variables`.
+/// The name of the CEL type of the object `variables`.
 pub(crate) const VARIABLES: &str = "kubernetes.variables";
+/// The nesting depth below which a variable's type becomes `dyn`. Each variable could otherwise double a type's size.
+const MAX_TYPE_DEPTH: u8 = 6;
+/// The start of the error for an expression that passes type checking but cannot be turned into a program.
+const INSTANTIATION_FAILED: &str = "program instantiation failed";
 
-/// What an expression is for, which decides what it can use.
+/// What an expression is for, which decides the variables and types that it can use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A message: it has nobody to ask.
-    Telling,
-    /// A condition, variable, validation or annotation.
-    Deciding,
-    /// A mutation: it can make patches, too.
-    Mutating,
+    /// A `messageExpression`, which cannot use `authorizer`.
+    Message,
+    /// A match condition, variable, validation or audit annotation.
+    Decision,
+    /// A mutation, which can also use the types `Object` and `JSONPatch`.
+    Mutation,
 }
 
-/// What an expression can use, with or without parameters. Each is made when it is first needed.
-pub(crate) fn environment(params: bool, purpose: Purpose) -> &'static Environment {
-    static MADE: [[OnceLock<Environment>; 3]; 2] = [const { [const { OnceLock::new() }; 3] }; 2];
-    MADE[usize::from(params)][purpose as usize].get_or_init(|| {
-        let (authorizer, patches) = (purpose != Purpose::Telling, purpose == Purpose::Mutating);
-        admission::environment(Declarations { params, authorizer, patches }).0
+/// Returns the environment for a purpose, with or without `params`. Each of the six is built on first use.
+pub(crate) fn environment(has_params: bool, purpose: Purpose) -> &'static Environment {
+    static ENVIRONMENTS: [[OnceLock<Environment>; 3]; 2] = [const { [const { OnceLock::new() }; 3] }; 2];
+
+    ENVIRONMENTS[usize::from(has_params)][purpose as usize].get_or_init(|| {
+        let declarations = Declarations {
+            params: has_params,
+            authorizer: purpose != Purpose::Message,
+            patches: purpose == Purpose::Mutation,
+        };
+        admission::environment(declarations).0
     })
 }
 
-/// `environment` with `variables`, of the types that their expressions have: all of them in the first place that
-/// it has left, and each in one behind that.
+/// Returns a copy of `environment` that also declares a policy's variables, given by name and type.
+///
+/// The object `variables` takes the first free slot, and each `variables.NAME` takes one slot after it.
+/// Evaluation relies on this order.
 pub(crate) fn with_variables(environment: &Environment, variables: &[(String, Type)]) -> Environment {
     let mut fields = Fields::default();
-    for (name, cel) in variables {
-        let declared = Arc::new(DeclaredType { cel: cel.clone(), ..DeclaredType::DYN });
+    for (name, cel_type) in variables {
+        let declared = Arc::new(DeclaredType { cel: cel_type.clone(), ..DeclaredType::DYN });
         fields.insert(Field { name: name.as_str().into(), property: name.as_str().into(), declared });
     }
-    let declared =
+    let object =
         DeclaredType { cel: Type::object(VARIABLES), shape: Shape::Object(fields), ..DeclaredType::DYN };
+
     let mut environment = environment.clone();
-    environment.declare("variables", Arc::new(declared));
-    for (name, cel) in variables {
-        environment.declare_type(&format!("variables.{name}"), cel.clone());
+    environment.declare("variables", Arc::new(object));
+    for (name, cel_type) in variables {
+        environment.declare_type(&format!("variables.{name}"), cel_type.clone());
     }
     environment
 }
 
-/// Takes over a variable. One of a name that there is already stands for it from then on.
-pub(crate) fn take_over(known: &mut Vec<(String, Type)>, name: &str, cel: Type) -> usize {
-    match known.iter().position(|(other, _)| other == name) {
-        Some(place) => {
-            known[place].1 = cel;
-            place
+/// Adds a variable to `declared` and returns its index. It replaces an earlier variable of the same name.
+pub(crate) fn declare_variable(declared: &mut Vec<(String, Type)>, name: &str, cel_type: Type) -> usize {
+    match declared.iter().position(|(other, _)| other == name) {
+        Some(index) => {
+            declared[index].1 = cel_type;
+            index
         }
         None => {
-            known.push((name.to_owned(), cel));
-            known.len() - 1
+            declared.push((name.to_owned(), cel_type));
+            declared.len() - 1
         }
     }
 }
 
-/// The type that a variable has for those that use it. Below six levels it is `dyn`: each variable can double it.
+/// Returns the type under which other expressions see a variable whose own expression has the type `result`.
 pub(crate) fn variable_type(result: &Type) -> Type {
-    outermost(result, 6)
+    simplify(result, MAX_TYPE_DEPTH)
 }
 
-fn outermost(result: &Type, levels: u8) -> Type {
-    let inner = |inner| outermost(inner, levels - 1);
-    match result {
-        _ if levels == 0 => Type::Dyn,
+/// Keeps scalars, lists and maps down to `depth` levels, and replaces everything else with `dyn`.
+fn simplify(cel_type: &Type, depth: u8) -> Type {
+    let inner = |inner| simplify(inner, depth - 1);
+    match cel_type {
+        _ if depth == 0 => Type::Dyn,
         Type::Bool
         | Type::Bytes
         | Type::Double
@@ -81,34 +94,32 @@ fn outermost(result: &Type, levels: u8) -> Type {
         | Type::Null
         | Type::String
         | Type::Timestamp
-        | Type::Uint => result.clone(),
+        | Type::Uint => cel_type.clone(),
         Type::List(element) => Type::list(inner(element)),
         Type::Map(entry) => Type::map(inner(&entry.0), inner(&entry.1)),
         _ => Type::Dyn,
     }
 }
 
-/// What is told of an expression whose types fit and that cannot be made a program of.
-const INSTANTIATION: &str = "program instantiation failed";
-
-/// The error of an expression that does not compile. Upstream takes what has no program for a fault of its own.
-pub(crate) fn refused(path: &Path, expression: &str, why: String) -> FieldError {
-    if why.starts_with(INSTANTIATION) {
-        FieldError::internal(path, why)
+/// Turns an error of [`compile`] into a field error. As upstream, a failed instantiation is an internal error.
+pub(crate) fn field_error(path: &Path, expression: &str, error: String) -> FieldError {
+    if error.starts_with(INSTANTIATION_FAILED) {
+        FieldError::internal(path, error)
     } else {
-        FieldError::invalid(path, expression, why)
+        FieldError::invalid(path, expression, error)
     }
 }
 
-/// Compiles an expression, which has to have one of the types `accepted`, or any where that says none. The error
-/// is upstream's text.
+/// Compiles an expression whose result must have one of the `accepted` types. An empty list accepts any type.
+///
+/// The error is upstream's message.
 pub(crate) fn compile(
     environment: &Environment,
     expression: &str,
     accepted: &[Type],
 ) -> Result<Program, String> {
-    let checked = environment.check(expression);
-    let checked = checked.map_err(|issues| format!("compilation failed: {issues}"))?;
+    let checked = environment.check(expression).map_err(|issues| format!("compilation failed: {issues}"))?;
+
     let found = checked.result_type();
     if !accepted.is_empty() && !accepted.contains(found) {
         let found = found.evaluated();
@@ -118,5 +129,6 @@ pub(crate) fn compile(
             several => format!("must evaluate to one of [{}] but got {found}", several.join(" ")),
         });
     }
-    checked.program().map_err(|error| format!("{INSTANTIATION}: {}", error.message()))
+
+    checked.program().map_err(|error| format!("{INSTANTIATION_FAILED}: {}", error.message()))
 }

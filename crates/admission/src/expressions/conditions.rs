@@ -1,4 +1,4 @@
-//! `matchConditions`: expressions that decide whether a webhook or a policy is asked.
+//! `matchConditions`: the expressions that decide whether a webhook or policy runs for a request that its rules match.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,63 +12,72 @@ use coffer_types::go::quote::aggregate;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 use coffer_types::{Value, names};
 
-use super::compile::{Purpose, compile, environment, refused};
-use super::evaluation::{Scope, Seen, Set};
+use super::compile::{Purpose, compile, environment, field_error};
+use super::evaluation::{AuthorizerAccess, ExpressionSet, Input, Scope};
 
-/// Most conditions of one webhook or policy.
+/// The maximum number of conditions of one webhook or policy.
 const MAX_CONDITIONS: usize = 64;
 
-/// What conditions say of a request.
+/// The combined result of the match conditions of one webhook or policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// All of them hold.
-    Asked,
-    /// It is passed over: a condition says no.
+    /// Every condition is true.
+    Matched,
+    /// A condition is false, so the webhook or policy is skipped even if other conditions failed.
     Excluded,
-    /// Nobody knows; the failure policy decides. The number of conditions that failed, and why.
-    Unknown(usize, String),
+    /// Evaluation failed, so the failure policy decides. `count` is zero if the cost budget ran out.
+    Failed { count: usize, message: String },
 }
 
-/// The conditions of one webhook or policy, compiled. They have none of a policy's variables.
+/// The compiled conditions of one webhook or policy. They cannot use a policy's variables.
 pub(crate) struct Conditions {
     scope: Scope,
-    set: Set,
+    expressions: ExpressionSet,
 }
 
 impl Conditions {
-    /// Compiles the `matchConditions` of a webhook, or of a policy's `spec`; `None` where there are none.
+    /// Compiles the `matchConditions` of a webhook or of a policy's `spec`, if it has any.
     pub(crate) fn of(owner: &Value) -> Option<Self> {
         let conditions = owner.items_at(&["matchConditions"]);
-        (!conditions.is_empty()).then(|| {
-            let scope = Scope::new(owner.present("paramKind").is_some(), &[]);
-            let expressions = conditions.iter().map(|condition| Some(condition.str_at(&["expression"])));
-            Self { set: scope.set(Purpose::Deciding, &[Type::Bool], expressions), scope }
-        })
+        if conditions.is_empty() {
+            return None;
+        }
+
+        let scope = Scope::new(owner.present("paramKind").is_some(), &[]);
+        let sources = conditions.iter().map(|condition| Some(condition.str_at(&["expression"])));
+        Some(Self { expressions: scope.compile(Purpose::Decision, &[Type::Bool], sources), scope })
     }
 
-    /// Evaluates all of them.
-    pub(crate) fn verdict(&self, seen: &Seen<'_>) -> Verdict {
-        let outcomes = match self.set.run(&self.scope, seen, true, limits::MATCH_CONDITIONS) {
+    /// Evaluates all conditions within one shared cost budget.
+    pub(crate) fn verdict(&self, input: &Input<'_>) -> Verdict {
+        let outcomes = match self.expressions.evaluate(
+            &self.scope,
+            input,
+            AuthorizerAccess::Granted,
+            limits::MATCH_CONDITIONS,
+        ) {
             Ok((outcomes, _)) => outcomes,
-            Err(why) => return Verdict::Unknown(0, why),
+            Err(message) => return Verdict::Failed { count: 0, message },
         };
-        let mut failures = Vec::new();
+
+        let mut errors = Vec::new();
         for outcome in outcomes.into_iter().flatten() {
             match outcome {
                 Ok(CelValue::Bool(false)) => return Verdict::Excluded,
                 Ok(_) => {}
-                Err(why) => failures.push(why),
+                Err(error) => errors.push(error),
             }
         }
-        if failures.is_empty() {
-            Verdict::Asked
+
+        if errors.is_empty() {
+            Verdict::Matched
         } else {
-            Verdict::Unknown(failures.len(), aggregate(&failures))
+            Verdict::Failed { count: errors.len(), message: aggregate(&errors) }
         }
     }
 }
 
-/// What is counted about conditions, under upstream's names.
+/// The metrics of match conditions, under upstream's names.
 pub(crate) struct ConditionMetrics {
     errors: Arc<Family>,
     exclusions: Arc<Family>,
@@ -98,62 +107,67 @@ impl ConditionMetrics {
         }
     }
 
-    /// Counts a verdict. As upstream, conditions that all hold leave no trace.
-    pub(crate) fn note(&self, labels: [&str; 4], verdict: &Verdict, elapsed: Duration) {
+    /// Records a verdict under the labels name, kind, type and operation. As upstream, a match is not recorded.
+    pub(crate) fn record(&self, labels: [&str; 4], verdict: &Verdict, elapsed: Duration) {
         match (verdict, labels) {
-            (Verdict::Asked, _) => return,
+            (Verdict::Matched, _) => return,
             (Verdict::Excluded, [name, "webhook", step, operation]) => {
-                // Upstream calls the phase otherwise here.
+                // Upstream labels the validating phase differently in this one metric.
                 let step = if step == "validating" { "validate" } else { step };
                 self.exclusions.increment(&[name, "webhook", step, operation]);
             }
             (Verdict::Excluded, _) => {}
-            (Verdict::Unknown(errors, _), _) => (0..*errors).for_each(|_| self.errors.increment(&labels)),
+            (Verdict::Failed { count, .. }, _) => (0..*count).for_each(|_| self.errors.increment(&labels)),
         }
         self.durations.observe(&labels, elapsed.as_secs_f64());
     }
 }
 
-/// What is wrong with the conditions of the webhooks of a configuration.
+/// Validates the match conditions of every webhook in a webhook configuration.
 pub fn check_all(configuration: &Value) -> FieldErrors {
-    let hooks = configuration.get("webhooks").and_then(Value::as_array).unwrap_or_default();
-    let each = hooks.iter().enumerate().flat_map(|(index, hook)| {
-        let conditions = hook.get("matchConditions").and_then(Value::as_array).unwrap_or_default();
+    let mut errors = FieldErrors::new();
+    for (index, hook) in configuration.items_at(&["webhooks"]).iter().enumerate() {
         let path = Path::new("webhooks").index(index).child("matchConditions");
-        check(conditions, &path, environment(false, Purpose::Deciding))
-    });
-    each.collect()
+        errors.extend(check(
+            hook.items_at(&["matchConditions"]),
+            &path,
+            environment(false, Purpose::Decision),
+        ));
+    }
+    errors
 }
 
-/// What is wrong with conditions that can use what `environment` has.
+/// Validates a list of match conditions: each needs a unique name and a boolean expression that compiles
+/// in `environment`.
 pub fn check(conditions: &[Value], path: &Path, environment: &Environment) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if MAX_CONDITIONS < conditions.len() {
         errors.push(FieldError::too_many(path, conditions.len(), MAX_CONDITIONS));
     }
-    let mut seen: Vec<&str> = Vec::new();
+
+    let mut earlier_names: Vec<&str> = Vec::new();
     for (index, condition) in conditions.iter().enumerate() {
-        let path = path.index(index);
         let expression = condition.str_at(&["expression"]).trim();
-        let at = path.child("expression");
+        let expression_path = path.index(index).child("expression");
         if expression.is_empty() {
-            errors.push(FieldError::required(&at, ""));
-        } else if let Err(why) = compile(environment, expression, &[Type::Bool]) {
-            errors.push(refused(&at, expression, why));
+            errors.push(FieldError::required(&expression_path, ""));
+        } else if let Err(error) = compile(environment, expression, &[Type::Bool]) {
+            errors.push(field_error(&expression_path, expression, error));
         }
+
         let name = condition.str_at(&["name"]);
-        let at = path.child("name");
+        let name_path = path.index(index).child("name");
         if name.is_empty() {
-            errors.push(FieldError::required(&at, ""));
+            errors.push(FieldError::required(&name_path, ""));
             continue;
         }
-        for fault in names::is_qualified_name(name) {
-            errors.push(FieldError::invalid(&at, name, fault));
+        for detail in names::is_qualified_name(name) {
+            errors.push(FieldError::invalid(&name_path, name, detail));
         }
-        if seen.contains(&name) {
-            errors.push(FieldError::duplicate(&at, name));
+        if earlier_names.contains(&name) {
+            errors.push(FieldError::duplicate(&name_path, name));
         }
-        seen.push(name);
+        earlier_names.push(name);
     }
     errors
 }
@@ -169,7 +183,7 @@ mod tests {
     use coffer_auth::ports::{Admission, Attributes, Authorizer, Decision, Operation};
     use coffer_auth::testing::{ContextParts, OneForm, block_on};
 
-    /// Everybody may get secrets.
+    /// An authorizer that allows everyone to get Secrets, and nothing else.
     struct Readers;
 
     #[async_trait]
@@ -193,6 +207,7 @@ mod tests {
             .map(|expression| Value::from([("name", "c"), ("expression", *expression)]))
             .collect();
         let conditions = Conditions::of(&Value::from([("matchConditions", Value::from(conditions))]));
+
         let attributes = Attributes {
             user: coffer_auth::ports::UserInfo {
                 name: "ann".to_owned(),
@@ -203,7 +218,8 @@ mod tests {
             namespace: "ns".to_owned(),
             ..Attributes::default()
         };
-        let (forms, parts) = (OneForm::default(), ContextParts::default());
+        let forms = OneForm::default();
+        let parts = ContextParts::default();
         let request = Admission {
             attributes: &attributes,
             operation: Operation::Create,
@@ -212,26 +228,31 @@ mod tests {
             dry_run: true,
             context: &parts.context(&forms),
         };
+
         let object =
             Value::from([("metadata", Value::from([("name", "a")])), ("data", Value::from([("k", "dg==")]))]);
         let authorizer: Arc<dyn Authorizer> = Arc::new(Readers);
         let invocation = Invocation { resource: Default::default(), kind: Default::default() };
         let view =
             block_on(Inputs::new(&request, &authorizer).view(&invocation, Some(&object))).expect("a view");
-        conditions.map_or(Verdict::Asked, |conditions| conditions.verdict(&view.seen_by_conditions(None)))
+        conditions.map_or(Verdict::Matched, |conditions| conditions.verdict(&view.input_for_conditions(None)))
     }
 
-    /// After upstream's TestMatch of match conditions.
+    fn failure(count: usize, message: &str) -> Verdict {
+        Verdict::Failed { count, message: message.to_owned() }
+    }
+
+    /// The cases follow upstream's TestMatch for match conditions.
     #[test]
     fn a_no_excludes_whatever_else_fails() {
         let failed = "expression 'object.nothing == 1' resulted in error: no such key: nothing";
         for (expressions, expected) in [
-            (&[][..], Verdict::Asked),
-            (&["true", "true"], Verdict::Asked),
+            (&[][..], Verdict::Matched),
+            (&["true", "true"], Verdict::Matched),
             (&["true", "false"], Verdict::Excluded),
             (&["object.nothing == 1", "false"], Verdict::Excluded),
-            (&["object.nothing == 1"], Verdict::Unknown(1, failed.to_owned())),
-            (&["true", "object.nothing == 1"], Verdict::Unknown(1, failed.to_owned())),
+            (&["object.nothing == 1"], failure(1, failed)),
+            (&["true", "object.nothing == 1"], failure(1, failed)),
         ] {
             assert_eq!(verdict_about("configmaps", expressions), expected, "{expressions:?}");
         }
@@ -243,24 +264,24 @@ mod tests {
             ["int(object.data.k) == 1", "timestamp(object.data.k) == null || {}[object.data.k] == 1"]
         {
             let expected = format!("expression '{expression}' resulted in error: <content redacted>");
-            assert_eq!(verdict(&[expression]), Verdict::Unknown(1, expected));
+            assert_eq!(verdict(&[expression]), failure(1, &expected));
         }
     }
 
     #[test]
     fn conditions_see_the_request_and_whom_they_may_ask() {
         for (expression, expected) in [
-            ("object.metadata.name == 'a' && object.data.k == 'dg=='", Verdict::Asked),
-            ("oldObject == null", Verdict::Asked),
-            ("namespaceObject == null", Verdict::Asked),
-            ("request.operation == 'CREATE' && request.dryRun", Verdict::Asked),
+            ("object.metadata.name == 'a' && object.data.k == 'dg=='", Verdict::Matched),
+            ("oldObject == null", Verdict::Matched),
+            ("namespaceObject == null", Verdict::Matched),
+            ("request.operation == 'CREATE' && request.dryRun", Verdict::Matched),
             ("request.userInfo.username == 'bob'", Verdict::Excluded),
             ("has(request.subResource)", Verdict::Excluded),
             (
                 "authorizer.group('').resource('secrets').namespace('ns').check('get').allowed()",
-                Verdict::Asked,
+                Verdict::Matched,
             ),
-            ("authorizer.requestResource.check('get').allowed()", Verdict::Asked),
+            ("authorizer.requestResource.check('get').allowed()", Verdict::Matched),
             ("authorizer.requestResource.check('delete').allowed()", Verdict::Excluded),
             ("authorizer.path('/x').check('get').allowed()", Verdict::Excluded),
         ] {
@@ -270,9 +291,9 @@ mod tests {
 
     #[test]
     fn all_conditions_together_have_a_budget() {
-        let dear = "[1,2,3,4,5,6,7,8,9,10].all(a, [1,2,3,4,5,6,7,8,9,10].all(b, [1,2,3,4,5,6,7,8,9,10].all(c, [1,2,3,4,5,6,7,8,9,10].all(d, [1,2,3,4,5].all(e, a + b + c + d + e > 0)))))";
-        assert_eq!(verdict(&[dear]), Verdict::Asked);
-        assert_eq!(verdict(&[dear; 5]), Verdict::Unknown(0, OUT_OF_BUDGET.to_owned()));
+        let expensive = "[1,2,3,4,5,6,7,8,9,10].all(a, [1,2,3,4,5,6,7,8,9,10].all(b, [1,2,3,4,5,6,7,8,9,10].all(c, [1,2,3,4,5,6,7,8,9,10].all(d, [1,2,3,4,5].all(e, a + b + c + d + e > 0)))))";
+        assert_eq!(verdict(&[expensive]), Verdict::Matched);
+        assert_eq!(verdict(&[expensive; 5]), failure(0, OUT_OF_BUDGET));
     }
 
     #[test]
@@ -282,7 +303,7 @@ mod tests {
                 .iter()
                 .map(|(name, expression)| Value::from([("name", *name), ("expression", *expression)]))
                 .collect();
-            check(&conditions, &Path::new("m"), environment(false, Purpose::Deciding))
+            check(&conditions, &Path::new("m"), environment(false, Purpose::Decision))
                 .iter()
                 .map(ToString::to_string)
                 .collect()

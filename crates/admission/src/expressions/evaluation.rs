@@ -1,8 +1,8 @@
-//! Sets of expressions of a webhook or a policy, and what they may take.
+//! Evaluates the expressions of a webhook or policy within limits on cost and memory.
 //!
-//! Every set has a budget of its own. What variables cost is taken from the budget of the set that asks for them;
-//! each is evaluated at most once for a set, when it is first asked for. A set and its variables have the
-//! memory of one evaluation together.
+//! The expressions of one [`ExpressionSet`], such as a policy's validations, share a cost budget. A policy's
+//! variables are evaluated lazily, at most once for each set, and their cost is charged to that set. A set and its
+//! variables together may use only as much memory as a single evaluation.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -15,21 +15,23 @@ use coffer_lang::cel::value::{MadeObject, Object, Value as CelValue};
 use coffer_types::Value;
 use coffer_types::go::quote::go_quote as quote;
 
-use super::compile::{Purpose, VARIABLES, compile, environment, take_over, variable_type, with_variables};
+use super::compile::{
+    Purpose, VARIABLES, compile, declare_variable, environment, variable_type, with_variables,
+};
 
-/// What is said when a set of expressions costs more than it may.
+/// Upstream's message for a set of expressions that exceeds its cost budget.
 pub(crate) const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
-/// How many variables may be waiting for each other: each takes part of the stack.
-const DEEPEST: usize = 32;
-/// `authorizer` and `authorizer.requestResource`, which not all expressions have.
-const ASKING: usize = 2;
+/// How deeply the evaluations of variables that use each other may nest. The limit protects the stack.
+const MAX_VARIABLE_DEPTH: usize = 32;
+/// The number of slots for `authorizer` and `authorizer.requestResource`, which message expressions do not declare.
+const AUTHORIZER_SLOTS: usize = 2;
 
-/// What the expressions of a policy can use.
+/// The declarations that all expressions of one policy share: `params` and the policy's variables.
 pub(crate) struct Scope {
-    params: bool,
-    /// Names and types of the variables.
-    known: Vec<(String, Type)>,
+    has_params: bool,
+    /// The name and type of each of `variables`, in the same order.
+    declared: Vec<(String, Type)>,
     variables: Vec<Variable>,
 }
 
@@ -39,241 +41,277 @@ struct Variable {
 }
 
 impl Scope {
-    /// Compiles the variables, each of which can use those before it.
-    pub(crate) fn new(params: bool, variables: &[Value]) -> Self {
-        let asking = environment(params, Purpose::Deciding);
-        let mut known: Vec<(String, Type)> = Vec::new();
-        let mut compiled: Vec<Variable> = Vec::new();
-        for variable in variables {
-            let name = variable.str_at(&["name"]);
-            let program = compile(&with_variables(asking, &known), variable.str_at(&["expression"]), &[]);
-            let cel = program.as_ref().map_or(Type::Dyn, |program| variable_type(program.result_type()));
-            let place = take_over(&mut known, name, cel);
+    /// Compiles a policy's variables, each of which can use those before it.
+    pub(crate) fn new(has_params: bool, definitions: &[Value]) -> Self {
+        let base = environment(has_params, Purpose::Decision);
+        let mut declared = Vec::new();
+        let mut variables: Vec<Variable> = Vec::new();
+
+        for definition in definitions {
+            let name = definition.str_at(&["name"]);
+            let program = compile(&with_variables(base, &declared), definition.str_at(&["expression"]), &[]);
+            let cel_type = program.as_ref().map_or(Type::Dyn, |program| variable_type(program.result_type()));
+
+            let index = declare_variable(&mut declared, name, cel_type);
             let variable = Variable { name: name.to_owned(), program };
-            match compiled.get_mut(place) {
-                Some(other) => *other = variable,
-                None => compiled.push(variable),
+            match variables.get_mut(index) {
+                Some(earlier) => *earlier = variable,
+                None => variables.push(variable),
             }
         }
-        Self { params, known, variables: compiled }
+        Self { has_params, declared, variables }
     }
 
-    /// A set of expressions, some of which may be missing.
-    pub(crate) fn set<'e>(
+    /// Compiles expressions that will share a budget. A compilation error is reported when the set is evaluated.
+    ///
+    /// An entry may be `None`, so that optional expressions, such as messages, keep the index of their validation.
+    pub(crate) fn compile<'e>(
         &self,
         purpose: Purpose,
         accepted: &[Type],
-        expressions: impl IntoIterator<Item = Option<&'e str>>,
-    ) -> Set {
-        let environment = &with_variables(environment(self.params, purpose), &self.known);
-        let compiled = expressions.into_iter().map(|expression| {
-            let expression = expression?;
-            let program = compile(environment, expression, accepted);
-            Some(Compiled { expression: expression.to_owned(), program })
+        sources: impl IntoIterator<Item = Option<&'e str>>,
+    ) -> ExpressionSet {
+        let environment = with_variables(environment(self.has_params, purpose), &self.declared);
+        let expressions = sources.into_iter().map(|source| {
+            let source = source?;
+            Some(Expression { source: source.to_owned(), program: compile(&environment, source, accepted) })
         });
-        Set { asks: purpose != Purpose::Telling, expressions: compiled.collect() }
+        ExpressionSet { declares_authorizer: purpose != Purpose::Message, expressions: expressions.collect() }
     }
 
-    /// What expressions see, with nothing evaluated yet.
-    fn activation<'v>(&'v self, seen: &Seen<'v>, asks: bool, budget: u64) -> Activation<'v> {
+    /// Prepares the evaluation of one set, with no variable evaluated yet.
+    fn activation<'v>(&'v self, input: &Input<'v>, access: AuthorizerAccess, budget: u64) -> Activation<'v> {
         let value = |value: Option<&'v Value>| Some(value.map_or(CelValue::Null, CelValue::plain));
-        let mut inputs = vec![
-            value(seen.object),
-            value(seen.old),
-            Some(CelValue::plain(seen.request)),
-            value(seen.namespace),
-        ];
-        if self.params {
-            inputs.push(value(seen.params));
+        let mut inputs =
+            vec![value(input.object), value(input.old), value(Some(input.request)), value(input.namespace)];
+        if self.has_params {
+            inputs.push(value(input.params));
         }
-        inputs.extend(seen.asked.iter().map(|value| Some(value.clone()).filter(|_| asks)));
+        inputs.extend(match access {
+            AuthorizerAccess::Granted => input.authorizer.clone().map(Some),
+            AuthorizerAccess::Withheld => [None, None],
+        });
+
         Activation {
             scope: self,
             inputs,
-            values: RefCell::new(self.variables.iter().map(|_| None).collect()),
+            cache: RefCell::new(self.variables.iter().map(|_| None).collect()),
             depth: Cell::new(0),
-            left: Cell::new(Some(budget)),
-            held: Cell::new(0),
+            remaining_budget: Cell::new(Some(budget)),
+            retained_bytes: Cell::new(0),
         }
     }
 }
 
-/// Expressions that share a budget.
-pub(crate) struct Set {
-    /// Whether they were compiled with whom to ask.
-    asks: bool,
-    expressions: Vec<Option<Compiled>>,
+/// Compiled expressions that are evaluated together and share a cost budget.
+pub(crate) struct ExpressionSet {
+    /// Whether the expressions were compiled with `authorizer`, which shifts the slots of the variables.
+    declares_authorizer: bool,
+    expressions: Vec<Option<Expression>>,
 }
 
-struct Compiled {
-    expression: String,
+struct Expression {
+    source: String,
     program: Result<Program, String>,
 }
 
-/// What expressions see of a request.
+/// The values that expressions can read, such as `object`, `oldObject` and `request`.
 #[derive(Clone)]
-pub(crate) struct Seen<'v> {
+pub(crate) struct Input<'v> {
     pub(crate) object: Option<&'v Value>,
     pub(crate) old: Option<&'v Value>,
     pub(crate) request: &'v Value,
     pub(crate) namespace: Option<&'v Value>,
     pub(crate) params: Option<&'v Value>,
-    /// `authorizer` and `authorizer.requestResource`.
-    pub(crate) asked: [CelValue<'v>; ASKING],
-    /// Whether errors may hold what nobody may read.
-    pub(crate) secret: bool,
+    /// The values of `authorizer` and `authorizer.requestResource`.
+    pub(crate) authorizer: [CelValue<'v>; AUTHORIZER_SLOTS],
+    /// Whether the object or the parameters are a Secret. Errors are then redacted, because they can quote values.
+    pub(crate) has_secret: bool,
 }
 
-/// What came of one expression; none where there is none.
+/// Whether `authorizer` has a value during an evaluation. As upstream, messages and audit annotations run without it.
+#[derive(Clone, Copy)]
+pub(crate) enum AuthorizerAccess {
+    Granted,
+    Withheld,
+}
+
+/// The value or error of one expression, or `None` if the set has no expression at that index.
 pub(crate) type Outcome<'v> = Option<Result<CelValue<'v>, String>>;
 
-impl Set {
-    /// Evaluates all, and returns what is left of the budget. Whom to ask is given only if `asks`.
-    pub(crate) fn run<'v>(
+impl ExpressionSet {
+    /// Evaluates every expression, and returns their outcomes and the remaining budget.
+    ///
+    /// The whole call fails only with [`OUT_OF_BUDGET`]. Any other error is the outcome of its expression.
+    pub(crate) fn evaluate<'v>(
         &'v self,
         scope: &'v Scope,
-        seen: &Seen<'v>,
-        asks: bool,
+        input: &Input<'v>,
+        access: AuthorizerAccess,
         budget: u64,
     ) -> Result<(Vec<Outcome<'v>>, u64), String> {
         if self.expressions.iter().all(Option::is_none) {
             return Ok((self.expressions.iter().map(|_| None).collect(), budget));
         }
-        let activation = scope.activation(seen, asks, budget);
-        let view = View { activation: &activation, asks: self.asks, variables: scope.variables.len() };
-        let mut left = budget;
+
+        let activation = scope.activation(input, access, budget);
+        let slots = Slots {
+            activation: &activation,
+            declares_authorizer: self.declares_authorizer,
+            visible_variables: scope.variables.len(),
+        };
+
+        let mut remaining = budget;
         let mut outcomes = Vec::with_capacity(self.expressions.len());
-        for compiled in &self.expressions {
-            let Some(Compiled { expression, program }) = compiled else {
-                outcomes.push(None);
-                continue;
-            };
-            let program = match program {
-                Ok(program) => program,
-                Err(why) => {
-                    outcomes.push(Some(Err(format!("compilation error: {why}"))));
-                    continue;
+        for expression in &self.expressions {
+            let outcome = match expression {
+                None => None,
+                Some(Expression { program: Err(error), .. }) => {
+                    Some(Err(format!("compilation error: {error}")))
+                }
+                Some(Expression { program: Ok(program), source }) => {
+                    let memory = limits::MEMORY.saturating_sub(activation.retained_bytes.get());
+                    let evaluation = slots.evaluate(program, memory);
+                    remaining = activation.remaining_budget.get().ok_or(OUT_OF_BUDGET)?;
+                    Some(evaluation.result.map_err(|error| {
+                        let cause = if input.has_secret { "<content redacted>" } else { error.message() };
+                        format!("expression '{source}' resulted in error: {cause}")
+                    }))
                 }
             };
-            let evaluation = view.evaluate(program, limits::MEMORY.saturating_sub(activation.held.get()));
-            left = activation.left.get().ok_or(OUT_OF_BUDGET)?;
-            outcomes.push(Some(evaluation.result.map_err(|error| {
-                let why = if seen.secret { "<content redacted>" } else { error.message() };
-                format!("expression '{expression}' resulted in error: {why}")
-            })));
+            outcomes.push(outcome);
         }
-        Ok((outcomes, left))
+        Ok((outcomes, remaining))
     }
 }
 
-/// What the expressions of one set see while they are evaluated.
+/// The state that the expressions of one set and their variables share during an evaluation.
 struct Activation<'v> {
     scope: &'v Scope,
-    /// All but the variables.
+    /// The values of the slots before the variables, in the order of their declaration.
     inputs: Vec<Option<CelValue<'v>>>,
-    values: RefCell<Vec<Option<Result<CelValue<'v>, Error>>>>,
-    /// How many variables are being evaluated.
+    /// The result of each variable that has been evaluated.
+    cache: RefCell<Vec<Option<Result<CelValue<'v>, Error>>>>,
+    /// How many evaluations of variables are in progress, one inside the other.
     depth: Cell<usize>,
-    /// What is left of the budget; nothing once it is overdrawn.
-    left: Cell<Option<u64>>,
-    /// Bytes that the values made so far hold.
-    held: Cell<usize>,
+    /// Becomes `None` once the budget is exceeded.
+    remaining_budget: Cell<Option<u64>>,
+    /// The memory that the results so far keep alive.
+    retained_bytes: Cell<usize>,
 }
 
 impl<'v> Activation<'v> {
-    fn variable(&self, place: usize, memory: &mut Memory) -> Result<CelValue<'v>, Error> {
-        let known = self.values.borrow().get(place).cloned().flatten();
-        if let Some(known) = known {
-            return known;
+    /// Returns the value of a variable, and evaluates it on first use. `memory` is that of the calling expression.
+    fn variable(&self, index: usize, memory: &mut Memory) -> Result<CelValue<'v>, Error> {
+        let cached = self.cache.borrow().get(index).cloned().flatten();
+        if let Some(result) = cached {
+            return result;
         }
-        let Some(variable) = self.scope.variables.get(place) else {
+
+        let Some(variable) = self.scope.variables.get(index) else {
             return Err(Error::new("no such attribute(s): variables"));
         };
-        let named = |how: &str, why: &str| {
-            Error::new(format!("composited variable {} fails to {how}: {why}", quote(&variable.name)))
+        let failure = |step: &str, cause: &str| {
+            Error::new(format!("composited variable {} fails to {step}: {cause}", quote(&variable.name)))
         };
         let program = match &variable.program {
             Ok(program) => program,
-            Err(why) => return self.keep(place, Err(named("compile", why))),
+            Err(error) => return self.store(index, Err(failure("compile", error))),
         };
-        // The set has failed by now: a thousand dear variables cost no more than ten.
-        if self.left.get().is_none() {
+
+        // Once the budget is exceeded the set has failed, so further variables must not add to the work.
+        if self.remaining_budget.get().is_none() {
             return Err(Error::cost_limit());
         }
-        if self.depth.get() == DEEPEST {
-            return Err(named("evaluate", "too many variables wait for each other"));
+        if self.depth.get() == MAX_VARIABLE_DEPTH {
+            return Err(failure("evaluate", "too many variables wait for each other"));
         }
-        // One that is asked for while it is evaluated has no value; this is seen by then.
-        let _without = self.keep(place, Err(named("evaluate", "it needs itself")));
+
+        // A variable that refers to itself finds this error in the cache. The real result replaces it below.
+        let _placeholder = self.store(index, Err(failure("evaluate", "it needs itself")));
+
+        let slots = Slots { activation: self, declares_authorizer: true, visible_variables: index };
+        let retained_before = self.retained_bytes.get();
         self.depth.set(self.depth.get() + 1);
-        let view = View { activation: self, asks: true, variables: place };
-        let before = self.held.get();
-        let evaluation = view.evaluate(program, memory.left());
+        let evaluation = slots.evaluate(program, memory.left());
         self.depth.set(self.depth.get() - 1);
-        memory.charge((self.held.get() - before).min(memory.left()))?;
-        let result = evaluation.result.map_err(|error| named("evaluate", error.message()));
-        self.keep(place, result)
+
+        memory.charge((self.retained_bytes.get() - retained_before).min(memory.left()))?;
+        self.store(index, evaluation.result.map_err(|error| failure("evaluate", error.message())))
     }
 
-    fn keep(&self, place: usize, result: Result<CelValue<'v>, Error>) -> Result<CelValue<'v>, Error> {
-        if let Some(value) = self.values.borrow_mut().get_mut(place) {
-            *value = Some(result.clone());
+    /// Caches the result of a variable and returns it.
+    fn store(&self, index: usize, result: Result<CelValue<'v>, Error>) -> Result<CelValue<'v>, Error> {
+        if let Some(entry) = self.cache.borrow_mut().get_mut(index) {
+            *entry = Some(result.clone());
         }
         result
     }
 }
 
-/// The places of those that are compiled with, or without, whom to ask.
-struct View<'a, 'v> {
+/// Maps the slot numbers of a compiled program to the values of an [`Activation`].
+///
+/// The inputs come first, then the object `variables`, and then each variable on its own.
+struct Slots<'a, 'v> {
     activation: &'a Activation<'v>,
-    asks: bool,
-    /// How many of the variables stand before them.
-    variables: usize,
+    declares_authorizer: bool,
+    /// How many variables the object `variables` contains. A variable sees only those before it.
+    visible_variables: usize,
 }
 
-impl<'v> View<'_, 'v> {
-    /// Evaluates within `memory` bytes, and notes what it has cost and what its value holds.
+impl<'v> Slots<'_, 'v> {
+    /// Runs a program within `memory` bytes, and charges its cost and the size of its result to the activation.
     fn evaluate(&self, program: &'v Program, memory: usize) -> Evaluation<'v> {
-        let Activation { left, held, .. } = self.activation;
-        let before = held.get();
+        let Activation { remaining_budget, retained_bytes, .. } = self.activation;
+        let retained_before = retained_bytes.get();
+
         let evaluation = program.evaluate_with(self, Budget { memory, ..Budget::default() });
-        left.set(left.get().and_then(|left| left.checked_sub(evaluation.cost)));
-        // What its variables hold is part of what it took, and is counted already.
-        let own = evaluation.memory.saturating_sub(held.get() - before);
-        held.set(held.get() + own.min(most_held(&evaluation.result)));
+        remaining_budget.set(remaining_budget.get().and_then(|budget| budget.checked_sub(evaluation.cost)));
+
+        // The program's memory includes that of the variables which it evaluated, and they are already counted.
+        let own_bytes = evaluation.memory.saturating_sub(retained_bytes.get() - retained_before);
+        retained_bytes.set(retained_bytes.get() + own_bytes.min(max_retained_bytes(&evaluation.result)));
         evaluation
+    }
+
+    /// Builds the object `variables`, which evaluates all visible variables. One that fails is left out.
+    fn all_variables(&self, memory: &mut Memory) -> Result<CelValue<'v>, Error> {
+        memory.charge(self.visible_variables * size_of::<(Arc<str>, CelValue<'_>)>())?;
+
+        let visible = self.activation.scope.variables.iter().take(self.visible_variables).enumerate();
+        let fields = visible.filter_map(|(index, variable)| {
+            Some((variable.name.as_str().into(), self.activation.variable(index, memory).ok()?))
+        });
+        let object = MadeObject { type_name: VARIABLES.into(), fields: fields.collect() };
+        Ok(CelValue::Object(Object::Made(Arc::new(object))))
     }
 }
 
-/// The most bytes that a result keeps alive.
-fn most_held(result: &Result<CelValue<'_>, Error>) -> usize {
+impl<'v> Variables<'v> for Slots<'_, 'v> {
+    fn get(&self, slot: usize, memory: &mut Memory) -> Result<Option<CelValue<'v>>, Error> {
+        let inputs = &self.activation.inputs;
+
+        // In a program without `authorizer`, the variables start where the authorizer's slots would be.
+        let is_before_authorizer = slot + AUTHORIZER_SLOTS < inputs.len();
+        let index =
+            if self.declares_authorizer || is_before_authorizer { slot } else { slot + AUTHORIZER_SLOTS };
+
+        match index.checked_sub(inputs.len()) {
+            None => Ok(inputs[index].clone()),
+            Some(0) => self.all_variables(memory).map(Some),
+            Some(offset) => self.activation.variable(offset - 1, memory).map(Some),
+        }
+    }
+}
+
+/// Returns an upper bound for the memory that a result keeps alive. Only scalars, strings and errors have a known one.
+fn max_retained_bytes(result: &Result<CelValue<'_>, Error>) -> usize {
     use CelValue::{Bool, Double, Int, Null, String, Uint};
     match result {
         Ok(Null | Bool(_) | Int(_) | Uint(_) | Double(_)) => 0,
-        Ok(String(text)) => text.len(),
+        Ok(String(string)) => string.len(),
         Ok(_) => usize::MAX,
         Err(error) => error.message().len(),
-    }
-}
-
-impl<'v> Variables<'v> for View<'_, 'v> {
-    fn get(&self, slot: usize, memory: &mut Memory) -> Result<Option<CelValue<'v>>, Error> {
-        let inputs = &self.activation.inputs;
-        let place = if self.asks || slot + ASKING < inputs.len() { slot } else { slot + ASKING };
-        match place.checked_sub(inputs.len()) {
-            None => Ok(inputs[place].clone()),
-            // Taken as a whole, they are all evaluated; one that fails is missing.
-            Some(0) => {
-                memory.charge(self.variables * size_of::<(Arc<str>, CelValue<'_>)>())?;
-                let known = self.activation.scope.variables.iter().take(self.variables).enumerate();
-                let fields = known.filter_map(|(place, variable)| {
-                    Some((variable.name.as_str().into(), self.activation.variable(place, memory).ok()?))
-                });
-                let all = MadeObject { type_name: VARIABLES.into(), fields: fields.collect() };
-                Ok(Some(CelValue::Object(Object::Made(Arc::new(all)))))
-            }
-            Some(behind) => self.activation.variable(behind - 1, memory).map(Some),
-        }
     }
 }
 
@@ -290,25 +328,34 @@ mod tests {
         yaml::decode_untyped(text.as_bytes()).expect("YAML").object
     }
 
-    /// What an expression that is to be true or false says within `budget`.
-    fn evaluate(variables: &str, expression: &str, asks: bool, budget: u64) -> Result<bool, String> {
-        let (variables, object, request) = (parse(variables), parse(OBJECT), Value::object());
-        let scope = Scope::new(false, variables.as_array().expect("a list"));
-        let set = scope.set(
-            if asks { Purpose::Deciding } else { Purpose::Telling },
-            &[Type::Bool],
-            [Some(expression)],
-        );
-        let seen = Seen {
+    /// Evaluates a boolean expression within `budget`. `variables` is a policy's list of variables, in YAML.
+    fn evaluate(
+        variables: &str,
+        expression: &str,
+        has_authorizer: bool,
+        budget: u64,
+    ) -> Result<bool, String> {
+        let (purpose, access) = if has_authorizer {
+            (Purpose::Decision, AuthorizerAccess::Granted)
+        } else {
+            (Purpose::Message, AuthorizerAccess::Withheld)
+        };
+        let scope = Scope::new(false, parse(variables).as_array().expect("a list"));
+        let set = scope.compile(purpose, &[Type::Bool], [Some(expression)]);
+
+        let object = parse(OBJECT);
+        let request = Value::object();
+        let input = Input {
             object: Some(&object),
             old: None,
             request: &request,
             namespace: None,
             params: None,
-            asked: asked(),
-            secret: false,
+            authorizer: asked(),
+            has_secret: false,
         };
-        let (mut outcomes, _) = set.run(&scope, &seen, asks, budget)?;
+
+        let (mut outcomes, _) = set.evaluate(&scope, &input, access, budget)?;
         match outcomes.pop().flatten().expect("an outcome")? {
             CelValue::Bool(flag) => Ok(flag),
             _ => Err("no boolean".to_owned()),
@@ -404,7 +451,7 @@ mod tests {
                 "dyn(variables).a == 7 && [variables].all(v, v.a == 7)",
                 Ok(true),
             ),
-            // The last of one name stands for all of them.
+            // The last variable of a name replaces the earlier ones everywhere.
             (
                 "[{name: a, expression: '1'}, {name: b, expression: variables.a + 1}, {name: a, expression: '10'}]",
                 "variables.b == 11",
@@ -424,8 +471,9 @@ mod tests {
             };
             assert!(fits, "{variables} {expression}: {found:?}");
         }
+
         let twice = "[{name: a, expression: 'object.metadata.name'}]";
-        // 3 for the variable, and 3 for each comparison.
+        // The variable costs 3, and so does each comparison.
         let expression = "variables.a == 'x' || variables.a == 'y'";
         assert_eq!(evaluate(twice, expression, true, 9), Ok(false));
         assert_eq!(evaluate(twice, expression, true, 8), Err(OUT_OF_BUDGET.to_owned()));
@@ -443,17 +491,21 @@ mod tests {
         assert_eq!(evaluate(&chain(32), "variables.v31 == 32", true, limits::PER_OBJECT), Ok(true));
         let deeper = evaluate(&chain(34), "variables.v33 == 34", true, limits::PER_OBJECT);
         assert!(deeper.is_err_and(|why| why.contains("too many variables wait for each other")));
-        // Asked for in their order none waits.
+
+        // Once `v20` is cached, the rest of the chain is short enough.
         let expression = "variables.v20 == 21 && variables.v33 == 34";
         assert_eq!(evaluate(&chain(34), expression, true, limits::PER_OBJECT), Ok(true));
     }
 
-    /// What stands behind whom to ask is found with and without it.
+    /// The slots of variables follow those of `authorizer`, and must be found whether or not it is declared.
     #[test]
     fn those_that_may_not_ask_see_the_variables_too() {
         let may = "[{name: name, expression: object.metadata.name}, {name: may, expression: 'authorizer.path(''/'').check(''get'').allowed()'}]";
-        for asks in [true, false] {
-            assert_eq!(evaluate(may, "variables.name == 'endpoints1'", asks, limits::PER_OBJECT), Ok(true));
+        for has_authorizer in [true, false] {
+            assert_eq!(
+                evaluate(may, "variables.name == 'endpoints1'", has_authorizer, limits::PER_OBJECT),
+                Ok(true)
+            );
         }
         assert_eq!(evaluate(may, "variables.may", true, limits::PER_OBJECT), Ok(false));
         let expected = "expression 'variables.may' resulted in error: composited variable \"may\" fails to evaluate: no such attribute(s): authorizer";
@@ -462,7 +514,7 @@ mod tests {
 
     #[test]
     fn variables_share_the_memory_of_one_evaluation() {
-        // Five million characters.
+        // This expression builds a string of five million characters.
         let large = format!("'xxxxx'{}", ".replace('x', 'xxxxxxxxxx')".repeat(6));
         let three = |expression: &str| {
             let each = ["a", "b", "c"].map(|name| format!("{{name: {name}, expression: \"{expression}\"}}"));
@@ -473,7 +525,7 @@ mod tests {
         let all = "has(variables.a) && has(variables.b) && has(variables.c)";
         assert_eq!(run(&large, "has(variables.a) && has(variables.b)"), Ok(true));
         assert!(run(&large, all).is_err_and(|why| why.contains(Error::memory_limit().message())));
-        // What is not kept is given back.
+        // Memory that a variable's result does not keep alive is released.
         assert_eq!(run(&format!("{large}.size()"), all), Ok(true));
     }
 }

@@ -1,42 +1,41 @@
-//! What expressions see of a request, made once for all webhooks or policies that see it as the same kind.
+//! Prepares a request for CEL expressions, once for all webhooks or policies that match it as the same kind.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_auth::ports::{Admission, Authorizer};
-use coffer_lang::cel::libraries::authorizer;
 use coffer_lang::cel::value::Value as CelValue;
 use coffer_types::Value;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
 use coffer_types::patch::to_json_form;
 
-use super::asker::{Asker, resource_of, user_of};
-use super::evaluation::Seen;
-use crate::request::told;
+use super::authorizer;
+use super::evaluation::Input;
+use crate::request::admission_request;
 use crate::rule::Invocation;
 
-/// How long a request evaluates before others get the thread.
-const TURN: Duration = Duration::from_millis(2);
+/// How long one request may evaluate expressions before it yields the thread to other tasks.
+const TIME_SLICE: Duration = Duration::from_millis(2);
 
-/// The views of one request.
+/// Builds and caches the [`View`]s of one request, and tracks how long its expressions have run.
 pub(crate) struct Inputs<'a> {
     request: &'a Admission<'a>,
     authorizer: &'a Arc<dyn Authorizer>,
     views: Vec<Arc<View>>,
-    /// How long was evaluated since others had their turn.
+    /// The time spent on evaluation since the request last yielded.
     busy: Duration,
 }
 
-/// A request as one kind; objects are in JSON's form.
+/// A request whose objects are converted to the kind that matched, and to the form that they have in JSON.
 pub(crate) struct View {
     invocation: Invocation,
     object: Option<Value>,
     old: Option<Value>,
     request: Value,
-    /// With the resource that was asked for, where another one has matched.
-    own_request: Option<Value>,
-    asked: [CelValue<'static>; 2],
-    secret: bool,
+    /// `request` with the resource that the client used, if an equivalent resource has matched instead.
+    original_request: Option<Value>,
+    authorizer: [CelValue<'static>; 2],
+    is_secret: bool,
 }
 
 impl<'a> Inputs<'a> {
@@ -44,7 +43,7 @@ impl<'a> Inputs<'a> {
         Self { request, authorizer, views: Vec::new(), busy: Duration::ZERO }
     }
 
-    /// The request with `object`, which may be in any version, as it has matched. Fails when a conversion does.
+    /// Returns the view for an invocation. `object` may be in any version, and the call fails if its conversion does.
     pub(crate) async fn view(
         &mut self,
         invocation: &Invocation,
@@ -53,84 +52,101 @@ impl<'a> Inputs<'a> {
         if let Some(view) = self.views.iter().find(|view| view.invocation == *invocation) {
             return Ok(Arc::clone(view));
         }
-        let (request, kind) = (self.request, &invocation.kind);
-        let (attributes, api_version) = (request.attributes, kind.api_version());
-        let mut objects = [None, None];
-        for (seen, object) in objects.iter_mut().zip([object, request.old]) {
-            *seen = match object {
-                Some(object) if object.api_version() == api_version => Some(to_json_form(object)),
-                Some(object) => Some(to_json_form(&request.context.forms.convert(object, kind).await?)),
-                None => None,
-            };
-        }
-        let [mut object, old] = objects;
+
+        let request = self.request;
+        let kind = &invocation.kind;
+        let mut object = convert(object, request, kind).await?;
+        let old = convert(request.old, request, kind).await?;
         if let Some(object) = &mut object {
             restore_status(object, request, kind);
         }
-        let own = [&attributes.group, &attributes.version, &attributes.resource];
-        let (asker, user) = (Arc::new(Asker::new(self.authorizer, attributes)), user_of(attributes));
+
+        let attributes = request.attributes;
+        let requested = [&attributes.group, &attributes.version, &attributes.resource];
+        let original_request = (invocation.resource.each_ref() != requested).then(|| {
+            admission_request(
+                &Invocation { resource: requested.map(Clone::clone), kind: kind.clone() },
+                request,
+            )
+        });
+
         let view = Arc::new(View {
             invocation: invocation.clone(),
             object,
             old,
-            request: told(invocation, request),
-            own_request: (invocation.resource.each_ref() != own)
-                .then(|| told(&Invocation { resource: own.map(Clone::clone), kind: kind.clone() }, request)),
-            asked: [
-                authorizer::authorizer_value(asker.clone(), user.clone()),
-                authorizer::resource_check_value(asker, user, resource_of(request)),
-            ],
-            secret: attributes.group.is_empty() && attributes.resource == "secrets",
+            request: admission_request(invocation, request),
+            original_request,
+            authorizer: authorizer::variables(self.authorizer, request),
+            is_secret: attributes.group.is_empty() && attributes.resource == "secrets",
         });
         self.views.push(Arc::clone(&view));
         Ok(view)
     }
 
-    /// The object is another one from now on.
-    pub(crate) fn changed(&mut self) {
+    /// Discards the cached views. The caller must do so after a mutation has changed the object.
+    pub(crate) fn invalidate(&mut self) {
         self.views.clear();
     }
 
-    /// Notes the time of an evaluation, and lets others run now and then. Budgets bound each evaluation and nothing
-    /// bounds their number: here a request whose time is up, or whose client has gone, ends.
-    pub(crate) async fn took(&mut self, elapsed: Duration) {
+    /// Adds the duration of an evaluation, and yields to other tasks once the time slice is used up.
+    ///
+    /// Budgets limit each evaluation, but nothing limits their number. Yielding lets the server cancel a request
+    /// that has timed out or whose client has disconnected.
+    pub(crate) async fn yield_if_due(&mut self, elapsed: Duration) {
         self.busy += elapsed;
-        if TURN < self.busy {
+        if TIME_SLICE < self.busy {
             self.busy = Duration::ZERO;
             tokio::task::yield_now().await;
         }
     }
 }
 
-/// A status that was reset is gone from our tree, and is an empty struct of Go's.
+/// Converts an object to the version of `kind`, in the form that it has in JSON.
+async fn convert(
+    object: Option<&Value>,
+    request: &Admission<'_>,
+    kind: &GroupVersionKind,
+) -> Result<Option<Value>, String> {
+    let Some(object) = object else { return Ok(None) };
+    if object.api_version() == kind.api_version() {
+        return Ok(Some(to_json_form(object)));
+    }
+    Ok(Some(to_json_form(&request.context.forms.convert(object, kind).await?)))
+}
+
+/// Gives an object without a status its kind's empty status. Coffer removes a status that it resets, whereas
+/// upstream's expressions see Go's zero value.
 fn restore_status(object: &mut Value, request: &Admission<'_>, kind: &GroupVersionKind) {
-    if object.get("status").is_none() {
-        let mut empty = Value::object();
-        empty.set_type(&kind.api_version(), &kind.kind);
-        let zero = request.context.forms.decode(&empty, kind).ok();
-        if let Some(status) = zero.and_then(|(mut zero, _)| zero.remove(&["status"])) {
-            object.set(&["status"], status);
-        }
+    if object.get("status").is_some() {
+        return;
+    }
+
+    let mut empty = Value::object();
+    empty.set_type(&kind.api_version(), &kind.kind);
+    if let Ok((mut zero, _)) = request.context.forms.decode(&empty, kind)
+        && let Some(status) = zero.remove(&["status"])
+    {
+        object.set(&["status"], status);
     }
 }
 
 impl View {
-    /// What an expression sees, with a policy's parameters if there are any.
-    pub(crate) fn seen<'v>(&'v self, namespace: Option<&'v Value>, params: Option<&'v Value>) -> Seen<'v> {
+    /// Returns the input of a policy's expressions, given their `namespaceObject` and `params`.
+    pub(crate) fn input<'v>(&'v self, namespace: Option<&'v Value>, params: Option<&'v Value>) -> Input<'v> {
         let is_secret = |params: &Value| (params.api_version(), params.kind()) == ("v1", "Secret");
-        Seen {
+        Input {
             object: self.object.as_ref(),
             old: self.old.as_ref(),
             request: &self.request,
             namespace,
             params,
-            asked: self.asked.clone(),
-            secret: self.secret || params.is_some_and(is_secret),
+            authorizer: self.authorizer.clone(),
+            has_secret: self.is_secret || params.is_some_and(is_secret),
         }
     }
 
-    /// Match conditions see no namespace, and the resource of the request whatever it has matched as.
-    pub(crate) fn seen_by_conditions<'v>(&'v self, params: Option<&'v Value>) -> Seen<'v> {
-        Seen { request: self.own_request.as_ref().unwrap_or(&self.request), ..self.seen(None, params) }
+    /// Returns the input of match conditions, which see no `namespaceObject` and always the client's own resource.
+    pub(crate) fn input_for_conditions<'v>(&'v self, params: Option<&'v Value>) -> Input<'v> {
+        Input { request: self.original_request.as_ref().unwrap_or(&self.request), ..self.input(None, params) }
     }
 }

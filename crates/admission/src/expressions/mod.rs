@@ -1,7 +1,9 @@
-//! The CEL of webhooks and policies: what it may use ([`compile`]), what it sees of a request ([`inputs`]), what
-//! it may cost ([`evaluation`]), and the [`conditions`] that both have.
+//! The CEL expressions of webhooks and policies.
+//!
+//! [`compile`] declares what an expression may use, [`inputs`] prepares a request for it, and [`evaluation`] runs it
+//! within a budget. [`conditions`] implements the `matchConditions` that webhooks and policies have in common.
 
-mod asker;
+mod authorizer;
 pub(super) mod compile;
 pub mod conditions;
 pub(super) mod evaluation;

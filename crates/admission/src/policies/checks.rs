@@ -1,4 +1,4 @@
-//! What is wrong with the expressions of a policy, when it is written.
+//! Validates a policy's expressions when the policy is written, with upstream's messages and in upstream's order.
 
 use coffer_lang::cel::declared::is_reserved;
 use coffer_lang::cel::environment::Environment;
@@ -11,219 +11,265 @@ use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 use super::mutator::PatchType;
 use super::policy::param_kind;
 use crate::expressions::compile::{
-    Purpose, compile, environment, refused, take_over, variable_type, with_variables,
+    Purpose, compile, declare_variable, environment, field_error, variable_type, with_variables,
 };
 use crate::expressions::conditions;
 
-/// Most variables of one policy, each of which is compiled with all before it. Upstream has no limit.
+/// The maximum number of variables of one policy, because each is compiled with all before it. Upstream has no limit.
 const MAX_VARIABLES: usize = 500;
-/// Errors after which no more validations or mutations are compiled: each can be far longer than its expression.
+/// The number of errors after which no more validations or mutations are compiled. An error can be far longer than
+/// its expression.
 const MAX_ERRORS: usize = 100;
-/// Most audit annotations of one policy.
 const MAX_AUDIT_ANNOTATIONS: usize = 20;
-/// Longest expression of an audit annotation, in bytes.
+/// The maximum length of an audit annotation's `valueExpression`, in bytes.
 const MAX_ANNOTATION_EXPRESSION: usize = 5 * 1024;
-/// Reasons that a validation can give.
+/// The values that a validation's `reason` may have.
 const REASONS: [&str; 3] = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
 
-/// Checks a ValidatingAdmissionPolicy, in upstream's order.
+/// Validates the conditions, variables, validations and audit annotations of a ValidatingAdmissionPolicy.
 pub fn check_validating(policy: &Value) -> FieldErrors {
-    let spec = Path::new("spec");
     let mut errors = FieldErrors::new();
-    let known = conditions_and_variables(policy, &mut errors);
-    let [asking, telling] = [Purpose::Deciding, Purpose::Telling].map(|purpose| {
-        let environment = environment(param_kind(policy).is_some(), purpose);
-        if known.is_empty() { environment.clone() } else { with_variables(environment, &known) }
-    });
-    let (validations, annotations) = (list(policy, "validations"), list(policy, "auditAnnotations"));
-    if validations.is_empty() && annotations.is_empty() {
+    let variables = check_conditions_and_variables(policy, &mut errors);
+    let environment_for = |purpose| {
+        let base = environment(param_kind(policy).is_some(), purpose);
+        if variables.is_empty() { base.clone() } else { with_variables(base, &variables) }
+    };
+    let decisions = environment_for(Purpose::Decision);
+    let messages = environment_for(Purpose::Message);
+
+    let spec = Path::new("spec");
+    let validations = spec_items(policy, "validations");
+    if validations.is_empty() && spec_items(policy, "auditAnnotations").is_empty() {
         let detail = "validations or auditAnnotations must contain at least one item";
         errors.push(FieldError::required(&spec.child("validations"), detail));
         errors.push(FieldError::required(&spec.child("auditAnnotations"), detail));
         return errors;
     }
-    for (index, one) in validations.iter().enumerate() {
+
+    for (index, validation) in validations.iter().enumerate() {
         if MAX_ERRORS < errors.len() {
             break;
         }
-        validation(one, [&asking, &telling], &spec.child("validations").index(index), &mut errors);
+        let path = spec.child("validations").index(index);
+        errors.extend(check_expression(validation, &decisions, &path));
+        errors.extend(check_message_expression(validation, &messages, &path));
+        errors.extend(check_message(validation, &path));
+        errors.extend(check_reason(validation, &path));
     }
-    let path = spec.child("auditAnnotations");
-    if MAX_AUDIT_ANNOTATIONS < annotations.len() {
-        let detail = format!("must not have more than {MAX_AUDIT_ANNOTATIONS} auditAnnotations");
-        errors.push(FieldError::invalid(&path, &Value::Array(annotations.to_vec()), detail));
-    }
-    for (index, annotation) in annotations.iter().enumerate() {
-        let key = annotation.str_at(&["key"]);
-        audit_annotation(annotation, policy.name(), &asking, &path.index(index), &mut errors);
-        if annotations[..index].iter().any(|other| other.str_at(&["key"]) == key) {
-            errors.push(FieldError::duplicate(&path.index(index).child("key"), key));
-        }
-    }
+
+    check_audit_annotations(policy, &decisions, &mut errors);
     errors
 }
 
-/// Checks a MutatingAdmissionPolicy, in upstream's order.
+/// Validates the conditions, variables, mutations and reinvocation policy of a MutatingAdmissionPolicy.
 pub fn check_mutating(policy: &Value) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let known = conditions_and_variables(policy, &mut errors);
-    let environment = with_variables(environment(param_kind(policy).is_some(), Purpose::Mutating), &known);
-    let (mutations, path) = (list(policy, "mutations"), Path::of(&["spec", "mutations"]));
+    let variables = check_conditions_and_variables(policy, &mut errors);
+    let environment =
+        with_variables(environment(param_kind(policy).is_some(), Purpose::Mutation), &variables);
+
+    let mutations = spec_items(policy, "mutations");
+    let path = Path::of(&["spec", "mutations"]);
     if mutations.is_empty() {
         errors.push(FieldError::required(&path, "mutations must contain at least one item"));
     }
-    for (index, one) in mutations.iter().enumerate() {
+    for (index, mutation) in mutations.iter().enumerate() {
         if MAX_ERRORS < errors.len() {
             break;
         }
-        mutation(one, &environment, &path.index(index), &mut errors);
+        check_mutation(mutation, &environment, &path.index(index), &mut errors);
     }
+
     let field = ["spec", "reinvocationPolicy"];
-    errors.extend(one_of(policy.str_at(&field), &["IfNeeded", "Never"], &Path::of(&field)));
+    errors.extend(check_enum(policy.str_at(&field), &["IfNeeded", "Never"], &Path::of(&field)));
     errors
 }
 
-fn one_of(word: &str, known: &[&str], path: &Path) -> Option<FieldError> {
-    match word {
+fn spec_items<'p>(policy: &'p Value, field: &str) -> &'p [Value] {
+    policy.items_at(&["spec", field])
+}
+
+fn check_enum(value: &str, supported: &[&str], path: &Path) -> Option<FieldError> {
+    match value {
         "" => Some(FieldError::required(path, "")),
-        _ => (!known.contains(&word)).then(|| FieldError::not_supported(path, word, known)),
+        _ => (!supported.contains(&value)).then(|| FieldError::not_supported(path, value, supported)),
     }
 }
 
-fn mutation(mutation: &Value, environment: &Environment, path: &Path, errors: &mut FieldErrors) {
+/// Checks that a mutation has a valid expression in the field of its `patchType`, and none in the other field.
+fn check_mutation(mutation: &Value, environment: &Environment, path: &Path, errors: &mut FieldErrors) {
     let names = PatchType::ALL.map(PatchType::name);
-    errors.extend(one_of(mutation.str_at(&["patchType"]), &names, &path.child("patchType")));
-    let Some(kind) = PatchType::of(mutation) else { return };
-    let (at, when) = (path.child(kind.field()), format!("be specified when patchType is {}", kind.name()));
-    match mutation.present(kind.field()).map(|own| own.str_at(&["expression"]).trim()) {
-        None => errors.push(FieldError::required(&at, format!("must {when}"))),
-        Some("") => errors.push(FieldError::required(&at.child("expression"), "")),
+    errors.extend(check_enum(mutation.str_at(&["patchType"]), &names, &path.child("patchType")));
+    let Some(patch_type) = PatchType::of(mutation) else { return };
+
+    let patch_path = path.child(patch_type.field());
+    let rule = format!("be specified when patchType is {}", patch_type.name());
+    match mutation.present(patch_type.field()).map(|patch| patch.str_at(&["expression"]).trim()) {
+        None => errors.push(FieldError::required(&patch_path, format!("must {rule}"))),
+        Some("") => errors.push(FieldError::required(&patch_path.child("expression"), "")),
         Some(expression) => {
-            let fault = compile(environment, expression, &[kind.result()]).err();
-            errors.extend(fault.map(|why| refused(&at.child("expression"), expression, why)));
+            if let Err(error) = compile(environment, expression, &[patch_type.result()]) {
+                errors.push(field_error(&patch_path.child("expression"), expression, error));
+            }
         }
     }
+
     for other in PatchType::ALL.map(PatchType::field) {
-        if other != kind.field() && mutation.present(other).is_some() {
+        if other != patch_type.field() && mutation.present(other).is_some() {
             errors.push(FieldError::invalid(
                 &path.child(other),
                 &format!("{{{other}}}"),
-                format!("must not {when}"),
+                format!("must not {rule}"),
             ));
         }
     }
 }
 
-/// What both kinds have; gives the names and types of the variables.
-fn conditions_and_variables(policy: &Value, errors: &mut FieldErrors) -> Vec<(String, Type)> {
-    let (spec, plain) = (Path::new("spec"), environment(param_kind(policy).is_some(), Purpose::Deciding));
-    errors.extend(conditions::check(list(policy, "matchConditions"), &spec.child("matchConditions"), plain));
-    variables(list(policy, "variables"), plain, &spec.child("variables"), errors)
+/// Checks the fields that both kinds of policy have, and returns the names and types of the variables.
+fn check_conditions_and_variables(policy: &Value, errors: &mut FieldErrors) -> Vec<(String, Type)> {
+    let spec = Path::new("spec");
+    let base = environment(param_kind(policy).is_some(), Purpose::Decision);
+    errors.extend(conditions::check(
+        spec_items(policy, "matchConditions"),
+        &spec.child("matchConditions"),
+        base,
+    ));
+    check_variables(spec_items(policy, "variables"), base, &spec.child("variables"), errors)
 }
 
-fn list<'p>(policy: &'p Value, field: &str) -> &'p [Value] {
-    policy.at(&["spec", field]).and_then(Value::as_array).unwrap_or_default()
-}
-
-/// Each variable sees those before it; one that does not compile has any type for those after it.
-fn variables(
+/// Compiles each variable with those before it, and returns their names and types. One that fails has the type `dyn`.
+fn check_variables(
     variables: &[Value],
-    plain: &Environment,
+    base: &Environment,
     path: &Path,
     errors: &mut FieldErrors,
 ) -> Vec<(String, Type)> {
-    let mut known: Vec<(String, Type)> = Vec::new();
     if MAX_VARIABLES < variables.len() {
         errors.push(FieldError::too_many(path, variables.len(), MAX_VARIABLES));
     }
+
+    let mut declared = Vec::new();
     for (index, variable) in variables.iter().enumerate().take(MAX_VARIABLES) {
-        let (name, expression) = (variable.str_at(&["name"]), variable.str_at(&["expression"]));
         let path = path.index(index);
+        let name = variable.str_at(&["name"]);
         if name.trim().is_empty() {
             errors.push(FieldError::required(&path.child("name"), "name is not specified"));
         } else if !is_identifier(name) {
-            let detail = "must be a valid CEL identifier";
-            errors.push(FieldError::invalid(&path.child("name"), name, detail));
+            errors.push(FieldError::invalid(&path.child("name"), name, "must be a valid CEL identifier"));
         }
+
+        let expression = variable.str_at(&["expression"]);
         if expression.trim().is_empty() {
             errors.push(FieldError::required(&path.child("expression"), "expression is not specified"));
             continue;
         }
-        let compiled = compile(&with_variables(plain, &known), expression, &[]);
-        let cel = compiled.as_ref().map_or(Type::Dyn, |program| variable_type(program.result_type()));
-        take_over(&mut known, name, cel);
-        if let Err(why) = compiled {
-            errors.push(refused(&path.child("expression"), expression, why));
-        }
+        let cel_type = match compile(&with_variables(base, &declared), expression, &[]) {
+            Ok(program) => variable_type(program.result_type()),
+            Err(error) => {
+                errors.push(field_error(&path.child("expression"), expression, error));
+                Type::Dyn
+            }
+        };
+        declare_variable(&mut declared, name, cel_type);
     }
-    known
+    declared
 }
 
 fn is_identifier(name: &str) -> bool {
-    let word = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric();
-    !name.starts_with(|first: char| first.is_ascii_digit()) && name.bytes().all(word) && !is_reserved(name)
+    let starts_with_digit = name.starts_with(|first: char| first.is_ascii_digit());
+    let is_one_word = name.bytes().all(|byte| byte == b'_' || byte.is_ascii_alphanumeric());
+    is_one_word && !starts_with_digit && !is_reserved(name)
 }
 
-fn validation(
-    validation: &Value,
-    [asking, telling]: [&Environment; 2],
-    path: &Path,
-    errors: &mut FieldErrors,
-) {
-    let text = |field: &str| validation.str_at(&[field]);
-    let (expression, at) = (text("expression"), path.child("expression"));
+fn check_expression(validation: &Value, environment: &Environment, path: &Path) -> Option<FieldError> {
+    let expression = validation.str_at(&["expression"]);
+    let path = path.child("expression");
     if expression.trim().is_empty() {
-        errors.push(FieldError::required(&at, "expression is not specified"));
-    } else if let Err(why) = compile(asking, expression, &[Type::Bool]) {
-        errors.push(refused(&at, expression, why));
+        return Some(FieldError::required(&path, "expression is not specified"));
     }
-    let (told, at) = (text("messageExpression"), path.child("messageExpression"));
-    if !told.is_empty() && told.trim().is_empty() {
-        errors.push(FieldError::invalid(&at, told, "must be non-empty if specified"));
-    } else if !told.is_empty()
-        && let Err(why) = compile(telling, told, &[Type::String])
-    {
-        errors.push(refused(&at, told, why));
-    }
-    let (message, at) = (text("message"), path.child("message"));
-    if !message.is_empty() && message.trim().is_empty() {
-        errors.push(FieldError::invalid(&at, message, "must be non-empty if specified"));
-    } else if message.trim().contains(['\n', '\r']) {
-        errors.push(FieldError::invalid(&at, message, "must not contain line breaks"));
-    }
-    if let Some(reason) = validation.get("reason").and_then(Value::as_str)
-        && !REASONS.contains(&reason)
-    {
-        errors.push(FieldError::not_supported(&path.child("reason"), reason, &REASONS));
-    }
+    compile(environment, expression, &[Type::Bool]).err().map(|error| field_error(&path, expression, error))
 }
 
-fn audit_annotation(
-    annotation: &Value,
-    policy: &str,
-    asking: &Environment,
+fn check_message_expression(
+    validation: &Value,
+    environment: &Environment,
     path: &Path,
-    errors: &mut FieldErrors,
-) {
-    let (key, at) = (annotation.str_at(&["key"]), path.child("key"));
-    if policy.is_empty() {
-        errors.push(FieldError::invalid(&at, key, "requires metadata.name be non-empty"));
+) -> Option<FieldError> {
+    let expression = validation.str_at(&["messageExpression"]);
+    if expression.is_empty() {
+        return None;
+    }
+
+    let path = path.child("messageExpression");
+    if expression.trim().is_empty() {
+        return Some(FieldError::invalid(&path, expression, "must be non-empty if specified"));
+    }
+    compile(environment, expression, &[Type::String]).err().map(|error| field_error(&path, expression, error))
+}
+
+fn check_message(validation: &Value, path: &Path) -> Option<FieldError> {
+    let message = validation.str_at(&["message"]);
+    let detail = if !message.is_empty() && message.trim().is_empty() {
+        "must be non-empty if specified"
+    } else if message.trim().contains(['\n', '\r']) {
+        "must not contain line breaks"
     } else {
-        let qualified = format!("{policy}/{key}");
-        for fault in names::is_qualified_name(&qualified) {
-            errors.push(FieldError::invalid(&at, qualified.as_str(), fault));
+        return None;
+    };
+    Some(FieldError::invalid(&path.child("message"), message, detail))
+}
+
+fn check_reason(validation: &Value, path: &Path) -> Option<FieldError> {
+    let reason = validation.get("reason")?.as_str()?;
+    (!REASONS.contains(&reason)).then(|| FieldError::not_supported(&path.child("reason"), reason, &REASONS))
+}
+
+fn check_audit_annotations(policy: &Value, environment: &Environment, errors: &mut FieldErrors) {
+    let annotations = spec_items(policy, "auditAnnotations");
+    let path = Path::new("spec").child("auditAnnotations");
+    if MAX_AUDIT_ANNOTATIONS < annotations.len() {
+        let detail = format!("must not have more than {MAX_AUDIT_ANNOTATIONS} auditAnnotations");
+        errors.push(FieldError::invalid(&path, &Value::Array(annotations.to_vec()), detail));
+    }
+
+    for (index, annotation) in annotations.iter().enumerate() {
+        let key = annotation.str_at(&["key"]);
+        let key_path = path.index(index).child("key");
+        check_annotation_key(key, policy.name(), &key_path, errors);
+        errors.extend(check_value_expression(annotation, environment, &path.index(index)));
+        if annotations[..index].iter().any(|earlier| earlier.str_at(&["key"]) == key) {
+            errors.push(FieldError::duplicate(&key_path, key));
         }
     }
-    let (expression, at) = (annotation.str_at(&["valueExpression"]), path.child("valueExpression"));
-    let trimmed = expression.trim();
-    if trimmed.is_empty() {
-        errors.push(FieldError::required(&at, "valueExpression is not specified"));
-    } else if MAX_ANNOTATION_EXPRESSION < trimmed.len() {
-        let detail = format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length");
-        errors.push(FieldError::required(&at, detail));
-    } else if let Err(why) = compile(asking, trimmed, &[Type::String, Type::Null]) {
-        errors.push(refused(&at, expression, why));
+}
+
+/// Checks that `POLICY/KEY`, under which an annotation appears in the audit log, is a qualified name.
+fn check_annotation_key(key: &str, policy_name: &str, path: &Path, errors: &mut FieldErrors) {
+    if policy_name.is_empty() {
+        errors.push(FieldError::invalid(path, key, "requires metadata.name be non-empty"));
+        return;
     }
+
+    let qualified = format!("{policy_name}/{key}");
+    for detail in names::is_qualified_name(&qualified) {
+        errors.push(FieldError::invalid(path, qualified.as_str(), detail));
+    }
+}
+
+fn check_value_expression(annotation: &Value, environment: &Environment, path: &Path) -> Option<FieldError> {
+    let expression = annotation.str_at(&["valueExpression"]);
+    let trimmed = expression.trim();
+    let path = path.child("valueExpression");
+    if trimmed.is_empty() {
+        return Some(FieldError::required(&path, "valueExpression is not specified"));
+    }
+    if MAX_ANNOTATION_EXPRESSION < trimmed.len() {
+        let detail = format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length");
+        return Some(FieldError::required(&path, detail));
+    }
+
+    let error = compile(environment, trimmed, &[Type::String, Type::Null]).err()?;
+    Some(field_error(&path, expression, error))
 }
 
 #[cfg(test)]
@@ -317,6 +363,7 @@ mod tests {
         ] {
             assert_eq!(check(spec), expected, "{spec}");
         }
+
         let long = "A".repeat(MAX_ANNOTATION_EXPRESSION + 1);
         let long = check(&format!("{{auditAnnotations: [{{key: a, valueExpression: '{long}'}}]}}"));
         let expected =
@@ -324,7 +371,7 @@ mod tests {
         assert_eq!(long, [expected]);
     }
 
-    /// Those of which upstream's test has the beginning of the text.
+    /// For these cases, upstream's test gives only the beginning of the message.
     #[test]
     fn what_does_not_compile_is_refused_with_its_place() {
         for (spec, begins) in [

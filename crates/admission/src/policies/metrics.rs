@@ -1,4 +1,4 @@
-//! What is counted about policies, under upstream's names.
+//! The metrics of admission policies, under upstream's names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use coffer_runtime::metrics::{Family, Registry};
 
 use crate::expressions::evaluation::OUT_OF_BUDGET;
 
-/// Upstream's bounds.
+/// The buckets of upstream's duration histograms, in seconds.
 const SECONDS: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 
-/// The checks of one kind of policy.
-pub(super) struct Checks {
+/// The number and duration of the evaluations of either mutating or validating policies.
+pub(super) struct PolicyMetrics {
     total: Arc<Family>,
     durations: Arc<Family>,
 }
 
-impl Checks {
+impl PolicyMetrics {
     pub(super) fn mutating(registry: &Registry) -> Self {
         const LABELS: &[&str] = &["policy", "policy_binding", "error_type"];
         Self {
@@ -51,13 +51,13 @@ impl Checks {
         }
     }
 
-    pub(super) fn note(&self, labels: &[&str], elapsed: Duration) {
+    pub(super) fn record(&self, labels: &[&str], elapsed: Duration) {
         self.total.increment(labels);
         self.durations.observe(labels, elapsed.as_secs_f64());
     }
 }
 
-/// The label `error_type` of what was said.
+/// Classifies the message of a failed evaluation for the metric label `error_type`.
 pub(super) fn error_type(message: &str) -> &'static str {
     match message {
         OUT_OF_BUDGET => "out_of_budget",

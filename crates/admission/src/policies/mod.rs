@@ -1,9 +1,11 @@
-//! Admission policies: rules in CEL that clusters keep in the server.
+//! Admission policies: rules that administrators write in CEL, and that the server evaluates itself.
 //!
-//! When a policy is written, [`checks`] compiles it, [`param_access`] asks whether its author may read its
-//! parameters, and [`type_checking`] warns of what will fail. For each request [`source`] finds the policies,
-//! bindings and [`params`] that are about it. [`mutator`] and [`validator`] say what one policy makes of it;
-//! [`mutating`] and [`validating`] are the plugins, which ask all.
+//! When a policy is written, [`checks`] compiles it, [`param_access`] checks that its author may read its
+//! parameters, and [`type_checking`] warns about expressions that will fail.
+//!
+//! For each request, [`source`] finds the matching policies and bindings, and [`params`] loads their parameters.
+//! [`mutator`] and [`validator`] evaluate one policy. [`mutating`] and [`validating`] are the plugins, which run
+//! all policies and combine the results.
 
 pub mod checks;
 mod metrics;

@@ -1,4 +1,4 @@
-//! MutatingAdmissionPolicy: one after the other, each sees what the ones before it made of the object.
+//! MutatingAdmissionPolicy: runs the matching policies in order, each on the result of the previous one.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,33 +10,33 @@ use coffer_types::status::Cause;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
 
-use super::metrics::{Checks, error_type};
+use super::metrics::{PolicyMetrics, error_type};
 use super::mutator::{Failure, Mutator};
 use super::policy::{self, Binding};
-use super::source::{Selection, Source};
+use super::source::{PolicyMatcher, Source};
 use crate::expressions::inputs::View;
 use crate::rule::Invocation;
 use crate::{forbid, mutated};
 
 type Policy = policy::Policy<Mutator>;
 
-/// The plugin.
+/// Applies the stored MutatingAdmissionPolicies to each request.
 pub struct MutatingPolicies {
     source: Source<Mutator>,
-    checks: OnceLock<Checks>,
+    metrics: OnceLock<PolicyMetrics>,
 }
 
 impl MutatingPolicies {
-    /// Over the stored policies, bindings, parameters and namespaces.
+    /// Creates the plugin, which reads policies, bindings, parameters and namespaces from `objects`.
     pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { source: Source::new(objects, clock, authorizer), checks: OnceLock::new() }
+        Self { source: Source::new(objects, clock, authorizer), metrics: OnceLock::new() }
     }
 }
 
 #[async_trait]
 impl Admit for MutatingPolicies {
     fn start(self: Arc<Self>, startup: &Startup) {
-        self.checks.get_or_init(|| Checks::mutating(&startup.metrics));
+        self.metrics.get_or_init(|| PolicyMetrics::mutating(&startup.metrics));
         self.source.start(startup);
     }
 
@@ -51,21 +51,26 @@ impl Admit for MutatingPolicies {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let Some(object) = object else { return Ok(()) };
-        let Some(stored) = self.source.stored(request, Some(object)).await? else { return Ok(()) };
-        let (reinvocation, forms) = (&request.context.reinvocation.policies, request.context.forms);
+        let Some(snapshot) = self.source.snapshot(request, Some(object)).await? else { return Ok(()) };
+
+        let reinvocation = &request.context.reinvocation.policies;
         reinvocation.begin(Some(object));
-        let round = Round {
-            selection: Selection::new(&self.source, request, Some(object)),
-            checks: self.checks.get(),
+        let pass = MutationPass {
+            matcher: PolicyMatcher::new(&self.source, request, Some(object)),
+            metrics: self.metrics.get(),
             mutated: None,
-            misconfigured: Vec::new(),
-            failed: Vec::new(),
+            configuration_errors: Vec::new(),
+            evaluation_errors: Vec::new(),
         };
-        // Boxed: a request in a cluster without policies needs no room for this.
-        if let Some(made) = Box::pin(round.ask_all(stored.bound())).await? {
-            let made = forms.convert(&made, forms.kind()).await;
-            let made = made.map_err(|why| Status::internal(format!("failed to convert object: {why}")))?;
-            mutated::replace(object, made, warnings);
+
+        // The future is large. Boxing it spares that memory for requests in a cluster without policies.
+        if let Some(result) = Box::pin(pass.run(snapshot.bound_policies())).await? {
+            let forms = request.context.forms;
+            let converted = forms.convert(&result, forms.kind()).await;
+            let converted =
+                converted.map_err(|error| Status::internal(format!("failed to convert object: {error}")))?;
+            mutated::replace(object, converted, warnings);
+
             // As upstream, any mutation that did not fail counts as a change, for its own policy too.
             reinvocation.changed();
         }
@@ -74,118 +79,149 @@ impl Admit for MutatingPolicies {
     }
 }
 
-/// What policies have made of a request so far.
-struct Round<'a> {
-    selection: Selection<'a, Mutator>,
-    checks: Option<&'a Checks>,
-    /// The object in the version of the last mutation, once there was one.
+/// The state of one pass of a request through all mutating policies.
+struct MutationPass<'a> {
+    matcher: PolicyMatcher<'a, Mutator>,
+    metrics: Option<&'a PolicyMetrics>,
+    /// The result of the last successful mutation, in the version that its policy matched.
     mutated: Option<Value>,
-    /// Refusals for what is wrong with policies and bindings, which are told first.
-    misconfigured: Vec<String>,
-    /// Refusals for expressions and patches that failed.
-    failed: Vec<String>,
+    /// Denial messages for misconfigured policies and bindings. They are reported before `evaluation_errors`.
+    configuration_errors: Vec<String>,
+    /// Denial messages for expressions and patches that failed.
+    evaluation_errors: Vec<String>,
 }
 
-impl Round<'_> {
-    async fn ask_all(mut self, policies: Vec<(&Policy, Vec<&Binding>)>) -> Result<Option<Value>, Status> {
+impl MutationPass<'_> {
+    /// Applies every matching policy, and returns the mutated object if any mutation ran.
+    async fn run(mut self, policies: Vec<(&Policy, Vec<&Binding>)>) -> Result<Option<Value>, Status> {
         for (policy, bindings) in policies {
-            let matched = self.selection.policy(policy).await;
-            let matched = matched.inspect_err(|why| self.misconfigured.extend(refusal(policy, None, why)));
-            let Ok(Some(matched)) = matched else { continue };
+            let matched = match self.matcher.match_policy(policy).await {
+                Ok(Some(matched)) => matched,
+                Ok(None) => continue,
+                Err(error) => {
+                    self.configuration_errors.extend(denial(policy, None, &error));
+                    continue;
+                }
+            };
+
             for binding in bindings {
-                match self.selection.binding(&matched, binding).await {
-                    Ok(found) => {
-                        for params in found {
-                            self.ask(policy, binding, &matched.invocation, params.as_ref()).await?;
+                match self.matcher.match_binding(&matched, binding).await {
+                    Ok(all_params) => {
+                        for params in all_params {
+                            self.apply(policy, binding, &matched.invocation, params.as_ref()).await?;
                         }
                     }
-                    Err(why) => self.misconfigured.extend(refusal(policy, Some(binding), &why)),
+                    Err(error) => self.configuration_errors.extend(denial(policy, Some(binding), &error)),
                 }
             }
         }
-        self.end()
+        self.finish()
     }
 
-    /// Makes the mutations of a policy with one set of parameters.
-    async fn ask(
+    /// Applies the mutations of a policy with one parameter object, if the policy's match conditions hold.
+    async fn apply(
         &mut self,
         policy: &Policy,
         binding: &Binding,
         invocation: &Invocation,
         params: Option<&Value>,
     ) -> Result<(), Status> {
-        let context = self.selection.request.context;
+        let context = self.matcher.request.context;
         let Some(view) = self.view(policy, invocation).await else { return Ok(()) };
-        let namespace = self.selection.namespace(Value::clone).await?;
-        let holds = self.selection.conditions(policy, &view, params).await;
+        let namespace = self.matcher.namespace_object(Value::clone).await?;
+        let conditions_hold =
+            self.matcher.conditions_hold(policy, &view, params).await.unwrap_or_else(|error| {
+                self.evaluation_errors.extend(denial(policy, Some(binding), &error));
+                false
+            });
         drop(view);
-        let holds = holds.inspect_err(|why| self.failed.extend(refusal(policy, Some(binding), why)));
+
         let key = format!("{}/{}", binding.name, params.map(Value::name).unwrap_or_default());
-        if holds != Ok(true) || !context.reinvocation.policies.asks(&key) {
+        if !conditions_hold || !context.reinvocation.policies.asks(&key) {
             return Ok(());
         }
-        let (mutator, mut changed) = (policy.evaluator(), false);
+
+        let mutator = policy.evaluator();
+        let mut changed = false;
         for mutation in &mutator.mutations {
             let Some(view) = self.view(policy, invocation).await else { break };
-            let seen = view.seen(namespace.as_deref(), params);
-            let mutate = || mutator.mutate(mutation, &seen, context.forms, &invocation.kind);
-            let (outcome, elapsed) = self.selection.timed(mutate).await;
-            if let Some(checks) = self.checks {
-                let error = match &outcome {
-                    Ok(_) => "no_error",
-                    Err(Failure::Invalid(why) | Failure::Undecodable(why)) => error_type(why),
-                };
-                checks.note(&[&policy.name, &binding.name, error], elapsed);
+            let input = view.input(namespace.as_deref(), params);
+            let mutate = || mutator.mutate(mutation, &input, context.forms, &invocation.kind);
+            let (outcome, elapsed) = self.matcher.timed(mutate).await;
+
+            if let Some(metrics) = self.metrics {
+                metrics.record(&[&policy.name, &binding.name, outcome_label(&outcome)], elapsed);
             }
             match outcome {
-                Ok(object) => {
-                    if self.mutated.as_ref().or(self.selection.object) != Some(&object) {
-                        changed = true;
-                        self.selection.inputs.changed();
-                    }
-                    self.mutated = Some(object);
+                Ok(object) => changed |= self.replace_object(object),
+                Err(Failure::Invalid(error)) => {
+                    self.evaluation_errors.extend(denial(policy, Some(binding), &error))
                 }
-                Err(Failure::Invalid(why)) => self.failed.extend(refusal(policy, Some(binding), &why)),
-                Err(Failure::Undecodable(why)) => return Err(Status::internal(why)),
+                Err(Failure::Undecodable(error)) => return Err(Status::internal(error)),
             }
         }
-        context.reinvocation.policies.answered(&key, mutator.if_needed, changed);
+
+        context.reinvocation.policies.answered(&key, mutator.reinvoke_if_needed, changed);
         Ok(())
     }
 
-    /// The object as it is now, in the version of a policy; that it cannot be had is held against the policy.
+    /// Makes the result of a mutation the current object, and returns whether it differs from the previous one.
+    fn replace_object(&mut self, object: Value) -> bool {
+        let changed = self.mutated.as_ref().or(self.matcher.object) != Some(&object);
+        if changed {
+            self.matcher.inputs.invalidate();
+        }
+        self.mutated = Some(object);
+        changed
+    }
+
+    /// Returns the current object in the version that a policy matched. A failed conversion is a configuration error.
     async fn view(&mut self, policy: &Policy, invocation: &Invocation) -> Option<Arc<View>> {
-        let view =
-            self.selection.inputs.view(invocation, self.mutated.as_ref().or(self.selection.object)).await;
-        if let Err(why) = &view {
-            self.misconfigured.extend(refusal(policy, None, &format!("failed to configure policy: {why}")));
+        let current = self.mutated.as_ref().or(self.matcher.object);
+        let view = self.matcher.inputs.view(invocation, current).await;
+        if let Err(error) = &view {
+            self.configuration_errors.extend(denial(
+                policy,
+                None,
+                &format!("failed to configure policy: {error}"),
+            ));
         }
         view.ok()
     }
 
-    fn end(self) -> Result<Option<Value>, Status> {
-        let Some(first) = self.misconfigured.first().or(self.failed.first()) else { return Ok(self.mutated) };
-        let mut status = forbid(self.selection.request, self.selection.object, "");
+    /// Returns the mutated object, or a status with the first error as its message and all errors as its causes.
+    fn finish(self) -> Result<Option<Value>, Status> {
+        let Some(first) = self.configuration_errors.first().or(self.evaluation_errors.first()) else {
+            return Ok(self.mutated);
+        };
+
+        let mut status = forbid(self.matcher.request, self.matcher.object, "");
         status.message.clone_from(first);
-        if self.misconfigured.is_empty() {
+        if self.configuration_errors.is_empty() {
             status.reason = "Invalid".into();
         }
-        let all = self.misconfigured.into_iter().chain(self.failed);
-        status
-            .details
-            .get_or_insert_default()
-            .causes
-            .extend(all.map(|message| Cause { message, ..Cause::default() }));
+
+        let errors = self.configuration_errors.into_iter().chain(self.evaluation_errors);
+        let causes = errors.map(|message| Cause { message, ..Cause::default() });
+        status.details.get_or_insert_default().causes.extend(causes);
         Err(status)
     }
 }
 
-/// What the client is told of a failure, unless the policy ignores failures.
-fn refusal(policy: &Policy, binding: Option<&Binding>, why: &str) -> Option<String> {
+/// Returns the value of the metric label `error_type` for one mutation.
+fn outcome_label(outcome: &Result<Value, Failure>) -> &'static str {
+    match outcome {
+        Ok(_) => "no_error",
+        Err(Failure::Invalid(error) | Failure::Undecodable(error)) => error_type(error),
+    }
+}
+
+/// Formats the message with which an error denies the request. Returns `None` under `failurePolicy: Ignore`.
+fn denial(policy: &Policy, binding: Option<&Binding>, error: &str) -> Option<String> {
     (!policy.fails_open).then(|| match binding {
         Some(binding) => {
-            format!("policy '{}' with binding '{}' denied request: {why}", policy.name, binding.name)
+            format!("policy '{}' with binding '{}' denied request: {error}", policy.name, binding.name)
         }
-        None => format!("policy {} denied request: {why}", quote(&policy.name)),
+        None => format!("policy {} denied request: {error}", quote(&policy.name)),
     })
 }

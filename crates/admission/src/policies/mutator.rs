@@ -1,7 +1,6 @@
-//! What one mutation of a policy makes of an object.
+//! Evaluates one mutation of a MutatingAdmissionPolicy, and applies the resulting patch to the object.
 
-use coffer_auth::ports::Forms;
-use coffer_auth::ports::MAX_BODY;
+use coffer_auth::ports::{Forms, MAX_BODY};
 use coffer_lang::cel::types::Type;
 use coffer_lang::cel::{limits, mutation, patches};
 use coffer_types::meta::{GroupVersionKind, Meta as _};
@@ -9,13 +8,13 @@ use coffer_types::{Value, fields, patch};
 
 use super::policy::Evaluator;
 use crate::expressions::compile::Purpose;
-use crate::expressions::evaluation::{Scope, Seen, Set};
+use crate::expressions::evaluation::{AuthorizerAccess, ExpressionSet, Input, Scope};
 
-/// Largest object that a mutation may leave, in bytes of JSON: the largest request, all of it turned into base64.
-/// Each mutation can double an object.
-const LARGEST: usize = MAX_BODY / 3 * 4;
+/// The maximum size of a mutated object, in bytes of JSON. Without a limit, each mutation could double the object.
+/// This is the size of the largest request if all of it were encoded as base64.
+const MAX_OBJECT_SIZE: usize = MAX_BODY / 3 * 4;
 
-/// `patchType`.
+/// The `patchType` of a mutation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PatchType {
     ApplyConfiguration,
@@ -26,7 +25,7 @@ impl PatchType {
     pub(super) const ALL: [Self; 2] = [Self::ApplyConfiguration, Self::JsonPatch];
 
     pub(super) fn of(mutation: &Value) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.name() == mutation.str_at(&["patchType"]))
+        Self::ALL.into_iter().find(|patch_type| patch_type.name() == mutation.str_at(&["patchType"]))
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -44,7 +43,7 @@ impl PatchType {
         }
     }
 
-    /// What the expression evaluates to.
+    /// The CEL type that the mutation's expression must evaluate to.
     pub(super) fn result(self) -> Type {
         match self {
             Self::ApplyConfiguration => Type::object(patches::OBJECT),
@@ -53,118 +52,151 @@ impl PatchType {
     }
 }
 
-/// The expressions of a policy, compiled.
+/// The compiled variables and mutations of one MutatingAdmissionPolicy.
 pub(super) struct Mutator {
     scope: Scope,
     pub(super) mutations: Vec<Mutation>,
-    /// `reinvocationPolicy: IfNeeded`.
-    pub(super) if_needed: bool,
+    /// Whether the policy runs again after a later mutation has changed the object.
+    pub(super) reinvoke_if_needed: bool,
 }
 
-/// One mutation. It has a budget of its own, and its variables see the object as it does.
-pub(super) struct Mutation(PatchType, Set);
+/// One compiled mutation. It has its own cost budget, and the variables are evaluated again for it.
+pub(super) struct Mutation {
+    patch_type: PatchType,
+    expression: ExpressionSet,
+}
 
-/// Why a mutation was not made.
+/// Why a mutation could not be applied.
 pub(super) enum Failure {
-    /// The failure policy decides.
+    /// The expression or its patch failed. The policy's `failurePolicy` decides whether the request is denied.
     Invalid(String),
-    /// A JSON patch has made what is no such object: 500, whatever the policy.
+    /// A JSON patch produced an object that does not fit its kind. The request fails with 500 under any policy.
     Undecodable(String),
 }
 
 impl From<String> for Failure {
-    fn from(why: String) -> Self {
-        Self::Invalid(why)
+    fn from(error: String) -> Self {
+        Self::Invalid(error)
     }
 }
 
 impl Evaluator for Mutator {
-    const RESOURCES: [&'static str; 2] = ["mutatingadmissionpolicies", "mutatingadmissionpolicybindings"];
+    const POLICIES: &'static str = "mutatingadmissionpolicies";
+    const BINDINGS: &'static str = "mutatingadmissionpolicybindings";
 
-    fn of(spec: &Value) -> Self {
+    fn compile(spec: &Value) -> Self {
         let scope = Scope::new(spec.present("paramKind").is_some(), spec.items_at(&["variables"]));
         let mutations = spec.items_at(&["mutations"]).iter().map(|mutation| {
-            // One of a type that is not known has no such expression, and fails when it is asked.
-            let kind = PatchType::of(mutation).unwrap_or(PatchType::JsonPatch);
-            let expression = mutation.str_at(&[kind.field(), "expression"]);
-            Mutation(kind, scope.set(Purpose::Mutating, &[kind.result()], [Some(expression)]))
+            // A mutation with an unknown `patchType` is read as a JSON patch. Without one, it fails when it runs.
+            let patch_type = PatchType::of(mutation).unwrap_or(PatchType::JsonPatch);
+            let source = mutation.str_at(&[patch_type.field(), "expression"]);
+            let expression = scope.compile(Purpose::Mutation, &[patch_type.result()], [Some(source)]);
+            Mutation { patch_type, expression }
         });
+
         Self {
             mutations: mutations.collect(),
-            if_needed: spec.str_at(&["reinvocationPolicy"]) == "IfNeeded",
+            reinvoke_if_needed: spec.str_at(&["reinvocationPolicy"]) == "IfNeeded",
             scope,
         }
     }
 }
 
 impl Mutator {
-    /// The object that is `seen`, which is of `kind`, after a mutation and with defaults.
+    /// Applies one mutation to `input.object`, which is of `kind`, and returns the result with defaults filled in.
     pub(super) fn mutate(
         &self,
         mutation: &Mutation,
-        seen: &Seen<'_>,
+        input: &Input<'_>,
         forms: &dyn Forms,
         kind: &GroupVersionKind,
     ) -> Result<Value, Failure> {
-        let mut change = self.evaluate(mutation, seen)?;
-        let told = |why| told(seen, why);
-        let unchanged = || seen.object.cloned().unwrap_or_default();
-        let mut mutated = match mutation.0 {
-            PatchType::ApplyConfiguration => {
-                change.set_type(&kind.api_version(), &kind.kind);
-                let merged = fields::overlay(forms.schema(kind), unchanged(), &change);
-                let merged =
-                    merged.map_err(|why| format!("error applying patch: {}", told(why.to_string())))?;
-                forms.decode(&merged, kind).map_err(told)?.0
-            }
-            PatchType::JsonPatch => {
-                let mut patched = unchanged();
-                match patch::json::apply(&mut patched, &change) {
-                    Ok(()) => {}
-                    Err(error) if error.is_failed_test() => patched = unchanged(),
-                    Err(error) => return Err(format!("JSON Patch: {}", told(error.to_string())).into()),
-                }
-                let (object, unknown) =
-                    forms.decode(&patched, kind).map_err(told).map_err(Failure::Undecodable)?;
-                if !unknown.is_empty() {
-                    return Err(Failure::Undecodable(format!(
-                        "strict decoding error: {}",
-                        told(unknown.join(", "))
-                    )));
-                }
-                object
-            }
+        let patch = self.evaluate(mutation, input)?;
+        let mut mutated = match mutation.patch_type {
+            PatchType::ApplyConfiguration => apply_configuration(patch, input, forms, kind)?,
+            PatchType::JsonPatch => apply_json_patch(&patch, input, forms, kind)?,
         };
         forms.default(&mut mutated, kind);
-        if LARGEST < size(&mutated) {
-            return Err(format!("the mutated object is larger than {LARGEST} bytes").into());
+
+        if MAX_OBJECT_SIZE < approximate_size(&mutated) {
+            return Err(format!("the mutated object is larger than {MAX_OBJECT_SIZE} bytes").into());
         }
         Ok(mutated)
     }
 
-    fn evaluate(&self, Mutation(kind, expression): &Mutation, seen: &Seen<'_>) -> Result<Value, String> {
-        let (mut outcomes, _) = expression.run(&self.scope, seen, true, limits::PER_OBJECT)?;
+    /// Evaluates the expression of a mutation, and returns the patch that it describes.
+    fn evaluate(
+        &self,
+        Mutation { patch_type, expression }: &Mutation,
+        input: &Input<'_>,
+    ) -> Result<Value, String> {
+        let (mut outcomes, _) =
+            expression.evaluate(&self.scope, input, AuthorizerAccess::Granted, limits::PER_OBJECT)?;
         let value = outcomes.pop().flatten().ok_or("the mutation has no expression")??;
-        match kind {
+
+        let patch = match patch_type {
             PatchType::ApplyConfiguration => mutation::apply_configuration(&value),
             PatchType::JsonPatch => mutation::json_patch(&value),
-        }
-        .map_err(|why| told(seen, why))
+        };
+        patch.map_err(|error| redact(input, error))
     }
 }
 
-/// What the client may know of a fault of a patch, whose paths and names can be made of what it has read.
-fn told(seen: &Seen<'_>, why: String) -> String {
-    if seen.secret { "<content redacted>".to_owned() } else { why }
+/// Merges a partial object into the input's object, by the rules of server-side apply.
+fn apply_configuration(
+    mut partial: Value,
+    input: &Input<'_>,
+    forms: &dyn Forms,
+    kind: &GroupVersionKind,
+) -> Result<Value, String> {
+    partial.set_type(&kind.api_version(), &kind.kind);
+    let original = input.object.cloned().unwrap_or_default();
+    let merged = fields::overlay(forms.schema(kind), original, &partial)
+        .map_err(|error| format!("error applying patch: {}", redact(input, error.to_string())))?;
+
+    let (object, _unknown_fields) = forms.decode(&merged, kind).map_err(|error| redact(input, error))?;
+    Ok(object)
 }
 
-/// Bytes of a tree as JSON, near enough for a limit.
-fn size(tree: &Value) -> usize {
-    2 + match tree {
-        Value::String(text) => text.len(),
+/// Applies a JSON patch to the input's object. A failed `test` operation leaves the object unchanged, without an error.
+fn apply_json_patch(
+    operations: &Value,
+    input: &Input<'_>,
+    forms: &dyn Forms,
+    kind: &GroupVersionKind,
+) -> Result<Value, Failure> {
+    let original = || input.object.cloned().unwrap_or_default();
+    let mut patched = original();
+    match patch::json::apply(&mut patched, operations) {
+        Ok(()) => {}
+        Err(error) if error.is_failed_test() => patched = original(),
+        Err(error) => return Err(format!("JSON Patch: {}", redact(input, error.to_string())).into()),
+    }
+
+    let (object, unknown_fields) =
+        forms.decode(&patched, kind).map_err(|error| Failure::Undecodable(redact(input, error)))?;
+    if !unknown_fields.is_empty() {
+        let fields = redact(input, unknown_fields.join(", "));
+        return Err(Failure::Undecodable(format!("strict decoding error: {fields}")));
+    }
+    Ok(object)
+}
+
+/// Hides the error of a patch if the expression could read a Secret, whose values may be in the
+/// patch's paths and names.
+fn redact(input: &Input<'_>, error: String) -> String {
+    if input.has_secret { "<content redacted>".to_owned() } else { error }
+}
+
+/// Estimates the size of a value as JSON, closely enough to enforce a limit.
+fn approximate_size(value: &Value) -> usize {
+    2 + match value {
+        Value::String(string) => string.len(),
         Value::Bytes(bytes) => bytes.len(),
-        Value::Array(items) => items.iter().map(size).sum(),
-        Value::Object(members) => members.iter().map(|(name, member)| name.len() + 4 + size(member)).sum(),
+        Value::Array(items) => items.iter().map(approximate_size).sum(),
+        Value::Object(members) => {
+            members.iter().map(|(name, member)| name.len() + 4 + approximate_size(member)).sum()
+        }
         Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) => 0,
     }
 }

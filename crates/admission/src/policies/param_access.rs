@@ -1,5 +1,6 @@
-//! Who gives a policy parameters must be allowed to read them: its messages and mutations can show all of them,
-//! and they may be Secrets.
+//! Requires the author of a policy or binding to have read access to its parameters.
+//!
+//! A policy's messages and mutations can reveal everything in its parameters, and those may be Secrets.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use coffer_types::{Status, Value};
 use super::params::ParamResource;
 use super::policy::{GROUP, param_kind};
 
-/// The step; upstream has it in its storage.
+/// Authorizes the `paramKind` of a policy and the `paramRef` of a binding. Upstream does so in its storage layer.
 pub struct ParamAccess {
     objects: Arc<dyn Objects>,
     authorizer: Arc<dyn Authorizer>,
@@ -33,87 +34,110 @@ impl Admit for ParamAccess {
         if user.groups.iter().any(|group| group == "system:masters") {
             return Ok(());
         }
-        let (field, refusal) = match resource.strip_suffix("policybindings") {
-            Some(phase) => ("paramRef", self.of_binding(user, object, phase).await),
-            None => ("paramKind", self.of_policy(user, object, request.old).await),
+
+        let (field, result) = match resource.strip_suffix("policybindings") {
+            Some(prefix) => {
+                ("paramRef", self.check_binding(user, object, &format!("{prefix}policies")).await)
+            }
+            None => ("paramKind", self.check_policy(user, object, request.old).await),
         };
-        let Some(why) = refusal else { return Ok(()) };
-        let error = FieldError::forbidden(&Path::of(&["spec", field]), why);
-        Err(to_status(GROUP, request.kind, object.name(), &[error]))
+        result.map_err(|message| {
+            let error = FieldError::forbidden(&Path::of(&["spec", field]), message);
+            to_status(GROUP, request.kind, object.name(), &[error])
+        })
     }
 }
 
 impl ParamAccess {
-    /// Over the stored policies.
+    /// Creates the plugin, which reads the policy that a binding refers to from `objects`.
     pub fn new(objects: Arc<dyn Objects>, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { objects, authorizer }
     }
 
-    /// Why the user may not write the policy.
-    async fn of_policy(&self, user: &UserInfo, policy: &Value, old: Option<&Value>) -> Option<String> {
-        let kind = param_kind(policy).filter(|kind| old.and_then(param_kind).as_ref() != Some(kind))?;
-        let wanted = self.reading(user, Some(&kind), ["get", "*", "*"]);
-        (!self.allows(&wanted).await).then(|| {
-            let (user, api_version, kind) = (printed(user), kind.api_version(), &kind.kind);
-            format!(
-                "user {user} must have \"get\" permission on all objects of the referenced paramKind (kind={kind}, apiVersion={api_version})"
-            )
-        })
-    }
-
-    /// Why the user may not write the binding. As upstream, each write is asked about.
-    async fn of_binding(&self, user: &UserInfo, binding: &Value, phase: &str) -> Option<String> {
-        let reference = binding.get("spec")?.present("paramRef")?;
-        let (name, policy_name) = (reference.str_at(&["name"]), binding.str_at(&["spec", "policyName"]));
-        let policies = GroupResource::new(GROUP, &format!("{phase}policies"));
-        let policy = self.objects.get(&policies, "", policy_name, true).await.ok().flatten();
-        let kind = policy.as_ref().and_then(param_kind);
-        let verb = if name.is_empty() { "list" } else { "get" };
-        let wanted = self.reading(user, kind.as_ref(), [verb, reference.str_at(&["namespace"]), name]);
-        if self.allows(&wanted).await {
-            return None;
+    /// Checks that a user who sets or changes a policy's `paramKind` may get all objects of that kind.
+    async fn check_policy(&self, user: &UserInfo, policy: &Value, old: Option<&Value>) -> Result<(), String> {
+        let Some(kind) = param_kind(policy) else { return Ok(()) };
+        if old.and_then(param_kind).as_ref() == Some(&kind) {
+            return Ok(());
         }
-        let lacks = format!("user {} does not have \"{verb}\" permission", printed(user));
-        let unknown = match (policy, kind) {
-            (None, _) => format!("get policy {policy_name}"),
-            (_, Some(kind)) if wanted.resource == "*" => {
-                format!("resolve paramKind &{{{} {}}}", kind.api_version(), kind.kind)
-            }
-            _ => return Some(format!("{lacks} on the object referenced by paramRef")),
+
+        let read = Attributes {
+            namespace: "*".to_owned(),
+            name: "*".to_owned(),
+            ..self.read_request(user, "get", Some(&kind))
         };
-        Some(format!(
-            "unable to {unknown} to determine minimum required permissions and {lacks} for all groups, versions and resources"
+        if self.allows(&read).await {
+            return Ok(());
+        }
+        Err(format!(
+            "user {} must have \"get\" permission on all objects of the referenced paramKind (kind={}, apiVersion={})",
+            format_user(user),
+            kind.kind,
+            kind.api_version()
         ))
     }
 
-    /// The read of parameters; what is not known of them could be anything.
-    fn reading(
-        &self,
-        user: &UserInfo,
-        kind: Option<&GroupVersionKind>,
-        [verb, namespace, name]: [&str; 3],
-    ) -> Attributes {
-        let found = kind.and_then(|kind| ParamResource::find(&*self.objects, kind).ok());
+    /// Checks that the user may read the objects of a binding's `paramRef`. As upstream, every write is checked.
+    ///
+    /// `policies` is the plural name of the resource in which the binding's policy is stored.
+    async fn check_binding(&self, user: &UserInfo, binding: &Value, policies: &str) -> Result<(), String> {
+        let Some(reference) = binding.get("spec").and_then(|spec| spec.present("paramRef")) else {
+            return Ok(());
+        };
+        let policy_name = binding.str_at(&["spec", "policyName"]);
+        let policy = self
+            .objects
+            .get(&GroupResource::new(GROUP, policies), "", policy_name, true)
+            .await
+            .ok()
+            .flatten();
+        let kind = policy.as_ref().and_then(param_kind);
+
+        let name = reference.str_at(&["name"]);
+        let verb = if name.is_empty() { "list" } else { "get" };
+        let read = Attributes {
+            namespace: reference.str_at(&["namespace"]).to_owned(),
+            name: name.to_owned(),
+            ..self.read_request(user, verb, kind.as_ref())
+        };
+        if self.allows(&read).await {
+            return Ok(());
+        }
+
+        let denial = format!("user {} does not have \"{verb}\" permission", format_user(user));
+        let failed_step = match (policy, kind) {
+            (None, _) => format!("get policy {policy_name}"),
+            (_, Some(kind)) if read.resource == "*" => {
+                format!("resolve paramKind &{{{} {}}}", kind.api_version(), kind.kind)
+            }
+            _ => return Err(format!("{denial} on the object referenced by paramRef")),
+        };
+        Err(format!(
+            "unable to {failed_step} to determine minimum required permissions and {denial} for all groups, versions and resources"
+        ))
+    }
+
+    /// Describes a read of parameters for the authorizer. An unknown group, version or resource becomes `*`.
+    fn read_request(&self, user: &UserInfo, verb: &str, kind: Option<&GroupVersionKind>) -> Attributes {
+        let resource = kind.and_then(|kind| ParamResource::find(&*self.objects, kind).ok());
         Attributes {
             user: user.clone(),
             verb: verb.to_owned(),
             group: kind.map_or("*", |kind| &kind.group).to_owned(),
             version: kind.map_or("*", |kind| &kind.version).to_owned(),
-            resource: found.map_or_else(|| "*".to_owned(), |found| found.served.name.resource),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
+            resource: resource.map_or_else(|| "*".to_owned(), |resource| resource.served.name.resource),
             resource_request: true,
             ..Attributes::default()
         }
     }
 
-    async fn allows(&self, wanted: &Attributes) -> bool {
-        matches!(self.authorizer.authorize(wanted).await.0, Decision::Allow(_))
+    async fn allows(&self, attributes: &Attributes) -> bool {
+        matches!(self.authorizer.authorize(attributes).await.0, Decision::Allow(_))
     }
 }
 
-/// A user as Go prints one.
-fn printed(user: &UserInfo) -> String {
+/// Formats a user as Go's `%v` does, because upstream's messages contain that form.
+fn format_user(user: &UserInfo) -> String {
     let extra: Vec<_> =
         user.extra.iter().map(|(key, values)| format!("{key}:[{}]", values.join(" "))).collect();
     format!("&{{{} {} [{}] map[{}]}}", user.name, user.uid, user.groups.join(" "), extra.join(" "))

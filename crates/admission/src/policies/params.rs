@@ -1,4 +1,4 @@
-//! The parameters that a binding takes.
+//! Loads the parameter objects that a binding's `paramRef` selects.
 
 use std::sync::Arc;
 
@@ -9,78 +9,81 @@ use coffer_types::patch::to_json_form;
 
 use super::policy::ParamRef;
 
-/// A kind of parameters, as it is served.
+/// A policy's `paramKind`, with the resource under which the server serves it.
 pub(super) struct ParamResource {
     kind: GroupVersionKind,
     pub(super) served: ServedResource,
 }
 
 impl ParamResource {
-    /// Looks for the resource whose objects are of `kind`.
+    /// Finds the served resource whose objects are of `kind`.
     pub(super) fn find(objects: &dyn Objects, kind: &GroupVersionKind) -> Result<Self, String> {
-        let served = objects.versions();
-        let found = served
-            .iter()
-            .find(|one| one.kind == kind.kind && one.name.group == kind.group && one.version == kind.version);
-        let found = found.cloned().ok_or_else(|| {
+        let serves_kind = |resource: &&ServedResource| {
+            resource.kind == kind.kind
+                && resource.name.group == kind.group
+                && resource.version == kind.version
+        };
+        let Some(served) = objects.versions().iter().find(serves_kind).cloned() else {
             let GroupVersionKind { group, version, kind } = kind;
-            format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'")
-        })?;
-        Ok(Self { kind: kind.clone(), served: found })
+            return Err(format!(
+                "failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'"
+            ));
+        };
+        Ok(Self { kind: kind.clone(), served })
     }
 
-    /// The parameters, in JSON's form.
-    pub(super) async fn collect(
+    /// Loads the objects that `reference` names or selects, in the form that expressions see as `params`.
+    pub(super) async fn load(
         &self,
         objects: &Arc<dyn Objects>,
-        wanted: &ParamRef,
-        namespace: &str,
+        reference: &ParamRef,
+        request_namespace: &str,
     ) -> Result<Vec<Value>, String> {
-        let namespace = self.namespace(wanted, namespace)?;
-        let resource = &self.served;
-        let found = match &wanted.selector {
-            Some(_) if !wanted.name.is_empty() => {
+        let namespace = self.namespace(reference, request_namespace)?;
+        let found = match (reference.name.as_str(), &reference.selector) {
+            ("", None) => return Err("one of name or selector must be provided".to_owned()),
+            ("", Some(selector)) => {
+                let selector = selector.as_ref().map_err(Clone::clone)?;
+                objects.selected(&self.served, namespace, selector).await.map_err(|status| status.message)?
+            }
+            (name, None) => read_by_name(objects, &self.served, namespace, name).await?.into_iter().collect(),
+            (_, Some(_)) => {
                 return Err("paramRef.name and paramRef.selector are mutually exclusive".to_owned());
             }
-            None if wanted.name.is_empty() => {
-                return Err("one of name or selector must be provided".to_owned());
-            }
-            None => named(objects, resource, namespace, &wanted.name).await?.into_iter().collect(),
-            Some(selector) => {
-                let selector = selector.as_ref().map_err(Clone::clone)?;
-                objects.selected(resource, namespace, selector).await.map_err(|status| status.message)?
-            }
         };
-        if found.is_empty() && wanted.needed {
+        if found.is_empty() && reference.is_required {
             return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
         }
+
         let api_version = self.kind.api_version();
-        let seen = found.iter().map(|param| {
-            let mut seen = to_json_form(param);
-            seen.set_type(&api_version, &self.kind.kind);
-            seen
+        let all_params = found.iter().map(|object| {
+            let mut params = to_json_form(object);
+            params.set_type(&api_version, &self.kind.kind);
+            params
         });
-        Ok(seen.collect())
+        Ok(all_params.collect())
     }
 
-    fn namespace<'a>(&self, wanted: &'a ParamRef, namespace: &'a str) -> Result<&'a str, String> {
-        match (self.served.namespaced, wanted.namespace.as_str(), namespace) {
-            (true, "", "") => {
-                Err("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources"
-                    .to_owned())
+    /// Returns the namespace of the parameters. For a namespaced kind, it defaults to that of the request.
+    fn namespace<'a>(
+        &self,
+        reference: &'a ParamRef,
+        request_namespace: &'a str,
+    ) -> Result<&'a str, &'static str> {
+        match (self.served.namespaced, reference.namespace.as_str()) {
+            (true, "") if request_namespace.is_empty() => {
+                Err("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")
             }
-            (true, "", own) => Ok(own),
-            (true, other, _) => Ok(other),
-            (false, "", _) => Ok(""),
-            (false, _, _) => {
-                Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".to_owned())
-            }
+            (true, "") => Ok(request_namespace),
+            (true, namespace) => Ok(namespace),
+            (false, "") => Ok(""),
+            (false, _) => Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`"),
         }
     }
 }
 
-/// What was written just now is found too.
-async fn named(
+/// Reads an object from the cache, and then from storage in case it was created a moment ago.
+async fn read_by_name(
     objects: &Arc<dyn Objects>,
     resource: &ServedResource,
     namespace: &str,

@@ -1,4 +1,4 @@
-//! The stored policies and bindings of one kind, and which of them are about a request.
+//! Watches the stored policies and bindings of one kind, and finds those that apply to a request.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,39 +12,41 @@ use super::params::ParamResource;
 use super::policy::{Binding, Evaluator, GROUP, Policy};
 use crate::expressions::conditions::{ConditionMetrics, Verdict};
 use crate::expressions::inputs::{Inputs, View};
-use crate::followed::Followed;
 use crate::forbid;
 use crate::matching::{Constraints, Matcher, is_exempt_from_policies};
-use crate::rule::{Invocation, name_of};
+use crate::rule::{Invocation, operation_name};
+use crate::watched::Watched;
 
-/// Follows policies and bindings.
+/// The watched policies and bindings of either the mutating or the validating plugin, and the plugin's dependencies.
 pub(super) struct Source<E> {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    /// Whom expressions ask.
+    /// Backs the `authorizer` variable of expressions.
     authorizer: Arc<dyn Authorizer>,
-    pub(super) policies: Arc<Followed<Policy<E>>>,
-    pub(super) bindings: Arc<Followed<Binding>>,
+    pub(super) policies: Arc<Watched<Policy<E>>>,
+    pub(super) bindings: Arc<Watched<Binding>>,
     metrics: OnceLock<ConditionMetrics>,
 }
 
-/// Policies and bindings at one moment, each in the order of their names.
-pub(super) struct Stored<E> {
+/// The policies and bindings that one request is evaluated against, each sorted by name.
+pub(super) struct Snapshot<E> {
     policies: Arc<[Arc<Policy<E>>]>,
     bindings: Arc<[Arc<Binding>]>,
 }
 
-impl<E> Stored<E> {
-    /// The policies that have bindings, with those.
-    pub(super) fn bound(&self) -> Vec<(&Policy<E>, Vec<&Binding>)> {
-        let mut all: Vec<_> = self.policies.iter().map(|policy| (&**policy, Vec::new())).collect();
+impl<E> Snapshot<E> {
+    /// Returns each policy that has bindings, together with those bindings.
+    pub(super) fn bound_policies(&self) -> Vec<(&Policy<E>, Vec<&Binding>)> {
+        let mut bound: Vec<_> = self.policies.iter().map(|policy| (&**policy, Vec::new())).collect();
         for binding in &*self.bindings {
-            if let Ok(place) = self.policies.binary_search_by(|policy| policy.name.cmp(&binding.policy)) {
-                all[place].1.push(&**binding);
+            if let Ok(index) = self.policies.binary_search_by(|policy| policy.name.cmp(&binding.policy_name))
+            {
+                bound[index].1.push(&**binding);
             }
         }
-        all.retain(|(_, bindings)| !bindings.is_empty());
-        all
+
+        bound.retain(|(_, bindings)| !bindings.is_empty());
+        bound
     }
 }
 
@@ -54,99 +56,129 @@ impl<E: Evaluator> Source<E> {
         clock: Arc<dyn Clock>,
         authorizer: Arc<dyn Authorizer>,
     ) -> Self {
-        let [policies, bindings] = E::RESOURCES.map(|plural| GroupResource::new(GROUP, plural));
-        let policies =
-            Followed::new(policies, objects.clone(), clock.clone(), |one, _| vec![Arc::new(Policy::of(one))]);
-        let bindings = Followed::new(bindings, objects.clone(), clock.clone(), |one, _| {
-            vec![Arc::new(Binding::of(one))]
-        });
-        let (policies, bindings) = (Arc::new(policies), Arc::new(bindings));
-        Self { objects, clock, authorizer, policies, bindings, metrics: OnceLock::new() }
+        let policies = Watched::new(
+            GroupResource::new(GROUP, E::POLICIES),
+            objects.clone(),
+            clock.clone(),
+            |policy, _| vec![Arc::new(Policy::of(policy))],
+        );
+        let bindings = Watched::new(
+            GroupResource::new(GROUP, E::BINDINGS),
+            objects.clone(),
+            clock.clone(),
+            |binding, _| vec![Arc::new(Binding::of(binding))],
+        );
+
+        Self {
+            objects,
+            clock,
+            authorizer,
+            policies: Arc::new(policies),
+            bindings: Arc::new(bindings),
+            metrics: OnceLock::new(),
+        }
     }
 
     pub(super) fn start(&self, startup: &Startup) {
         self.metrics.get_or_init(|| ConditionMetrics::new(&startup.metrics));
-        tokio::spawn(Arc::clone(&self.policies).follow(startup.stop.clone()));
-        tokio::spawn(Arc::clone(&self.bindings).follow(startup.stop.clone()));
+        tokio::spawn(Arc::clone(&self.policies).run(startup.stop.clone()));
+        tokio::spawn(Arc::clone(&self.bindings).run(startup.stop.clone()));
     }
 
+    /// After a write of a policy or binding, waits briefly until its watch has delivered that write.
     pub(super) async fn caught_up(&self, written: &GroupResource) {
-        match E::RESOURCES.map(|plural| written.resource == plural) {
-            [true, _] => self.policies.caught_up().await,
-            [_, true] => self.bindings.caught_up().await,
-            _ => {}
+        if written.resource == E::POLICIES {
+            self.policies.caught_up().await;
+        } else if written.resource == E::BINDINGS {
+            self.bindings.caught_up().await;
         }
     }
 
-    /// What may be about a request; `None` when nothing can.
-    pub(super) async fn stored(
+    /// Returns the current policies and bindings, or `None` if the request is exempt or no binding exists.
+    ///
+    /// The request is rejected if the watches do not deliver their initial lists in time.
+    pub(super) async fn snapshot(
         &self,
         request: &Admission<'_>,
         object: Option<&Value>,
-    ) -> Result<Option<Stored<E>>, Status> {
+    ) -> Result<Option<Snapshot<E>>, Status> {
         if is_exempt_from_policies(request) {
             return Ok(None);
         }
-        let unready = || forbid(request, object, "not yet ready to handle request");
-        let bindings = self.bindings.items().await.ok_or_else(unready)?;
+
+        let not_ready = || forbid(request, object, "not yet ready to handle request");
+        let bindings = self.bindings.items().await.ok_or_else(not_ready)?;
         if bindings.is_empty() {
             return Ok(None);
         }
-        Ok(Some(Stored { policies: self.policies.items().await.ok_or_else(unready)?, bindings }))
+        let policies = self.policies.items().await.ok_or_else(not_ready)?;
+        Ok(Some(Snapshot { policies, bindings }))
     }
 }
 
-/// A request that policies are held against.
-pub(super) struct Selection<'a, E> {
+/// Matches one request against policies and bindings, and prepares the inputs of their expressions.
+pub(super) struct PolicyMatcher<'a, E> {
     source: &'a Source<E>,
     pub(super) request: &'a Admission<'a>,
-    /// The object as it came: what policies change has no bearing on which of them match.
+    /// The object before any policy has mutated it. Mutations do not affect which rules and selectors match.
     pub(super) object: Option<&'a Value>,
     pub(super) inputs: Inputs<'a>,
     matcher: Matcher<'a>,
-    namespace: Option<Arc<Value>>,
+    namespace_object: Option<Arc<Value>>,
 }
 
-/// A policy that is about the request.
+/// How a policy matched a request, and the resource from which its bindings load parameters.
 pub(super) struct Matched {
     pub(super) invocation: Invocation,
     params: Option<ParamResource>,
 }
 
-impl<'a, E: Evaluator> Selection<'a, E> {
+impl<'a, E: Evaluator> PolicyMatcher<'a, E> {
     pub(super) fn new(source: &'a Source<E>, request: &'a Admission<'a>, object: Option<&'a Value>) -> Self {
-        let (inputs, matcher) =
-            (Inputs::new(request, &source.authorizer), Matcher::new(&source.objects, request));
-        Self { source, request, object, inputs, matcher, namespace: None }
+        Self {
+            source,
+            request,
+            object,
+            inputs: Inputs::new(request, &source.authorizer),
+            matcher: Matcher::new(&source.objects, request),
+            namespace_object: None,
+        }
     }
 
-    /// As what a policy is about the request, if it is. The error says what is wrong with the policy.
-    pub(super) async fn policy(&self, policy: &Policy<E>) -> Result<Option<Matched>, String> {
-        let wrong = |why| format!("failed to configure policy: {why}");
-        let Some(invocation) = self.matches(&policy.constraints).await.map_err(wrong)? else {
+    /// Matches a policy's `matchConstraints` and resolves its `paramKind`.
+    ///
+    /// An error means that the policy is misconfigured.
+    pub(super) async fn match_policy(&self, policy: &Policy<E>) -> Result<Option<Matched>, String> {
+        let misconfigured = |error| format!("failed to configure policy: {error}");
+        let Some(invocation) = self.matches(&policy.constraints).await.map_err(misconfigured)? else {
             return Ok(None);
         };
+
         let params = policy.param_kind.as_ref().map(|kind| ParamResource::find(&*self.source.objects, kind));
-        Ok(Some(Matched { invocation, params: params.transpose().map_err(wrong)? }))
+        Ok(Some(Matched { invocation, params: params.transpose().map_err(misconfigured)? }))
     }
 
-    /// The parameters of each evaluation that a binding asks for. The error says what is wrong with the binding.
-    pub(super) async fn binding(
+    /// Returns the `params` of each evaluation that a binding requires.
+    ///
+    /// The list is empty if the binding does not match, and has a single `None` if the policy runs without
+    /// parameters. An error means that the binding is misconfigured.
+    pub(super) async fn match_binding(
         &self,
         matched: &Matched,
         binding: &Binding,
     ) -> Result<Vec<Option<Value>>, String> {
-        let wrong = |why| format!("failed to configure binding: {why}");
+        let misconfigured = |error| format!("failed to configure binding: {error}");
         if let Some(constraints) = &binding.constraints
-            && self.matches(constraints).await.map_err(wrong)?.is_none()
+            && self.matches(constraints).await.map_err(misconfigured)?.is_none()
         {
             return Ok(Vec::new());
         }
-        let (Some(resource), Some(wanted)) = (&matched.params, &binding.params) else {
+
+        let (Some(resource), Some(reference)) = (&matched.params, &binding.params) else {
             return Ok(vec![None]);
         };
-        let found = resource.collect(&self.source.objects, wanted, &self.request.attributes.namespace).await;
-        Ok(found.map_err(wrong)?.into_iter().map(Some).collect())
+        let loaded = resource.load(&self.source.objects, reference, &self.request.attributes.namespace).await;
+        Ok(loaded.map_err(misconfigured)?.into_iter().map(Some).collect())
     }
 
     async fn matches(&self, constraints: &Result<Constraints, String>) -> Result<Option<Invocation>, String> {
@@ -154,47 +186,55 @@ impl<'a, E: Evaluator> Selection<'a, E> {
         self.matcher.matches(constraints, self.object).await.map_err(|status| status.message)
     }
 
-    /// Whether the match conditions of a policy hold. An error is one that the policy does not ignore.
-    pub(super) async fn conditions(
+    /// Evaluates a policy's match conditions. Under `failurePolicy: Ignore`, a failure is returned as `false`.
+    pub(super) async fn conditions_hold(
         &mut self,
         policy: &Policy<E>,
         view: &View,
         params: Option<&Value>,
     ) -> Result<bool, String> {
         let Some(conditions) = policy.conditions() else { return Ok(true) };
-        let (verdict, elapsed) = self.timed(|| conditions.verdict(&view.seen_by_conditions(params))).await;
+
+        let (verdict, elapsed) = self.timed(|| conditions.verdict(&view.input_for_conditions(params))).await;
         if let Some(metrics) = self.source.metrics.get() {
-            metrics.note(
-                [&policy.name, "policy", "validate", name_of(self.request.operation)],
-                &verdict,
-                elapsed,
-            );
+            let labels = [policy.name.as_str(), "policy", "validate", operation_name(self.request.operation)];
+            metrics.record(labels, &verdict, elapsed);
         }
+
         match verdict {
-            Verdict::Unknown(_, why) if !policy.fails_open => Err(why),
-            verdict => Ok(verdict == Verdict::Asked),
+            Verdict::Matched => Ok(true),
+            Verdict::Failed { message, .. } if !policy.fails_open => Err(message),
+            Verdict::Excluded | Verdict::Failed { .. } => Ok(false),
         }
     }
 
-    /// Evaluates something, and tells how long that took.
+    /// Runs an evaluation and returns its result and duration. Afterwards, the task may yield to other requests.
     pub(super) async fn timed<T>(&mut self, evaluate: impl FnOnce() -> T) -> (T, Duration) {
         let started = self.source.clock.monotonic();
         let outcome = evaluate();
         let elapsed = self.source.clock.monotonic().saturating_sub(started);
-        self.inputs.took(elapsed).await;
+
+        self.inputs.yield_if_due(elapsed).await;
         (outcome, elapsed)
     }
 
-    /// `namespaceObject`, with what `shown` leaves of it; made once. A namespace is in none.
-    pub(super) async fn namespace(
+    /// Returns the `namespaceObject` of expressions, which `select_fields` builds once from the stored Namespace.
+    ///
+    /// It is `None` for cluster-scoped objects, including Namespaces themselves.
+    pub(super) async fn namespace_object(
         &mut self,
-        shown: fn(&Value) -> Value,
+        select_fields: fn(&Value) -> Value,
     ) -> Result<Option<Arc<Value>>, Status> {
         let attributes = self.request.attributes;
         let is_namespace = attributes.group.is_empty() && attributes.resource == "namespaces";
-        if self.namespace.is_none() && !attributes.namespace.is_empty() && !is_namespace {
-            self.namespace = Some(Arc::new(to_json_form(&shown(self.matcher.namespace().await?))));
+        if is_namespace || attributes.namespace.is_empty() {
+            return Ok(None);
         }
-        Ok(self.namespace.clone())
+
+        if self.namespace_object.is_none() {
+            let namespace = select_fields(self.matcher.namespace().await?);
+            self.namespace_object = Some(Arc::new(to_json_form(&namespace)));
+        }
+        Ok(self.namespace_object.clone())
     }
 }

@@ -1,4 +1,4 @@
-//! Cases of upstream's tests of the plugin, and what they leave out.
+//! Tests of the ValidatingAdmissionPolicy plugin. A test that follows one of upstream's names it in its comment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use coffer_types::meta::GroupVersionKind;
 use coffer_types::{Status, Value};
 
 use super::ValidatingPolicies as Policies;
-use super::validating::FAILURES;
+use super::validating::FAILURES_ANNOTATION;
 
-/// Everybody may get.
+/// An authorizer that allows everyone the verb `get`, and nothing else.
 struct Readers;
 
 #[async_trait]
@@ -34,7 +34,7 @@ fn parse(text: &str) -> Value {
     yaml::decode_untyped(text.as_bytes()).expect(text).object
 }
 
-/// The plugin with policies, bindings and what else is stored: group, plural and object.
+/// Builds the plugin from policies and bindings in YAML. `stored` lists other objects by group, plural and YAML.
 fn plugin(policies: &[&str], bindings: &[&str], stored: &[(&str, &str, &str)]) -> Policies {
     let served = |group: &str, plural: &str, kind: &str, namespaced: bool| ServedResource {
         name: GroupResource::new(group, plural),
@@ -53,42 +53,47 @@ fn plugin(policies: &[&str], bindings: &[&str], stored: &[(&str, &str, &str)]) -
     for (group, plural, object) in stored.iter().chain([&("", "namespaces", namespace)]) {
         objects.put(group, plural, parse(object));
     }
+
     let plugin = Policies::new(Arc::new(objects), TestClock::at("2026-01-02T03:04:05Z"), Arc::new(Readers));
     set(&plugin, policies, bindings);
     plugin
 }
 
-/// What is stored now. Constraints that are not given are those that defaults make.
+/// Replaces the plugin's policies and bindings, after filling in the constraints that they omit.
 fn set(plugin: &Policies, policies: &[&str], bindings: &[&str]) {
-    let all = |texts: &[&str], constraints: &str| -> Vec<Value> {
-        let each = texts.iter().map(|text| {
-            let mut object = parse(text);
-            if constraints == "matchConstraints" && object.at(&["spec", constraints]).is_none() {
-                let rules = "[{apiGroups: ['*'], apiVersions: ['*'], operations: ['*'], resources: ['*']}]";
-                object.set(&["spec", constraints, "resourceRules"], parse(rules));
-            }
-            let given = object.at(&["spec", constraints]).filter(|given| given.as_object().is_some());
-            if given.is_some_and(|given| given.get("bare").is_none()) {
-                for selector in ["namespaceSelector", "objectSelector"] {
-                    if object.at(&["spec", constraints, selector]).is_none() {
-                        object.set(&["spec", constraints, selector], Value::object());
-                    }
-                }
-            }
-            object
-        });
-        each.collect()
-    };
-    plugin.source.policies.take(Change::Reset(all(policies, "matchConstraints")));
-    plugin.source.bindings.take(Change::Reset(all(bindings, "matchResources")));
+    let policies = policies.iter().map(|source| {
+        let mut policy = parse(source);
+        if policy.at(&["spec", "matchConstraints"]).is_none() {
+            let rules = "[{apiGroups: ['*'], apiVersions: ['*'], operations: ['*'], resources: ['*']}]";
+            policy.set(&["spec", "matchConstraints", "resourceRules"], parse(rules));
+        }
+        with_default_selectors(policy, "matchConstraints")
+    });
+    let bindings = bindings.iter().map(|source| with_default_selectors(parse(source), "matchResources"));
+
+    plugin.source.policies.apply(Change::Reset(policies.collect()));
+    plugin.source.bindings.apply(Change::Reset(bindings.collect()));
 }
 
-/// What is asked: kind, plural, namespace, name.
+/// Adds the empty selectors that the server would default. A test opts out with `bare: true` in its constraints.
+fn with_default_selectors(mut object: Value, field: &str) -> Value {
+    let constraints = object.at(&["spec", field]).filter(|constraints| constraints.as_object().is_some());
+    if constraints.is_some_and(|constraints| constraints.get("bare").is_none()) {
+        for selector in ["namespaceSelector", "objectSelector"] {
+            if object.at(&["spec", field, selector]).is_none() {
+                object.set(&["spec", field, selector], Value::object());
+            }
+        }
+    }
+    object
+}
+
+/// The object that a request creates: its kind, `[GROUP:]PLURAL`, namespace and name.
 struct About(&'static str, &'static str, &'static str, &'static str);
 
 const CONFIG_MAP: About = About("ConfigMap", "configmaps", "ns", "a");
 
-/// The answer in short: the code, the reason and the text of a refusal.
+/// The code, reason and message of a denial, or `None` if the request was admitted.
 type Refused = Option<(u16, String, String)>;
 
 struct Answer {
@@ -120,8 +125,7 @@ fn ask_about(plugin: &Policies, About(kind, plural, namespace, name): About, obj
         resource_request: true,
         ..Attributes::default()
     };
-    let own = GroupVersionKind { group: group.to_owned(), version: "v1".to_owned(), kind: kind.to_owned() };
-    let forms = OneForm { kind: own, ..OneForm::default() };
+    let forms = OneForm { kind: GroupVersionKind::new(group, "v1", kind), ..OneForm::default() };
     let parts = ContextParts {
         name: name.to_owned(),
         options: Value::object(),
@@ -136,6 +140,7 @@ fn ask_about(plugin: &Policies, About(kind, plural, namespace, name): About, obj
         dry_run: false,
         context: &parts.context(&forms),
     };
+
     let object = parse(object);
     let mut warnings = Vec::new();
     let status = block_on(plugin.validate(&request, Some(&object), &mut warnings));
@@ -201,7 +206,9 @@ fn both_policy_and_binding_have_to_match() {
     };
     let binding =
         |constraints: &str| BIND.replace("spec: {", &format!("spec: {{matchResources: {{{constraints}}}, "));
-    let (maps, secrets) = (rules("configmaps"), rules("secrets"));
+    let maps = rules("configmaps");
+    let secrets = rules("secrets");
+
     for (policies, bindings, refused) in [
         (vec![policy(&maps)], vec![BIND.to_owned()], true),
         (vec![policy(&secrets)], vec![BIND.to_owned()], false),
@@ -228,7 +235,8 @@ fn both_policy_and_binding_have_to_match() {
         let bindings: Vec<&str> = bindings.iter().map(String::as_str).collect();
         let plugin = plugin(&policies, &bindings, &[]);
         assert_eq!(ask(&plugin).status.is_err(), refused, "{policies:?} {bindings:?}");
-        // What is gone refuses nothing.
+
+        // Without its bindings, a policy denies nothing.
         set(&plugin, &policies, &[]);
         assert!(ask(&plugin).status.is_ok());
     }
@@ -294,7 +302,7 @@ fn actions_are_done() {
             "[{{message: Denied, policy: p, binding: b, expressionIndex: 0, validationActions: [{}]}}]",
             quoted.join(",")
         ));
-        let found = answer.annotations.get(FAILURES).map(|text| parse(text));
+        let found = answer.annotations.get(FAILURES_ANNOTATION).map(|text| parse(text));
         assert_eq!(found, audited.then_some(expected), "{actions}");
     }
 }
@@ -313,14 +321,17 @@ fn annotations_of_all_bindings_are_put_together() {
     };
     let param =
         |name: &str| format!("{{metadata: {{name: {name}, namespace: params}}, data: {{v: of {name}}}}}");
-    let (one, two) = (param("one"), param("two"));
+    let one = param("one");
+    let two = param("two");
     let stored = [("", "configmaps", one.as_str()), ("", "configmaps", two.as_str())];
+
     let answer = ask(&plugin(&[policy], &[&binding("b1", "one"), &binding("b2", "two")], &stored));
     assert!(answer.status.is_ok());
     let expected = [("p/own", "of one, of two"), ("p/same", "v")];
     let expected = expected.map(|(key, value)| (key.to_owned(), value.to_owned()));
     assert_eq!(answer.annotations.into_iter().collect::<Vec<_>>(), expected);
-    // An annotation that fails refuses the request, whatever the binding says.
+
+    // An annotation that fails denies the request, whatever the binding's actions are.
     let wrong = policy.replace("params.data.v", "params.data.w");
     let warn = binding("b", "one").replace("[Deny]", "[Warn]");
     let expected = denied("expression 'params.data.w + ''' resulted in error: no such key: w");
@@ -355,7 +366,9 @@ fn parameters_are_found_as_upstream() {
     let missing = configured("no params found for policy binding with `Deny` parameterNotFoundAction");
     let no_namespace =
         configured("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources");
-    let (missing, no_namespace) = (missing.as_str(), no_namespace.as_str());
+    let missing = missing.as_str();
+    let no_namespace = no_namespace.as_str();
+
     for (policy, reference, of_map, of_node) in [
         (NAMESPACED, "{name: one, parameterNotFoundAction: Deny}", "one", no_namespace),
         (NAMESPACED, "{name: three, namespace: other, parameterNotFoundAction: Deny}", "three", "three"),
@@ -419,7 +432,8 @@ fn parameters_are_found_as_upstream() {
             assert_eq!(answer.text(), expected, "{policy} {reference} {about}");
         }
     }
-    // A reference without a kind is passed over.
+
+    // A `paramRef` is ignored if the policy has no `paramKind`.
     let text =
         ask(&plugin(&[DENY], &[&with_params("{name: none, parameterNotFoundAction: Deny}")], &[])).text();
     assert_eq!(text, DENIED);
@@ -474,7 +488,8 @@ fn expressions_see_what_upstream_shows() {
             format!("{{metadata: {{name: p}}, spec: {{validations: [{{expression: \"{expression}\"}}]}}}}");
         assert_eq!(ask(&plugin(&[&policy], &[BIND], &[])).text(), "", "{expression}");
     }
-    // Match conditions see no namespace, and what is of the cluster has none.
+
+    // `namespaceObject` is null in match conditions, and for cluster-scoped objects.
     let policy =
         "{metadata: {name: p}, spec: {matchConditions: [{name: c, expression: 'namespaceObject == null'}],
         validations: [{expression: 'namespaceObject == null', message: in one}]}}";
@@ -533,6 +548,7 @@ fn an_error_about_a_secret_holds_none_of_it() {
     let answer = ask_about(&plugin(&[&own], &[BIND], &[]), About("Secret", "secrets", "ns", "s"), secret);
     let expected = "secrets \"s\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: expression 'int(object.data.k) == 1' resulted in error: <content redacted>";
     assert_eq!(answer.text(), expected);
+
     let from_params = policy("paramKind: {apiVersion: v1, kind: Secret}, ", "int(params.data.k) == 1");
     let binding = with_params("{name: s, parameterNotFoundAction: Deny}");
     let answer = ask(&plugin(&[&from_params], &[&binding], &[("", "secrets", secret)]));
@@ -542,10 +558,11 @@ fn an_error_about_a_secret_holds_none_of_it() {
     );
 }
 
-/// TestMultiplePoliciesSharedParamType: all are asked, and the first that refuses is named.
+/// TestMultiplePoliciesSharedParamType: every policy is evaluated, and the response names the first that denies.
 #[test]
 fn all_policies_are_asked() {
-    let (one, two) = (DENY.replace("name: p", "name: p1"), DENY.replace("name: p", "name: p2"));
+    let one = DENY.replace("name: p", "name: p1");
+    let two = DENY.replace("name: p", "name: p2");
     let bind = |name: &str, policy: &str| {
         BIND.replace("name: b", &format!("name: {name}"))
             .replace("policyName: p", &format!("policyName: {policy}"))

@@ -1,4 +1,4 @@
-//! ValidatingAdmissionPolicy: every policy is asked, and its bindings say what comes of a no.
+//! ValidatingAdmissionPolicy: evaluates every matching policy, and denies, warns or audits as its bindings specify.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -11,38 +11,38 @@ use coffer_types::time::Clock;
 use coffer_types::validation::field::go_json;
 use coffer_types::{Status, Value};
 
-use super::metrics::{Checks, error_type};
+use super::metrics::{PolicyMetrics, error_type};
 use super::policy::{self, Action, Binding};
-use super::source::{Matched, Selection, Source};
-use super::validator::{Annotation, INVALID, Refusal, Validator, Verdict};
+use super::source::{Matched, PolicyMatcher, Source};
+use super::validator::{Annotation, DEFAULT_REASON, FailedValidation, Report, Validator};
 use crate::forbid;
 
-/// The key of refusals in the audit log.
-pub(super) const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// Most refusals that the audit log is told.
-const MOST_FAILURES: usize = 50;
-/// Longest value of an annotation of the audit log, in bytes.
-const LONGEST_ANNOTATION: usize = 10 * 1024;
+/// The audit annotation that lists the failed validations of bindings with the action `Audit`.
+pub(super) const FAILURES_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
+/// The maximum number of failed validations in that annotation.
+const MAX_AUDITED_FAILURES: usize = 50;
+/// The length in bytes at which the value of a policy's audit annotation is cut off.
+const MAX_ANNOTATION_BYTES: usize = 10 * 1024;
 
 type Policy = policy::Policy<Validator>;
 
-/// The plugin.
+/// Checks each request against the stored ValidatingAdmissionPolicies.
 pub struct ValidatingPolicies {
     pub(super) source: Source<Validator>,
-    checks: OnceLock<Checks>,
+    metrics: OnceLock<PolicyMetrics>,
 }
 
 impl ValidatingPolicies {
-    /// Over the stored policies, bindings, parameters and namespaces.
+    /// Creates the plugin, which reads policies, bindings, parameters and namespaces from `objects`.
     pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { source: Source::new(objects, clock, authorizer), checks: OnceLock::new() }
+        Self { source: Source::new(objects, clock, authorizer), metrics: OnceLock::new() }
     }
 }
 
 #[async_trait]
 impl Admit for ValidatingPolicies {
     fn start(self: Arc<Self>, startup: &Startup) {
-        self.checks.get_or_init(|| Checks::validating(&startup.metrics));
+        self.metrics.get_or_init(|| PolicyMetrics::validating(&startup.metrics));
         self.source.start(startup);
     }
 
@@ -56,141 +56,169 @@ impl Admit for ValidatingPolicies {
         object: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let Some(stored) = self.source.stored(request, object).await? else { return Ok(()) };
-        let round = Round {
-            selection: Selection::new(&self.source, request, object),
-            checks: self.checks.get(),
+        let Some(snapshot) = self.source.snapshot(request, object).await? else { return Ok(()) };
+        let pass = ValidationPass {
+            matcher: PolicyMatcher::new(&self.source, request, object),
+            metrics: self.metrics.get(),
             warnings,
-            refused: None,
-            failures: Vec::new(),
-            published: BTreeMap::new(),
+            denial: None,
+            audited_failures: Vec::new(),
+            annotations: BTreeMap::new(),
         };
-        // Boxed: a request in a cluster without policies needs no room for this.
-        Box::pin(round.ask_all(stored.bound())).await
+
+        // The future is large. Boxing it spares that memory for requests in a cluster without policies.
+        Box::pin(pass.run(snapshot.bound_policies())).await
     }
 }
 
-/// What policies have said of a request so far.
-struct Round<'a> {
-    selection: Selection<'a, Validator>,
-    checks: Option<&'a Checks>,
+/// The state of one pass of a request through all validating policies.
+struct ValidationPass<'a> {
+    matcher: PolicyMatcher<'a, Validator>,
+    metrics: Option<&'a PolicyMetrics>,
     warnings: &'a mut Vec<String>,
-    /// Message and reason of the first refusal.
-    refused: Option<(String, String)>,
-    /// Refusals for the audit log, in JSON.
-    failures: Vec<String>,
-    /// The values of audit annotations, by key.
-    published: BTreeMap<String, Vec<String>>,
+    /// The first denial. Later policies still run, for their warnings and audit annotations.
+    denial: Option<Denial>,
+    /// The entries of [`FAILURES_ANNOTATION`], each a JSON object.
+    audited_failures: Vec<String>,
+    /// The distinct values of the policies' audit annotations, by key.
+    annotations: BTreeMap<String, Vec<String>>,
 }
 
-impl Round<'_> {
-    async fn ask_all(mut self, policies: Vec<(&Policy, Vec<&Binding>)>) -> Result<(), Status> {
+struct Denial {
+    message: String,
+    reason: String,
+}
+
+impl ValidationPass<'_> {
+    async fn run(mut self, policies: Vec<(&Policy, Vec<&Binding>)>) -> Result<(), Status> {
         for (policy, bindings) in policies {
-            match self.selection.policy(policy).await {
+            match self.matcher.match_policy(policy).await {
                 Ok(Some(matched)) => {
                     for binding in bindings {
-                        self.ask(policy, binding, &matched).await?;
+                        self.evaluate(policy, binding, &matched).await?;
                     }
                 }
                 Ok(None) => {}
-                Err(why) => self.misconfigured(policy, None, &why),
+                Err(error) => self.configuration_error(policy, None, &error),
             }
         }
-        self.end()
+        self.finish()
     }
 
-    /// Asks a policy with each of the binding's parameters.
-    async fn ask(&mut self, policy: &Policy, binding: &Binding, matched: &Matched) -> Result<(), Status> {
-        let found = self.selection.binding(matched, binding).await;
-        let found = found.inspect_err(|why| self.misconfigured(policy, Some(binding), why));
-        for params in found.unwrap_or_default() {
-            let selection = &mut self.selection;
-            let view = match selection.inputs.view(&matched.invocation, selection.object).await {
+    /// Evaluates a policy once for each parameter object of a binding, and acts on the results.
+    async fn evaluate(
+        &mut self,
+        policy: &Policy,
+        binding: &Binding,
+        matched: &Matched,
+    ) -> Result<(), Status> {
+        let all_params = self.matcher.match_binding(matched, binding).await.unwrap_or_else(|error| {
+            self.configuration_error(policy, Some(binding), &error);
+            Vec::new()
+        });
+
+        for params in all_params {
+            let params = params.as_ref();
+            let view = match self.matcher.inputs.view(&matched.invocation, self.matcher.object).await {
                 Ok(view) => view,
-                Err(why) => {
-                    let why = format!("failed to configure binding: failed to convert object version: {why}");
-                    self.misconfigured(policy, Some(binding), &why);
+                Err(error) => {
+                    let error =
+                        format!("failed to configure binding: failed to convert object version: {error}");
+                    self.configuration_error(policy, Some(binding), &error);
                     break;
                 }
             };
-            let (namespace, params) = (selection.namespace(namespace_object).await?, params.as_ref());
-            let validate = || policy.evaluator().validate(&view.seen(namespace.as_deref(), params));
-            let (verdict, elapsed) = match selection.conditions(policy, &view, params).await {
-                Ok(true) => selection.timed(validate).await,
+            let namespace = self.matcher.namespace_object(visible_namespace_fields).await?;
+
+            let validate = || policy.evaluator().validate(&view.input(namespace.as_deref(), params));
+            let (report, elapsed) = match self.matcher.conditions_hold(policy, &view, params).await {
+                Ok(true) => self.matcher.timed(validate).await,
                 Ok(false) => continue,
-                Err(why) => (policy.evaluator().failed(why), Duration::ZERO),
+                Err(error) => (policy.evaluator().error_report(error), Duration::ZERO),
             };
-            self.take(policy, binding, verdict, elapsed);
+            self.enforce(policy, binding, report, elapsed);
         }
         Ok(())
     }
 
-    /// What is wrong with a policy or a binding refuses the request, unless the policy says otherwise.
-    fn misconfigured(&mut self, policy: &Policy, binding: Option<&Binding>, why: &str) {
-        if !policy.fails_open {
-            self.refuse(policy, binding, why, INVALID);
-        }
-    }
-
-    fn refuse(&mut self, policy: &Policy, binding: Option<&Binding>, why: &str, reason: &str) {
-        if self.refused.is_some() {
-            return;
-        }
-        let binding = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
-        let message = format!("ValidatingAdmissionPolicy '{}'{binding} denied request: {why}", policy.name);
-        self.refused = Some((message, reason.to_owned()));
-    }
-
-    /// Does what the binding says with what its policy says.
-    fn take(&mut self, policy: &Policy, binding: &Binding, verdict: Verdict, elapsed: Duration) {
-        let checks = self.checks;
-        let count = |message: &str, action: &str| {
-            if let Some(checks) = checks {
-                checks.note(&[&policy.name, &binding.name, error_type(message), action], elapsed);
+    /// Applies a binding's actions to the failed validations of a report, and collects its audit annotations.
+    fn enforce(&mut self, policy: &Policy, binding: &Binding, report: Report, elapsed: Duration) {
+        let metrics = self.metrics;
+        let record = |message: &str, action: &str| {
+            if let Some(metrics) = metrics {
+                metrics.record(&[&policy.name, &binding.name, error_type(message), action], elapsed);
             }
         };
-        verdict.ignored.iter().for_each(|why| count(why, "allow"));
-        for Refusal { index, message, reason } in verdict.refusals {
+        for error in &report.ignored_errors {
+            record(error, "allow");
+        }
+
+        for FailedValidation { index, message, reason } in report.failures {
             for action in &binding.actions {
-                count(&message, &action.as_str().to_lowercase());
+                record(&message, &action.as_str().to_lowercase());
                 match action {
-                    Action::Deny => self.refuse(policy, Some(binding), &message, &reason),
+                    Action::Deny => self.deny(policy, Some(binding), &message, &reason),
                     Action::Warn => self.warnings.push(format!(
                         "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {message}",
                         policy.name, binding.name
                     )),
-                    Action::Audit if self.failures.len() == MOST_FAILURES => {}
-                    Action::Audit => self.failures.push(failure(binding, index, &message)),
+                    Action::Audit if self.audited_failures.len() == MAX_AUDITED_FAILURES => {}
+                    Action::Audit => self.audited_failures.push(audit_entry(binding, index, &message)),
                 }
             }
         }
-        for annotation in verdict.annotations {
+
+        for annotation in report.annotations {
             match annotation {
-                Annotation::Publish(key, value) => {
-                    let value = &value[..value.floor_char_boundary(LONGEST_ANNOTATION)];
-                    let values = self.published.entry(format!("{}/{key}", policy.name)).or_default();
-                    if values.iter().all(|other| other != value) {
-                        values.push(value.to_owned());
-                    }
-                }
-                // Whatever the binding says.
-                Annotation::Error(why) => {
-                    count(&why, "deny");
-                    self.refuse(policy, Some(binding), &why, INVALID);
+                Annotation::Publish { key, value } => self.annotate(policy, &key, &value),
+                // An annotation that fails denies the request, whatever the binding's actions are.
+                Annotation::Error(error) => {
+                    record(&error, "deny");
+                    self.deny(policy, Some(binding), &error, DEFAULT_REASON);
                 }
             }
         }
     }
 
-    fn end(self) -> Result<(), Status> {
-        let Selection { request, object, .. } = self.selection;
-        for (key, values) in &self.published {
+    fn annotate(&mut self, policy: &Policy, key: &str, value: &str) {
+        let value = &value[..value.floor_char_boundary(MAX_ANNOTATION_BYTES)];
+        let values = self.annotations.entry(format!("{}/{key}", policy.name)).or_default();
+        if values.iter().all(|other| other != value) {
+            values.push(value.to_owned());
+        }
+    }
+
+    /// Denies the request because of a misconfigured policy or binding, unless the policy has `failurePolicy: Ignore`.
+    fn configuration_error(&mut self, policy: &Policy, binding: Option<&Binding>, error: &str) {
+        if !policy.fails_open {
+            self.deny(policy, binding, error, DEFAULT_REASON);
+        }
+    }
+
+    fn deny(&mut self, policy: &Policy, binding: Option<&Binding>, cause: &str, reason: &str) {
+        if self.denial.is_some() {
+            return;
+        }
+
+        let binding = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
+        let message = format!("ValidatingAdmissionPolicy '{}'{binding} denied request: {cause}", policy.name);
+        self.denial = Some(Denial { message, reason: reason.to_owned() });
+    }
+
+    /// Writes the collected annotations to the audit event, and returns the first denial as a status.
+    fn finish(self) -> Result<(), Status> {
+        let PolicyMatcher { request, object, .. } = self.matcher;
+        for (key, values) in &self.annotations {
             request.context.trail.annotate(key, || values.join(", "));
         }
-        if !self.failures.is_empty() {
-            request.context.trail.annotate(FAILURES, || format!("[{}]", self.failures.join(",")));
+        if !self.audited_failures.is_empty() {
+            request
+                .context
+                .trail
+                .annotate(FAILURES_ANNOTATION, || format!("[{}]", self.audited_failures.join(",")));
         }
-        let Some((message, reason)) = self.refused else { return Ok(()) };
+
+        let Some(Denial { message, reason }) = self.denial else { return Ok(()) };
         let mut status = forbid(request, object, &message);
         status.code = match reason.as_str() {
             "Forbidden" => 403,
@@ -206,18 +234,22 @@ impl Round<'_> {
     }
 }
 
-/// A refusal as the audit log has it.
-fn failure(binding: &Binding, index: usize, message: &str) -> String {
+/// Formats a failed validation as an entry of [`FAILURES_ANNOTATION`], with the fields in upstream's order.
+fn audit_entry(binding: &Binding, index: usize, message: &str) -> String {
+    let json_string = |string: &str| go_json(&string.into());
+    let message = json_string(message);
+    let policy = json_string(&binding.policy_name);
+    let name = json_string(&binding.name);
     let actions =
         go_json(&Value::Array(binding.actions.iter().map(|action| action.as_str().into()).collect()));
-    let [message, policy, name] = [message, &binding.policy, &binding.name].map(|text| go_json(&text.into()));
+
     format!(
         r#"{{"message":{message},"policy":{policy},"binding":{name},"expressionIndex":{index},"validationActions":{actions}}}"#
     )
 }
 
-/// A namespace as validations see it.
-fn namespace_object(namespace: &Value) -> Value {
+/// Copies the fields of a Namespace that validations can read through `namespaceObject`.
+fn visible_namespace_fields(namespace: &Value) -> Value {
     const METADATA: [&str; 12] = [
         "name",
         "generateName",
@@ -232,14 +264,15 @@ fn namespace_object(namespace: &Value) -> Value {
         "annotations",
         "finalizers",
     ];
-    let mut seen = Value::object();
+
+    let mut visible = Value::object();
     for field in METADATA {
         if let Some(value) = namespace.at(&["metadata", field]) {
-            seen.set(&["metadata", field], value.clone());
+            visible.set(&["metadata", field], value.clone());
         }
     }
     for field in ["spec", "status"] {
-        seen.set(&[field], namespace.get(field).cloned().unwrap_or_else(Value::object));
+        visible.set(&[field], namespace.get(field).cloned().unwrap_or_else(Value::object));
     }
-    seen
+    visible
 }

@@ -1,4 +1,4 @@
-//! What a policy says of a request with one set of parameters.
+//! Evaluates one ValidatingAdmissionPolicy for one request and one parameter object.
 
 use coffer_lang::cel::limits;
 use coffer_lang::cel::types::Type;
@@ -7,174 +7,195 @@ use coffer_types::Value;
 
 use super::policy::Evaluator;
 use crate::expressions::compile::Purpose;
-use crate::expressions::evaluation::{Outcome, Scope, Seen, Set};
+use crate::expressions::evaluation::{AuthorizerAccess, ExpressionSet, Input, Outcome, Scope};
 
-/// Longest message that an expression may make, in bytes.
-const LONGEST_MESSAGE: usize = 5 * 1024;
-/// Why a request is refused unless the policy says otherwise.
-pub(super) const INVALID: &str = "Invalid";
+/// The maximum length of the result of a `messageExpression`, in bytes. A longer one is not used.
+const MAX_MESSAGE_BYTES: usize = 5 * 1024;
+/// The status reason of a denial, unless the validation specifies another.
+pub(super) const DEFAULT_REASON: &str = "Invalid";
 
-/// The expressions of a policy, compiled.
+/// The compiled expressions of one ValidatingAdmissionPolicy.
 pub(super) struct Validator {
     scope: Scope,
     fails_open: bool,
-    validations: Set,
-    messages: Set,
-    annotations: Set,
-    /// What of the validations is told.
-    told: Vec<Told>,
-    keys: Vec<String>,
+    validations: ExpressionSet,
+    /// The `messageExpression` of each validation, at the validation's index.
+    messages: ExpressionSet,
+    /// The static fields of each validation, at the validation's index.
+    details: Vec<ValidationDetails>,
+    annotations: ExpressionSet,
+    annotation_keys: Vec<String>,
 }
 
-struct Told {
+/// The fields of a validation from which its failure is described.
+struct ValidationDetails {
     expression: String,
     message: String,
     reason: String,
 }
 
-/// Why a validation refuses a request.
+/// A validation that was false, or that ended in an error which the policy does not ignore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
-    /// The place of the validation.
+pub(super) struct FailedValidation {
+    /// The index in the policy's `spec.validations`.
     pub(super) index: usize,
     pub(super) message: String,
     pub(super) reason: String,
 }
 
-impl Refusal {
-    pub(super) fn new(index: usize, message: String) -> Self {
-        Self { index, message, reason: INVALID.to_owned() }
+impl FailedValidation {
+    fn new(index: usize, message: String) -> Self {
+        Self { index, message, reason: DEFAULT_REASON.to_owned() }
     }
 }
 
-/// What is to be written to the audit log.
+/// The result of one of a policy's `auditAnnotations`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Annotation {
-    /// A key and a value.
-    Publish(String, String),
-    /// Why there is no value; the request is refused for it.
+    /// The expression returned a value for the audit event.
+    Publish { key: String, value: String },
+    /// The expression failed with this message, which denies the request.
     Error(String),
 }
 
-/// What a policy says.
+/// The results of one evaluation of a policy. The binding's actions decide what follows from them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Verdict {
-    pub(super) refusals: Vec<Refusal>,
+pub(super) struct Report {
+    pub(super) failures: Vec<FailedValidation>,
     pub(super) annotations: Vec<Annotation>,
-    /// Failures that the policy ignores.
-    pub(super) ignored: Vec<String>,
+    /// Errors under `failurePolicy: Ignore`, which appear only in the metrics.
+    pub(super) ignored_errors: Vec<String>,
 }
 
 impl Evaluator for Validator {
-    const RESOURCES: [&'static str; 2] = ["validatingadmissionpolicies", "validatingadmissionpolicybindings"];
+    const POLICIES: &'static str = "validatingadmissionpolicies";
+    const BINDINGS: &'static str = "validatingadmissionpolicybindings";
 
-    fn of(spec: &Value) -> Self {
-        let list = |field: &str| spec.get(field).and_then(Value::as_array).unwrap_or_default();
-        let params = spec.get("paramKind").is_some_and(|kind| !kind.is_null());
-        let scope = Scope::new(params, list("variables"));
-        let (validations, annotations) = (list("validations"), list("auditAnnotations"));
-        let of = |list: &'static str, field: &'static str| {
-            let items = spec.get(list).and_then(Value::as_array).unwrap_or_default();
-            items.iter().map(move |item| Some(item.str_at(&[field])))
-        };
-        let messages =
-            of("validations", "messageExpression").map(|text| text.filter(|text| !text.is_empty()));
-        let told = validations.iter().map(|validation| {
-            let text = |field: &str| validation.str_at(&[field]).to_owned();
-            let reason = match validation.str_at(&["reason"]) {
-                "" => INVALID,
-                reason => reason,
-            };
-            Told { expression: text("expression"), message: text("message"), reason: reason.to_owned() }
-        });
+    fn compile(spec: &Value) -> Self {
+        let scope = Scope::new(spec.present("paramKind").is_some(), spec.items_at(&["variables"]));
+        let validations = spec.items_at(&["validations"]);
+        let annotations = spec.items_at(&["auditAnnotations"]);
+
+        let expressions = validations.iter().map(|validation| Some(validation.str_at(&["expression"])));
+        let messages = validations
+            .iter()
+            .map(|validation| Some(validation.str_at(&["messageExpression"])).filter(|it| !it.is_empty()));
+        let values = annotations.iter().map(|annotation| Some(annotation.str_at(&["valueExpression"])));
+
         Self {
             fails_open: spec.str_at(&["failurePolicy"]) == "Ignore",
-            validations: scope.set(Purpose::Deciding, &[Type::Bool], of("validations", "expression")),
-            messages: scope.set(Purpose::Telling, &[Type::String], messages),
-            annotations: scope.set(
-                Purpose::Deciding,
-                &[Type::String, Type::Null],
-                of("auditAnnotations", "valueExpression"),
-            ),
-            told: told.collect(),
-            keys: annotations.iter().map(|annotation| annotation.str_at(&["key"]).to_owned()).collect(),
+            validations: scope.compile(Purpose::Decision, &[Type::Bool], expressions),
+            messages: scope.compile(Purpose::Message, &[Type::String], messages),
+            details: validations.iter().map(ValidationDetails::of).collect(),
+            annotations: scope.compile(Purpose::Decision, &[Type::String, Type::Null], values),
+            annotation_keys: annotations
+                .iter()
+                .map(|annotation| annotation.str_at(&["key"]).to_owned())
+                .collect(),
             scope,
         }
     }
 }
 
 impl Validator {
-    /// Evaluates the policy, whose match conditions hold.
-    pub(super) fn validate(&self, seen: &Seen<'_>) -> Verdict {
-        self.validate_within(seen, limits::PER_OBJECT)
+    /// Evaluates the validations and audit annotations. The caller has already checked the match conditions.
+    pub(super) fn validate(&self, input: &Input<'_>) -> Report {
+        self.validate_within(input, limits::PER_OBJECT)
     }
 
-    fn validate_within(&self, seen: &Seen<'_>, budget: u64) -> Verdict {
-        let (outcomes, left) = match self.validations.run(&self.scope, seen, true, budget) {
-            Ok(found) => found,
-            Err(why) => return self.failed(why),
-        };
-        // Whom to ask is for what decides only.
-        let messages = self.messages.run(&self.scope, seen, false, left).map(|(messages, _)| messages);
-        let mut verdict = Verdict::default();
+    /// Validations and their messages share `budget`. The audit annotations get the full budget again.
+    fn validate_within(&self, input: &Input<'_>, budget: u64) -> Report {
+        let (outcomes, remaining) =
+            match self.validations.evaluate(&self.scope, input, AuthorizerAccess::Granted, budget) {
+                Ok(evaluated) => evaluated,
+                Err(error) => return self.error_report(error),
+            };
+        let messages = self.messages.evaluate(&self.scope, input, AuthorizerAccess::Withheld, remaining);
+
+        let mut report = Report::default();
         for (index, outcome) in outcomes.into_iter().enumerate() {
             match (outcome, &messages) {
-                (Some(Err(why)), _) => self.fail(&mut verdict, index, why),
-                (_, Err(why)) => self.fail(&mut verdict, index, format!("failed messageExpression: {why}")),
+                (Some(Err(error)), _) => self.add_error(&mut report, index, error),
+                (_, Err(error)) => {
+                    self.add_error(&mut report, index, format!("failed messageExpression: {error}"))
+                }
                 (Some(Ok(CelValue::Bool(true))) | None, _) => {}
-                (Some(Ok(_)), Ok(messages)) => {
-                    let (message, reason) = self.tell(index, messages.get(index));
-                    verdict.refusals.push(Refusal { index, message, reason });
+                (Some(Ok(_)), Ok((messages, _))) => {
+                    let details = &self.details[index];
+                    let message = details.message(&messages[index]);
+                    report.failures.push(FailedValidation { index, message, reason: details.reason.clone() });
                 }
             }
         }
         drop(messages);
-        match self.annotations.run(&self.scope, seen, false, budget) {
-            Ok((outcomes, _)) => Verdict { annotations: self.annotate(&outcomes), ..verdict },
-            Err(why) => self.failed(why),
+
+        match self.annotations.evaluate(&self.scope, input, AuthorizerAccess::Withheld, budget) {
+            Ok((outcomes, _)) => Report { annotations: self.collect_annotations(&outcomes), ..report },
+            Err(error) => self.error_report(error),
         }
     }
 
-    /// Nothing counts but that something has failed.
-    pub(super) fn failed(&self, why: String) -> Verdict {
-        let mut verdict = Verdict::default();
-        self.fail(&mut verdict, 0, why);
-        verdict
+    /// Returns the report for an error that ends the whole evaluation, such as an exceeded budget.
+    pub(super) fn error_report(&self, error: String) -> Report {
+        let mut report = Report::default();
+        self.add_error(&mut report, 0, error);
+        report
     }
 
-    fn fail(&self, verdict: &mut Verdict, index: usize, why: String) {
+    /// Adds an error to a report, as a failed validation or as ignored, according to the `failurePolicy`.
+    fn add_error(&self, report: &mut Report, index: usize, error: String) {
         if self.fails_open {
-            verdict.ignored.push(why);
+            report.ignored_errors.push(error);
         } else {
-            verdict.refusals.push(Refusal::new(index, why));
+            report.failures.push(FailedValidation::new(index, error));
         }
     }
 
-    fn tell(&self, index: usize, message: Option<&Outcome<'_>>) -> (String, String) {
-        let Some(told) = self.told.get(index) else { return (String::new(), INVALID.to_owned()) };
-        let made = match message {
-            Some(Some(Ok(CelValue::String(text)))) => text.trim(),
-            _ => "",
+    /// Pairs the annotations' outcomes with their keys. Null and blank values, and ignored errors, are left out.
+    fn collect_annotations(&self, outcomes: &[Outcome<'_>]) -> Vec<Annotation> {
+        let annotations =
+            self.annotation_keys.iter().zip(outcomes).filter_map(|(key, outcome)| {
+                match outcome.as_ref()? {
+                    Ok(CelValue::String(value)) => {
+                        let value = value.trim();
+                        (!value.is_empty())
+                            .then(|| Annotation::Publish { key: key.clone(), value: value.to_owned() })
+                    }
+                    Ok(_) => None,
+                    Err(error) => (!self.fails_open).then(|| Annotation::Error(error.clone())),
+                }
+            });
+        annotations.collect()
+    }
+}
+
+impl ValidationDetails {
+    fn of(validation: &Value) -> Self {
+        let reason = match validation.str_at(&["reason"]) {
+            "" => DEFAULT_REASON,
+            reason => reason,
         };
-        let made = if made.len() > LONGEST_MESSAGE || made.contains('\n') { "" } else { made };
-        let message = match (made, told.message.trim()) {
-            ("", "") => format!("failed expression: {}", told.expression.trim()),
-            ("", own) => own.to_owned(),
-            (made, _) => made.to_owned(),
-        };
-        (message, told.reason.clone())
+        Self {
+            expression: validation.str_at(&["expression"]).to_owned(),
+            message: validation.str_at(&["message"]).to_owned(),
+            reason: reason.to_owned(),
+        }
     }
 
-    fn annotate(&self, outcomes: &[Outcome<'_>]) -> Vec<Annotation> {
-        let found = self.keys.iter().zip(outcomes).filter_map(|(key, outcome)| match outcome.as_ref()? {
-            Ok(CelValue::String(text)) => {
-                let text = text.trim();
-                (!text.is_empty()).then(|| Annotation::Publish(key.clone(), text.to_owned()))
+    /// Chooses the message of a false validation: the result of its `messageExpression` if that is one short line,
+    /// otherwise its `message`, and otherwise the expression itself.
+    fn message(&self, evaluated: &Outcome<'_>) -> String {
+        if let Some(Ok(CelValue::String(message))) = evaluated {
+            let message = message.trim();
+            if !message.is_empty() && message.len() <= MAX_MESSAGE_BYTES && !message.contains('\n') {
+                return message.to_owned();
             }
-            Ok(_) => None,
-            Err(why) => (!self.fails_open).then(|| Annotation::Error(why.clone())),
-        });
-        found.collect()
+        }
+
+        match self.message.trim() {
+            "" => format!("failed expression: {}", self.expression.trim()),
+            message => message.to_owned(),
+        }
     }
 }
 
@@ -186,27 +207,29 @@ mod tests {
     use crate::expressions::evaluation::OUT_OF_BUDGET;
     use coffer_auth::testing::asked;
 
-    fn within(spec: &str, budget: u64) -> Verdict {
+    /// Evaluates a policy's `spec`, given in YAML, within a cost budget for an object named `a`.
+    fn within(spec: &str, budget: u64) -> Report {
         let parse = |text: &str| yaml::decode_untyped(text.as_bytes()).expect("YAML").object;
-        let (spec, object, request) = (parse(spec), parse("{metadata: {name: a}}"), Value::object());
-        let seen = Seen {
+        let object = parse("{metadata: {name: a}}");
+        let request = Value::object();
+        let input = Input {
             object: Some(&object),
             old: None,
             request: &request,
             namespace: None,
             params: None,
-            asked: asked(),
-            secret: false,
+            authorizer: asked(),
+            has_secret: false,
         };
-        Validator::of(&spec).validate_within(&seen, budget)
+        Validator::compile(&parse(spec)).validate_within(&input, budget)
     }
 
-    fn refusals(spec: &str) -> Vec<(usize, String, String)> {
-        let verdict = within(spec, limits::PER_OBJECT);
-        verdict.refusals.into_iter().map(|one| (one.index, one.message, one.reason)).collect()
+    fn failures(spec: &str) -> Vec<(usize, String, String)> {
+        let report = within(spec, limits::PER_OBJECT);
+        report.failures.into_iter().map(|failure| (failure.index, failure.message, failure.reason)).collect()
     }
 
-    /// After upstream's TestValidate, with expressions that come to what is faked there.
+    /// The cases follow upstream's TestValidate, with real expressions in place of its faked results.
     #[test]
     fn validations_refuse_as_upstream() {
         let failed = "expression 'object.nothing == 1' resulted in error: no such key: nothing";
@@ -266,38 +289,44 @@ mod tests {
                 .iter()
                 .map(|(at, message, reason)| (*at, (*message).to_owned(), (*reason).to_owned()))
                 .collect();
-            assert_eq!(refusals(spec), expected, "{spec}");
+            assert_eq!(failures(spec), expected, "{spec}");
         }
     }
 
-    /// What messages cost is what the validations have left, also where none is told.
+    /// Messages are evaluated with the budget that the validations leave, even if no validation fails.
     #[test]
     fn budgets_are_those_of_upstream() {
-        let told = "{validations: [{expression: object.metadata.name == 'a', messageExpression: object.metadata.name + 'x'}]}";
-        let refused = |message: String| vec![Refusal::new(0, message)];
-        assert_eq!(within(told, 100), Verdict::default());
-        assert_eq!(within(told, 4).refusals, refused(format!("failed messageExpression: {OUT_OF_BUDGET}")));
-        assert_eq!(within(told, 3).refusals, refused(OUT_OF_BUDGET.to_owned()));
-        let ignored = told.replacen('{', "{failurePolicy: Ignore, ", 1);
-        for verdict in [within(&ignored, 4), within(&ignored, 3)] {
-            assert_eq!((verdict.refusals.len(), verdict.ignored.len()), (0, 1));
-        }
-        // Annotations have the whole budget again, and where it does not do nothing else counts.
-        let both = "{validations: [{expression: object.metadata.name == 'b'}], auditAnnotations: [{key: k, valueExpression: object.metadata.name + ''}]}";
-        let published = vec![Annotation::Publish("k".to_owned(), "a".to_owned())];
-        let refusals = refused("failed expression: object.metadata.name == 'b'".to_owned());
-        assert_eq!(within(both, 4), Verdict { refusals, annotations: published, ignored: Vec::new() });
-        let dear = both.replace("+ ''", "+ '' + object.metadata.name");
+        let with_message = "{validations: [{expression: object.metadata.name == 'a', messageExpression: object.metadata.name + 'x'}]}";
+        let failed = |message: String| vec![FailedValidation::new(0, message)];
+        assert_eq!(within(with_message, 100), Report::default());
         assert_eq!(
-            within(&dear, 4),
-            Verdict { refusals: refused(OUT_OF_BUDGET.to_owned()), ..Verdict::default() }
+            within(with_message, 4).failures,
+            failed(format!("failed messageExpression: {OUT_OF_BUDGET}"))
+        );
+        assert_eq!(within(with_message, 3).failures, failed(OUT_OF_BUDGET.to_owned()));
+
+        let ignored = with_message.replacen('{', "{failurePolicy: Ignore, ", 1);
+        for report in [within(&ignored, 4), within(&ignored, 3)] {
+            assert_eq!((report.failures.len(), report.ignored_errors.len()), (0, 1));
+        }
+
+        // Annotations get the whole budget again. If they exceed it, that is the only failure in the report.
+        let both = "{validations: [{expression: object.metadata.name == 'b'}], auditAnnotations: [{key: k, valueExpression: object.metadata.name + ''}]}";
+        let annotations = vec![Annotation::Publish { key: "k".to_owned(), value: "a".to_owned() }];
+        let failures = failed("failed expression: object.metadata.name == 'b'".to_owned());
+        assert_eq!(within(both, 4), Report { failures, annotations, ignored_errors: Vec::new() });
+
+        let expensive = both.replace("+ ''", "+ '' + object.metadata.name");
+        assert_eq!(
+            within(&expensive, 4),
+            Report { failures: failed(OUT_OF_BUDGET.to_owned()), ..Report::default() }
         );
     }
 
     /// The annotations of upstream's TestValidate.
     #[test]
     fn annotations_are_published_or_refuse() {
-        let publish = |value: &str| Annotation::Publish("k".to_owned(), value.to_owned());
+        let publish = |value: &str| Annotation::Publish { key: "k".to_owned(), value: value.to_owned() };
         for (spec, expected) in [
             ("{auditAnnotations: [{key: k, valueExpression: ' '' string value '' '}]}", vec![publish("string value")]),
             (

@@ -1,4 +1,4 @@
-//! One webhook of a configuration, read once.
+//! The parsed form of one webhook in a configuration, which is shared by all requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,78 +10,75 @@ use crate::expressions::conditions::Conditions;
 use crate::matching::Constraints;
 use crate::webhook::{ReviewVersion, WebhookClient};
 
-/// How long a webhook may take when it does not say: upstream's default.
-const TIMEOUT_SECONDS: i64 = 10;
+/// Upstream's default for `timeoutSeconds`.
+const DEFAULT_TIMEOUT_SECONDS: i64 = 10;
 
-/// What a webhook does beside answering.
+/// The client of a webhook, or the reason why its `clientConfig` is unusable, which each call then reports.
+pub(super) type SharedClient = Arc<Result<WebhookClient, String>>;
+
+/// A webhook's `sideEffects`, which decide whether it may be called for a dry run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SideEffects {
-    /// It does not say.
-    Unsaid,
-    /// Nothing that a dry run would miss.
-    None,
-    /// Something.
-    Some,
+    /// The field is not set.
+    Unspecified,
+    /// The field is `None` or `NoneOnDryRun`, so a dry run is safe.
+    NoneOnDryRun,
+    /// The field has another value, such as `Some` or `Unknown`.
+    Possible,
 }
 
-/// A webhook.
+/// One entry in the `webhooks` of a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration.
 pub(super) struct Hook {
-    /// Tells webhooks of one name apart.
+    /// A unique key of the form `CONFIGURATION/NAME/N`, where `N` counts the earlier webhooks of the same name.
     pub(super) uid: String,
-    /// Its name.
     pub(super) name: String,
-    /// Which requests it is asked about.
     pub(super) constraints: Constraints,
-    /// What decides last.
+    /// The `matchConditions`, which are evaluated only for requests that the constraints match.
     pub(super) conditions: Option<Conditions>,
-    /// `failurePolicy: Ignore`.
+    /// Whether a failed call admits the request, as `failurePolicy: Ignore` specifies.
     pub(super) fails_open: bool,
-    /// How long it may take.
     pub(super) timeout: Duration,
-    /// What it does beside answering.
     pub(super) side_effects: SideEffects,
-    /// The version that it is spoken to in.
-    pub(super) review: Option<ReviewVersion>,
-    /// `reinvocationPolicy: IfNeeded`.
-    pub(super) if_needed: bool,
-    /// Where it is, as the configuration says it.
-    pub(super) address: Value,
-    /// What calls it, or why it cannot be called.
-    pub(super) client: Arc<Result<WebhookClient, String>>,
+    /// `None` if the server supports none of the webhook's `admissionReviewVersions`.
+    pub(super) review_version: Option<ReviewVersion>,
+    /// Whether the webhook is called again after a later mutation has changed the object.
+    pub(super) reinvoke_if_needed: bool,
+    /// The `clientConfig` as it is stored. Webhooks with an equal one can share a client.
+    pub(super) client_config: Value,
+    pub(super) client: SharedClient,
 }
 
 impl Hook {
-    /// The name of its configuration.
+    /// Returns the name of the configuration that defines this webhook.
     pub(super) fn configuration(&self) -> &str {
         self.uid.split('/').next().unwrap_or_default()
     }
 
-    /// Reads the webhooks of a configuration. `client` makes or finds what calls an address.
+    /// Parses the webhooks of a configuration. `client_for` provides the client for a `clientConfig`.
     pub(super) fn all_of(
         configuration: &Value,
-        client: &mut dyn FnMut(&Value) -> Arc<Result<WebhookClient, String>>,
+        client_for: &dyn Fn(&Value) -> SharedClient,
     ) -> Vec<Arc<Self>> {
-        let hooks = configuration.get("webhooks").and_then(Value::as_array).unwrap_or_default();
-        let mut names: Vec<&str> = Vec::new();
-        let mut all = Vec::new();
-        for hook in hooks {
+        let mut hooks: Vec<Arc<Self>> = Vec::new();
+        for hook in configuration.items_at(&["webhooks"]) {
             let name = hook.str_at(&["name"]);
-            let before = names.iter().filter(|other| **other == name).count();
-            names.push(name);
-            let uid = format!("{}/{name}/{before}", configuration.name());
-            all.push(Arc::new(Self::of(hook, uid, client)));
+            let duplicates = hooks.iter().filter(|earlier| earlier.name == name).count();
+            let uid = format!("{}/{name}/{duplicates}", configuration.name());
+            hooks.push(Arc::new(Self::of(hook, uid, client_for)));
         }
-        all
+        hooks
     }
 
-    fn of(
-        hook: &Value,
-        uid: String,
-        client: &mut dyn FnMut(&Value) -> Arc<Result<WebhookClient, String>>,
-    ) -> Self {
-        let seconds = hook.get("timeoutSeconds").and_then(Value::as_i64).unwrap_or(TIMEOUT_SECONDS);
-        let versions = hook.get("admissionReviewVersions").and_then(Value::as_array).unwrap_or_default();
-        let address = hook.get("clientConfig").cloned().unwrap_or_else(Value::object);
+    fn of(hook: &Value, uid: String, client_for: &dyn Fn(&Value) -> SharedClient) -> Self {
+        let seconds = hook.get("timeoutSeconds").and_then(Value::as_i64).unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+        let versions = hook.items_at(&["admissionReviewVersions"]).iter().filter_map(Value::as_str);
+        let client_config = hook.get("clientConfig").cloned().unwrap_or_else(Value::object);
+        let side_effects = match hook.str_at(&["sideEffects"]) {
+            "" => SideEffects::Unspecified,
+            "None" | "NoneOnDryRun" => SideEffects::NoneOnDryRun,
+            _ => SideEffects::Possible,
+        };
+
         Self {
             uid,
             name: hook.str_at(&["name"]).to_owned(),
@@ -89,15 +86,11 @@ impl Hook {
             conditions: Conditions::of(hook),
             fails_open: hook.str_at(&["failurePolicy"]) == "Ignore",
             timeout: Duration::from_secs(u64::try_from(seconds).unwrap_or_default()),
-            side_effects: match hook.str_at(&["sideEffects"]) {
-                "" => SideEffects::Unsaid,
-                "None" | "NoneOnDryRun" => SideEffects::None,
-                _ => SideEffects::Some,
-            },
-            review: ReviewVersion::choose(versions.iter().filter_map(Value::as_str)),
-            if_needed: hook.str_at(&["reinvocationPolicy"]) == "IfNeeded",
-            client: client(&address),
-            address,
+            side_effects,
+            review_version: ReviewVersion::choose(versions),
+            reinvoke_if_needed: hook.str_at(&["reinvocationPolicy"]) == "IfNeeded",
+            client: client_for(&client_config),
+            client_config,
         }
     }
 }

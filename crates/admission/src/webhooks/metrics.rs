@@ -1,4 +1,4 @@
-//! What is counted about webhooks, under upstream's names.
+//! The metrics of admission webhooks, under upstream's names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use coffer_runtime::metrics::{Family, Registry};
 
 use crate::expressions::conditions::ConditionMetrics;
 
-/// Upstream's bounds.
+/// The buckets of upstream's duration histogram, in seconds.
 const SECONDS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
-/// The largest code that is told: a webhook may answer with any.
+/// Higher status codes are counted as this one. A webhook may return any code, and each would add a series.
 const MAX_CODE: u32 = 600;
 
-/// The metrics of one phase.
+/// The metrics of either the mutating or the validating webhooks.
 pub(super) struct WebhookMetrics {
     durations: Arc<Family>,
     rejections: Arc<Family>,
@@ -21,14 +21,14 @@ pub(super) struct WebhookMetrics {
     pub(super) conditions: ConditionMetrics,
 }
 
-/// Why a webhook stood in the way.
+/// The reason why a call to a webhook ended in a rejected request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rejection {
-    /// It said no.
+    /// The webhook denied the request.
     Denied,
-    /// It could not be asked.
+    /// The call failed, and the webhook's `failurePolicy` is `Fail`.
     Calling,
-    /// A fault of the server's own.
+    /// The server could not continue, for example because the webhook's patch did not apply.
     Internal,
 }
 
@@ -70,25 +70,25 @@ impl WebhookMetrics {
         }
     }
 
-    pub(super) fn asked(
+    /// Records one call. `rejection` is `None` if the request continued.
+    pub(super) fn record_call(
         &self,
-        [name, step, operation]: [&str; 3],
+        [name, phase, operation]: [&str; 3],
         code: u32,
-        rejected: bool,
+        rejection: Option<Rejection>,
         elapsed: Duration,
     ) {
-        let rejected = if rejected { "true" } else { "false" };
+        let rejected = if rejection.is_some() { "true" } else { "false" };
         let code = code.min(MAX_CODE).to_string();
-        self.requests.increment(&[name, step, operation, &code, rejected]);
-        self.durations.observe(&[name, step, operation, rejected], elapsed.as_secs_f64());
+
+        self.requests.increment(&[name, phase, operation, &code, rejected]);
+        self.durations.observe(&[name, phase, operation, rejected], elapsed.as_secs_f64());
+        if let Some(rejection) = rejection {
+            self.rejections.increment(&[name, phase, operation, rejection.error_type(), &code]);
+        }
     }
 
-    pub(super) fn rejected(&self, [name, step, operation]: [&str; 3], why: Rejection, code: u32) {
-        let code = code.min(MAX_CODE).to_string();
-        self.rejections.increment(&[name, step, operation, why.error_type(), &code]);
-    }
-
-    pub(super) fn failed_open(&self, name: &str, step: &str) {
-        self.failed_open.increment(&[name, step]);
+    pub(super) fn record_failing_open(&self, name: &str, phase: &str) {
+        self.failed_open.increment(&[name, phase]);
     }
 }

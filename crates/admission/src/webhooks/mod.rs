@@ -1,8 +1,9 @@
-//! Admission webhooks: the rules that clusters keep outside of the server.
+//! Admission webhooks: external services that the server calls to mutate or validate a request.
 //!
-//! [`Followed`] follows the configurations, [`matching`] decides who is asked, [`review`] is what is sent
-//! and what is taken of an answer, [`call`] asks one webhook, [`Webhooks`] asks all.
-//! Neither what is sent nor what is answered is logged, and no error holds a value of an object.
+//! [`Webhooks`] is the plugin, and watches the stored configurations. For each request, [`matching`] selects the
+//! webhooks, [`call`] calls one of them, and [`review`] encodes the request and parses the response.
+//!
+//! Neither requests nor responses are logged, and no error contains a value from an object.
 
 mod call;
 mod hook;
@@ -21,19 +22,19 @@ use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value};
 
-use self::hook::Hook;
+use self::hook::{Hook, SharedClient};
 use self::metrics::WebhookMetrics;
-use super::followed::Followed;
-use super::forbid;
-use super::matching::is_exempt;
+use crate::forbid;
+use crate::matching::is_exempt_from_webhooks;
+use crate::watched::Watched;
 use crate::webhook::{Services, Target, WebhookClient};
 
-/// Which of the two phases webhooks stand in.
+/// The phase of admission in which a [`Webhooks`] plugin runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// `MutatingWebhookConfiguration`.
+    /// The webhooks of MutatingWebhookConfigurations are called in order, and may patch the object.
     Mutating,
-    /// `ValidatingWebhookConfiguration`.
+    /// The webhooks of ValidatingWebhookConfigurations are called concurrently, on the final object.
     Validating,
 }
 
@@ -46,8 +47,8 @@ impl Phase {
         GroupResource::new("admissionregistration.k8s.io", resource)
     }
 
-    /// As metrics have it.
-    fn step(self) -> &'static str {
+    /// Returns the value of the metric label `type`.
+    fn label(self) -> &'static str {
         match self {
             Self::Mutating => "admit",
             Self::Validating => "validating",
@@ -55,20 +56,20 @@ impl Phase {
     }
 }
 
-/// The plugin of one phase.
+/// Calls the configured admission webhooks of one phase.
 pub struct Webhooks {
     phase: Phase,
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    /// Whom conditions ask.
+    /// Backs the `authorizer` variable of match conditions.
     authorizer: Arc<dyn Authorizer>,
-    source: Arc<Followed<Hook>>,
+    hooks: Arc<Watched<Hook>>,
     metrics: OnceLock<WebhookMetrics>,
 }
 
 impl Webhooks {
-    /// Over the stored configurations, services and namespaces.
+    /// Creates the plugin, which reads configurations, Services and namespaces from `objects`.
     pub fn new(
         phase: Phase,
         objects: Arc<dyn Objects>,
@@ -79,7 +80,7 @@ impl Webhooks {
         Self::with_users(phase, objects, clock, random, authorizer, None)
     }
 
-    /// Authenticates to webhooks with the users of a kubeconfig.
+    /// Creates a plugin that authenticates to webhooks with the users of a kubeconfig.
     pub(crate) fn with_users(
         phase: Phase,
         objects: Arc<dyn Objects>,
@@ -88,43 +89,48 @@ impl Webhooks {
         authorizer: Arc<dyn Authorizer>,
         users: Option<Arc<Users>>,
     ) -> Self {
-        let source = {
-            let (objects, clock) = (Arc::clone(&objects), Arc::clone(&clock));
-            let client = move |address: &Value| {
-                let services = Arc::new(Services(Arc::clone(&objects)));
-                Target::of(address)
-                    .and_then(|target| WebhookClient::new(target, services, Arc::clone(&clock)))
-                    .map(|client| client.with_users(users.clone()))
-            };
-            // Who is called as before is called over the connections from before.
-            move |configuration: &Value, known: &[Arc<Hook>]| {
-                Hook::all_of(configuration, &mut |address| match known
-                    .iter()
-                    .find(|hook| hook.address == *address)
-                {
-                    Some(hook) => Arc::clone(&hook.client),
-                    None => Arc::new(client(address)),
-                })
-            }
+        let clients = ClientFactory { objects: Arc::clone(&objects), clock: Arc::clone(&clock), users };
+        let parse = move |configuration: &Value, current: &[Arc<Hook>]| {
+            Hook::all_of(configuration, &|client_config| clients.client_for(client_config, current))
         };
-        let source = Followed::new(phase.resource(), Arc::clone(&objects), Arc::clone(&clock), source);
-        let source = Arc::new(source);
-        Self { phase, objects, clock, random, authorizer, source, metrics: OnceLock::new() }
+
+        let hooks = Arc::new(Watched::new(phase.resource(), Arc::clone(&objects), Arc::clone(&clock), parse));
+        Self { phase, objects, clock, random, authorizer, hooks, metrics: OnceLock::new() }
     }
 
-    /// The configured webhooks, where any may be asked about the request.
-    async fn asked(
+    /// Returns all configured webhooks, or none for an exempt request. Fails if the watch is not ready in time.
+    async fn candidates(
         &self,
         request: &Admission<'_>,
         object: Option<&Value>,
     ) -> Result<Arc<[Arc<Hook>]>, Status> {
-        if is_exempt(request) {
+        if is_exempt_from_webhooks(request) {
             return Ok(Arc::default());
         }
-        match self.source.items().await {
-            Some(hooks) => Ok(hooks),
-            None => Err(forbid(request, object, "not yet ready to handle request")),
+        self.hooks.items().await.ok_or_else(|| forbid(request, object, "not yet ready to handle request"))
+    }
+}
+
+/// Provides the clients of webhooks whenever a configuration is parsed.
+struct ClientFactory {
+    objects: Arc<dyn Objects>,
+    clock: Arc<dyn Clock>,
+    users: Option<Arc<Users>>,
+}
+
+impl ClientFactory {
+    /// Reuses the client of a `current` webhook with the same `clientConfig`, which keeps its connections open.
+    /// Otherwise it creates one.
+    fn client_for(&self, client_config: &Value, current: &[Arc<Hook>]) -> SharedClient {
+        if let Some(hook) = current.iter().find(|hook| hook.client_config == *client_config) {
+            return Arc::clone(&hook.client);
         }
+
+        let services = Arc::new(Services(Arc::clone(&self.objects)));
+        let client = Target::of(client_config)
+            .and_then(|target| WebhookClient::new(target, services, Arc::clone(&self.clock)))
+            .map(|client| client.with_users(self.users.clone()));
+        Arc::new(client)
     }
 }
 
@@ -132,12 +138,12 @@ impl Webhooks {
 impl Admit for Webhooks {
     fn start(self: Arc<Self>, startup: &Startup) {
         let _set_once = self.metrics.set(WebhookMetrics::new(&startup.metrics));
-        tokio::spawn(Arc::clone(&self.source).follow(startup.stop.clone()));
+        tokio::spawn(Arc::clone(&self.hooks).run(startup.stop.clone()));
     }
 
     async fn caught_up(&self, resource: &GroupResource) {
         if *resource == self.phase.resource() {
-            self.source.caught_up().await;
+            self.hooks.caught_up().await;
         }
     }
 
@@ -150,7 +156,7 @@ impl Admit for Webhooks {
         if self.phase != Phase::Mutating {
             return Ok(());
         }
-        let hooks = self.asked(request, object.as_deref()).await?;
+        let hooks = self.candidates(request, object.as_deref()).await?;
         if hooks.is_empty() { Ok(()) } else { self.mutate_with(&hooks, request, object, warnings).await }
     }
 
@@ -163,7 +169,7 @@ impl Admit for Webhooks {
         if self.phase != Phase::Validating {
             return Ok(());
         }
-        let hooks = self.asked(request, object).await?;
+        let hooks = self.candidates(request, object).await?;
         if hooks.is_empty() { Ok(()) } else { self.validate_with(&hooks, request, object, warnings).await }
     }
 }

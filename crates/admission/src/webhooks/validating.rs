@@ -1,9 +1,8 @@
-//! Validating webhooks: all at once, and each sees the same.
+//! Calls the validating webhooks concurrently, all on the same final object.
 
 use std::sync::Arc;
 
 use coffer_auth::ports::Admission;
-use coffer_types::meta::GroupVersionKind;
 use coffer_types::{Status, Value};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -11,13 +10,19 @@ use futures::stream::FuturesUnordered;
 use super::Webhooks;
 use super::call::encode;
 use super::hook::Hook;
-use super::matching::Chooser;
-use super::review::Encoded;
+use super::matching::HookMatcher;
+use super::review::{Encoded, EncodedObjects};
 use crate::rule::Invocation;
 
+/// A webhook that matches the request, with the objects in the kind that it receives.
+struct PreparedCall<'h> {
+    hook: &'h Hook,
+    invocation: Invocation,
+    objects: EncodedObjects,
+}
+
 impl Webhooks {
-    /// Asks whoever is to be asked. Of several that stand in the way the first that answered counts, as
-    /// upstream; all are waited for.
+    /// Calls all matching webhooks and waits for every one. As upstream, the first rejection to arrive is returned.
     pub(super) async fn validate_with(
         &self,
         hooks: &[Arc<Hook>],
@@ -25,53 +30,58 @@ impl Webhooks {
         object: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let mut chooser = Chooser::new(self, request);
-        let mut seen: Vec<(GroupVersionKind, [Encoded; 2])> = Vec::new();
-        let mut chosen: Vec<(&Hook, Invocation, [Encoded; 2])> = Vec::new();
-        for hook in hooks {
-            let Some(invocation) = chooser.choose(hook, object).await? else { continue };
-            let known = seen.iter().find(|(kind, _)| *kind == invocation.kind);
-            let encoded = match known {
-                Some((_, encoded)) => encoded.clone(),
-                None => {
-                    let encoded = [
-                        see(request, object, &invocation).await?,
-                        see(request, request.old, &invocation).await?,
-                    ];
-                    seen.push((invocation.kind.clone(), encoded.clone()));
-                    encoded
-                }
-            };
-            chosen.push((hook, invocation, encoded));
-        }
-        let mut asked: FuturesUnordered<_> = chosen
+        let calls = self.prepare_calls(hooks, request, object).await?;
+        let mut warnings_by_call = vec![Vec::new(); calls.len()];
+
+        let mut pending: FuturesUnordered<_> = calls
             .into_iter()
             .enumerate()
-            .map(|(index, (hook, invocation, encoded))| async move {
-                let started = self.clock.monotonic();
+            .map(|(index, PreparedCall { hook, invocation, objects })| async move {
                 let mut warnings = Vec::new();
-                let answer = self.call(hook, &invocation, request, encoded, &mut warnings).await;
+                let started = self.clock.monotonic();
+                let outcome = self.call(hook, &invocation, request, objects, &mut warnings).await;
                 let elapsed = self.clock.monotonic().saturating_sub(started);
-                (index, self.judge((index, hook), request, answer.map(drop), elapsed), warnings)
+                (index, self.apply_failure_policy(hook, index, request, outcome.map(drop), elapsed), warnings)
             })
             .collect();
-        let mut first = Ok(());
-        let mut warned = Vec::new();
-        while let Some((index, judged, warnings)) = asked.next().await {
-            warned.push((index, warnings));
-            if first.is_ok() {
-                first = judged;
-            }
+
+        let mut result = Ok(());
+        while let Some((index, call_result, call_warnings)) = pending.next().await {
+            warnings_by_call[index] = call_warnings;
+            result = result.and(call_result);
         }
-        // In the order of the configurations, whoever was quicker.
-        warned.sort_by_key(|(index, _)| *index);
-        warnings.extend(warned.into_iter().flat_map(|(_, warnings)| warnings));
-        first
+
+        // Warnings keep the order of the configurations, whichever webhook responded first.
+        warnings.extend(warnings_by_call.into_iter().flatten());
+        result
+    }
+
+    /// Selects the matching webhooks, and encodes the objects once for each kind that they receive.
+    async fn prepare_calls<'h>(
+        &self,
+        hooks: &'h [Arc<Hook>],
+        request: &Admission<'_>,
+        object: Option<&Value>,
+    ) -> Result<Vec<PreparedCall<'h>>, Status> {
+        let mut matcher = HookMatcher::new(self, request);
+        let mut calls: Vec<PreparedCall<'h>> = Vec::new();
+        for hook in hooks {
+            let Some(invocation) = matcher.matches(hook, object).await? else { continue };
+
+            let objects = match calls.iter().find(|earlier| earlier.invocation.kind == invocation.kind) {
+                Some(earlier) => earlier.objects.clone(),
+                None => EncodedObjects {
+                    object: convert_and_encode(request, object, &invocation).await?,
+                    old: convert_and_encode(request, request.old, &invocation).await?,
+                },
+            };
+            calls.push(PreparedCall { hook, invocation, objects });
+        }
+        Ok(calls)
     }
 }
 
-/// An object in the version of a webhook, encoded.
-async fn see(
+async fn convert_and_encode(
     request: &Admission<'_>,
     object: Option<&Value>,
     invocation: &Invocation,

@@ -18,7 +18,7 @@ use super::forbid;
 use crate::quota::amounts::{Amounts, add, amounts};
 use crate::quota::usage::Counted;
 
-/// How often a charge is attempted when the update of a quota's status fails, for example on a conflict.
+/// How many times a charge is attempted when the update of a quota's status fails, for example on a conflict.
 const ATTEMPTS: usize = 4;
 /// The number of locks over which namespaces are spread. Namespaces that share a lock wait for each other.
 const LOCKS: usize = 64;

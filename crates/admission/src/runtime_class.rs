@@ -66,7 +66,7 @@ impl Admit for RuntimeClasses {
         let class = self.class(request, pod).await?;
 
         match class.as_ref().and_then(|class| class.present("overhead")) {
-            Some(overhead) if has_overhead(pod, overhead) => Ok(()),
+            Some(overhead) if overhead_matches(pod, overhead) => Ok(()),
             Some(_) => Err(forbid(request, object, OVERHEAD_MISMATCH)),
             None if pod.at(&["spec", "overhead"]).is_none_or(Value::is_null) => Ok(()),
             None => {
@@ -80,7 +80,7 @@ impl Admit for RuntimeClasses {
 
 fn set_overhead(pod: &mut Value, class: &Value) -> Result<(), &'static str> {
     let Some(overhead) = class.present("overhead") else { return Ok(()) };
-    if !amounts(pod, &["spec", "overhead"]).is_empty() && !has_overhead(pod, overhead) {
+    if !amounts(pod, &["spec", "overhead"]).is_empty() && !overhead_matches(pod, overhead) {
         return Err(OVERHEAD_MISMATCH);
     }
 
@@ -91,7 +91,7 @@ fn set_overhead(pod: &mut Value, class: &Value) -> Result<(), &'static str> {
     Ok(())
 }
 
-fn has_overhead(pod: &Value, overhead: &Value) -> bool {
+fn overhead_matches(pod: &Value, overhead: &Value) -> bool {
     amounts(pod, &["spec", "overhead"]) == amounts(overhead, &["podFixed"])
 }
 

@@ -24,7 +24,7 @@ const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME_PREFIX: &str = "kube-api-access-";
 const DEFAULT_MODE: i64 = 0o644;
-/// How often the `default` account is looked up. A controller creates it shortly after its namespace.
+/// How many times the `default` account is looked up. A controller creates it shortly after its namespace.
 const ATTEMPTS_FOR_DEFAULT: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(150);
 /// The characters of generated names. Vowels and easily confused digits are left out.

@@ -11,7 +11,7 @@ use coffer_types::validation::field::{FieldError, Path};
 
 /// The name of the CEL type of the object `variables`.
 pub(crate) const VARIABLES: &str = "kubernetes.variables";
-/// The nesting depth below which a variable's type becomes `dyn`. Each variable could otherwise double a type's size.
+/// Types that are nested deeper than this become `dyn`. Each variable could otherwise double a type's size.
 const MAX_TYPE_DEPTH: u8 = 6;
 /// The start of the error for an expression that passes type checking but cannot be turned into a program.
 const INSTANTIATION_FAILED: &str = "program instantiation failed";

@@ -111,10 +111,10 @@ impl ConditionMetrics {
     pub(crate) fn record(&self, labels: [&str; 4], verdict: &Verdict, elapsed: Duration) {
         match (verdict, labels) {
             (Verdict::Matched, _) => return,
-            (Verdict::Excluded, [name, "webhook", step, operation]) => {
+            (Verdict::Excluded, [name, "webhook", phase, operation]) => {
                 // Upstream labels the validating phase differently in this one metric.
-                let step = if step == "validating" { "validate" } else { step };
-                self.exclusions.increment(&[name, "webhook", step, operation]);
+                let phase = if phase == "validating" { "validate" } else { phase };
+                self.exclusions.increment(&[name, "webhook", phase, operation]);
             }
             (Verdict::Excluded, _) => {}
             (Verdict::Failed { count, .. }, _) => (0..*count).for_each(|_| self.errors.increment(&labels)),

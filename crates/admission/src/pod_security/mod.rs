@@ -65,7 +65,8 @@ impl PodSecurity {
         Self { objects, config, metrics: OnceLock::new() }
     }
 
-    /// Validates the labels of a namespace. If they become stricter, returns warnings about the pods that violate them.
+    /// Validates the labels of a namespace. If `enforce` may have become stricter, it warns about the pods that violate
+    /// it, or that the namespace is exempt.
     async fn check_namespace(&self, old: Option<&Value>, new: &Value) -> Result<Vec<String>, Status> {
         let defaults = self.config.defaults;
         let (policy, errors) = namespace::policy(new, defaults);

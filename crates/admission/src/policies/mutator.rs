@@ -87,7 +87,7 @@ impl Evaluator for Mutator {
     fn compile(spec: &Value) -> Self {
         let scope = Scope::new(spec.present("paramKind").is_some(), spec.items_at(&["variables"]));
         let mutations = spec.items_at(&["mutations"]).iter().map(|mutation| {
-            // A mutation with an unknown `patchType` is read as a JSON patch. Without one, it fails when it runs.
+            // An unknown `patchType` is read as `JSONPatch`. Without `jsonPatch.expression`, it fails when it runs.
             let patch_type = PatchType::of(mutation).unwrap_or(PatchType::JsonPatch);
             let source = mutation.str_at(&[patch_type.field(), "expression"]);
             let expression = scope.compile(Purpose::Mutation, &[patch_type.result()], [Some(source)]);

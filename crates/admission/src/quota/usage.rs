@@ -151,7 +151,7 @@ impl Counted {
         for container in regular_and_init_containers(object) {
             let requests = amounts(container, &["resources", "requests"]);
             let limits = amounts(container, &["resources", "limits"]);
-            let specified = compute_usage(&requests, &limits);
+            let specified = usage_by_quota_name(&requests, &limits);
             for name in restricted {
                 if MANDATORY_RESOURCES.contains(&name.as_str()) && !specified.contains_key(name) {
                     missing.entry(name).or_default().insert(container.str_at(&["name"]));
@@ -272,7 +272,7 @@ fn volume_attributes_classes(claim: &Value) -> BTreeSet<&str> {
 }
 
 /// Translates requests and limits into the names that quotas use, such as `requests.cpu` and `limits.memory`.
-fn compute_usage(requests: &Amounts, limits: &Amounts) -> Amounts {
+fn usage_by_quota_name(requests: &Amounts, limits: &Amounts) -> Amounts {
     let mut usage = Amounts::from([("pods".to_owned(), Quantity::of(1))]);
     for name in ["cpu", "memory", "ephemeral-storage"] {
         if let Some(request) = requests.get(name) {
@@ -313,7 +313,7 @@ fn pod_usage(pod: &Value, now: Timestamp) -> Amounts {
         limits.entry(name.clone()).and_modify(|limit| *limit = limit.plus(*quantity));
     }
 
-    add(&mut usage, &compute_usage(&requests, &limits));
+    add(&mut usage, &usage_by_quota_name(&requests, &limits));
     usage
 }
 
@@ -341,6 +341,7 @@ fn service_usage(service: &Value) -> Amounts {
     let load_balancers = usize::from(service_type == "LoadBalancer");
 
     let quantity = |count: usize| Quantity::of(i64::try_from(count).unwrap_or(i64::MAX));
+    // These are in the order of `SERVICE_RESOURCES`.
     let counts = [1, 1, load_balancers, node_ports].map(quantity);
     SERVICE_RESOURCES.into_iter().map(str::to_owned).zip(counts).collect()
 }

@@ -14,7 +14,7 @@ use crate::rule::{Invocation, operation_name};
 
 /// The code under which metrics count a call that allowed the request.
 const ALLOWED: u32 = 200;
-/// The code under which metrics count a call that returned no usable response.
+/// The code under which metrics count a call that got no response, or a 2xx response that is unusable.
 pub(super) const UNAVAILABLE: u32 = 503;
 
 /// The reason why a call did not allow the request.

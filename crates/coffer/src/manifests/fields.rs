@@ -32,7 +32,7 @@ pub(crate) enum Cause {
 /// The names or values that are valid in a place.
 pub(crate) struct Choices {
     all: Vec<String>,
-    /// The one that was probably meant.
+    /// The name that was probably meant.
     pub(crate) suggestion: Option<String>,
 }
 

@@ -19,7 +19,7 @@ pub(super) struct StoreRow {
     name: String,
     provider: String,
     severity: Severity,
-    /// That of its Ready condition, or "".
+    /// The message of its Ready condition, or "".
     message: String,
     /// How many of the checked ExternalSecrets name it.
     external_secrets: usize,

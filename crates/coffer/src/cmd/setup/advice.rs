@@ -77,7 +77,8 @@ impl Advice<'_> {
 
     fn summary(&self) -> Vec<String> {
         let Proposal { login, templates, .. } = self.proposal;
-        let (user, secret) = (&login.user, self.application.name());
+        let user = &login.user;
+        let secret = self.application.name();
         let mut lines = vec![format!(
             "Secret {secret} has the login of {user} for the database {} on {}:{}.",
             login.database, login.host, login.port

@@ -18,7 +18,7 @@ pub(super) struct ConnectionString<'a> {
 }
 
 pub(super) struct Field<'a> {
-    /// That of a parameter, or "" for a field that its position identifies.
+    /// The name of a parameter, or "" for a field that its position identifies.
     pub(super) name: &'a str,
     pub(super) part: Option<Part>,
     /// The value as it is written, without quotes.

@@ -18,7 +18,7 @@ pub(super) struct Findings {
     pub(super) servers: Vec<String>,
     /// The other consumers that get the new login.
     pub(super) following: Vec<String>,
-    /// Those of them whose restart takes their only pod down.
+    /// The following workloads whose restart takes their only pod down.
     pub(super) interrupted: Vec<String>,
 }
 

@@ -135,7 +135,7 @@ fn tls_mode(text: &str) -> Option<TlsMode> {
 #[derive(Default)]
 struct Clues {
     all: Vec<Clue>,
-    /// Those that connection strings and the names of variables mention.
+    /// The engines that connection strings and the names of variables mention.
     engines: BTreeSet<Engine>,
 }
 

@@ -115,7 +115,7 @@ impl Proposal {
         Ok(Self { login, changes_name, admin_secret, destination, templates, generator, external_secret })
     }
 
-    /// That of the ExternalSecret and the DatabaseLogin.
+    /// The name of the ExternalSecret and the DatabaseLogin.
     pub(super) fn name(&self) -> &str {
         self.external_secret["metadata"]["name"].as_str().unwrap_or_default()
     }

@@ -26,14 +26,14 @@ pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
         Refusal::WrittenByAnother { .. } => {
             failure.next("if Coffer's operator runs now, try again after its next refresh")
         }
-        Refusal::NotRevocable(_) => {
+        Refusal::Emergency(_) => {
             failure.next("rotate without --emergency, and revoke the old value at its source")
         }
         Refusal::NotAnnotated => failure.next(format!("annotate it with {RETIRE}={WHEN_UNUSED} first")),
         Refusal::RecordIsBehind => failure.next("repeat the command"),
-        Refusal::NotRestorable(NotRestorable::Ambiguous { .. }) => failure
+        Refusal::Undo(NotRestorable::Ambiguous { .. }) => failure
             .next(format!("choose one with: {}", subject.rotate("--undo --wait --to-generation NUMBER"))),
-        Refusal::NotRestorable(_) => failure.next(format!("see: {}", subject.rotate("--status"))),
+        Refusal::Undo(_) => failure.next(format!("see: {}", subject.rotate("--status"))),
     }
 }
 

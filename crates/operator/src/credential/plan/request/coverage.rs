@@ -69,13 +69,13 @@ pub enum Refusal {
     )]
     WrittenByAnother { target: ObjectKey, sync_failure: Option<String> },
     #[error(transparent)]
-    NotRevocable(NotRevocable),
+    Emergency(NotRevocable),
     #[error("without its annotation, the operator restarts nothing for this ExternalSecret")]
     NotAnnotated,
     #[error("the operator has not recorded the last refresh yet")]
     RecordIsBehind,
     #[error(transparent)]
-    NotRestorable(NotRestorable),
+    Undo(NotRestorable),
 }
 
 fn cause(sync_failure: &Option<String>) -> String {
@@ -99,7 +99,7 @@ impl Coverage {
         let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
         let Scope { revokes, unrevocable } = match emergency {
             Some(states) => {
-                Scope::of_emergency(object, &credentials, record, states).map_err(Refusal::NotRevocable)?
+                Scope::of_emergency(object, &credentials, record, states).map_err(Refusal::Emergency)?
             }
             None => Scope::of_rotation(&credentials, record),
         };
@@ -135,7 +135,7 @@ impl Coverage {
         }
         let (restored, scope) = Scope::of_undo(record, wanted, now).map_err(|why| match why {
             NotRestorable::NoneLeft if record.synced != object.status.synced => Refusal::RecordIsBehind,
-            why => Refusal::NotRestorable(why),
+            why => Refusal::Undo(why),
         })?;
 
         Ok(Self {

@@ -128,7 +128,7 @@ fn key_ids(kms: &Kms, role: Option<Role>) -> String {
         text += "\nThe Active's status says which key IDs neither site needs.\n";
     }
     if kms.keys.iter().any(|key| key.usage == KeyUse::Needed && key.objects == Some(0)) {
-        text += "\nThe Standby rewrites its own values if it also follows the KMS: coffer keys init --follow-kms\n";
+        text += "\nThe Standby still has values under an earlier key ID. If that lasts, run there: coffer keys status\n";
     }
     text
 }

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::Error;
+use super::layout::distinct;
 use super::machine::Request;
 use super::spec::Spec;
 use super::status::{NodeStatus, Status};
@@ -69,6 +70,13 @@ impl Config {
             report
         };
         reports.map(|(name, report)| (name.clone(), parse(report))).collect()
+    }
+
+    /// The encrypted resources. One that was removed from the spec stays encrypted.
+    pub(super) fn resources(&self) -> Vec<String> {
+        // The servers' files alone say what a KMS encrypts.
+        let selected = if self.spec.follows_kms() { &[][..] } else { &self.spec.resources };
+        distinct(selected.iter().chain(&self.status.rotation.loaded_resources))
     }
 
     pub(super) fn uid(&self) -> &str {

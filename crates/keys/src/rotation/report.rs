@@ -8,6 +8,7 @@ use super::Error;
 use super::confirm::doubt;
 pub use super::confirm::orphaned_file;
 use super::kinds::{Config, annotation};
+pub(crate) use super::kms::Writers;
 pub use super::kms::{KeyUse, Kms, KmsKey};
 use super::layout::{KeyId, distinct, names};
 use super::machine::{Approval, Request, Strategy};
@@ -230,6 +231,11 @@ pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
     Ok(Some(report))
 }
 
+/// The KMS key IDs with which the site's servers write. Returns `None` without current evidence.
+pub(crate) async fn kms_writers(api: &Api, now: Timestamp) -> Option<Writers> {
+    Writers::of(&Config::get(api).await.ok()?, now)
+}
+
 impl Report {
     fn of(config: &Config) -> Self {
         let (spec, status, state) = (&config.spec, &config.status, &config.status.rotation);
@@ -242,8 +248,6 @@ impl Report {
             let creates_keys = policy.strategy != Strategy::Plaintext && !spec.follows_kms();
             state.role == Some(Role::Active) && creates_keys && !policy.paused
         });
-        // The servers' files alone say what a KMS encrypts.
-        let selected = if spec.follows_kms() { &[][..] } else { &spec.resources };
         let migration = status.migration.clone().unwrap_or_default();
         Self {
             role: state.role,
@@ -255,7 +259,7 @@ impl Report {
             target_revision: state.target.as_ref().map(|target| target.revision),
             next_revision: status.next_revision.max(1),
             keep_revisions: spec.keep_revisions,
-            resources: distinct(selected.iter().chain(&state.loaded_resources)),
+            resources: config.resources(),
             last_rotation: state.rotated_at,
             next_rotation: scheduled.and_then(|policy| state.rotated_at?.checked_add(policy.interval).ok()),
             deterministic: pairing(config, policy.map(|policy| policy.strategy)),

@@ -202,7 +202,9 @@ impl Differences {
     }
 
     pub(super) fn conclude(&mut self) {
-        self.consistent = self.problem.is_none() && self.all_findings().all(|(_, keys)| keys.count == 0);
+        self.consistent = self.problem.is_none()
+            && self.readability.failure().is_none()
+            && self.all_findings().all(|(_, keys)| keys.count == 0);
     }
 
     /// Why the sites are not consistent, in a few lines that stay the same while the cause does.
@@ -228,7 +230,7 @@ impl Differences {
                 "Recreate one Service of each conflict with another address or node port.",
             ),
             (
-                self.readability.failure().is_some(),
+                matches!(self.readability, Readability::Failed { .. }),
                 "Both sites need the same provider name, and every version of its key.",
             ),
             (

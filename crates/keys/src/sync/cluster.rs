@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint::{cluster_id, is_target_full};
 use super::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
 use super::promotion::Promotion;
-use super::{Error, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
+use super::{Error, KeyProof, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
 use crate::rotation::report::{self as rotation, Report};
 
 const MANAGER: &str = "coffer-sync";
@@ -80,6 +80,10 @@ impl Standby<'_> {
         self.require_unpromoted().await?;
         let start = self.replicator.prepare().await?;
         self.mark().await?;
+        if matches!(self.replicator.link.proof, KeyProof::Assumed) {
+            // This is the `NO_REPORT` that outlasts even a promotion by hand.
+            publish(&self.api, pair::REPORT, Some(json!({}))).await?;
+        }
         tokio::select! {
             error = self.replicator.run_from(start) => Err(error),
             error = self.keep_marker() => Err(error),

@@ -16,6 +16,7 @@ use super::diff::Cursor;
 use super::pair::{KMS_PROBE, KmsReport};
 use super::readability::kms_key_id;
 use super::{Error, Link, Replicator, Side};
+use crate::rotation::report::{Writers, kms_writers};
 
 /// The pause between reads of the probe, in poll intervals.
 const READ_INTERVAL: u32 = 5;
@@ -23,9 +24,13 @@ const READ_INTERVAL: u32 = 5;
 const FIRST_SCAN_PAUSE: u32 = 10;
 const LONGEST_SCAN_PAUSE: u32 = 600;
 
-/// The scans since one revision of the probe arrived.
+/// The scans since the probe or the Standby's own key IDs last changed.
+#[derive(Default)]
 struct Scans {
     probe_revision: Revision,
+    writers: Option<Writers>,
+    /// The monotonic time by which every write from before `writers` has arrived.
+    settled_at: Duration,
     key_ids: Option<BTreeSet<String>>,
     /// In monotonic time.
     next_at: Duration,
@@ -34,8 +39,19 @@ struct Scans {
 }
 
 impl Scans {
-    fn after(probe_revision: Revision) -> Self {
-        Self { probe_revision, key_ids: None, next_at: Duration::ZERO, pause: FIRST_SCAN_PAUSE }
+    /// Discards the last scan after a change, because a value may have been written since under another key ID.
+    fn observe(&mut self, probe_revision: Revision, writers: Option<Writers>, now: Duration) {
+        if self.writers != writers {
+            self.settled_at = now + writers.as_ref().map_or(Duration::ZERO, |writers| writers.prune_delay);
+        } else if self.probe_revision == probe_revision {
+            return;
+        }
+
+        self.probe_revision = probe_revision;
+        self.writers = writers;
+        self.key_ids = None;
+        self.next_at = self.settled_at;
+        self.pause = FIRST_SCAN_PAUSE;
     }
 }
 
@@ -45,7 +61,7 @@ pub(super) async fn run(
     standby: &Api,
     report: &Mutex<Option<KmsReport>>,
 ) -> Infallible {
-    let mut scans = Scans::after(0);
+    let mut scans = Scans::default();
     loop {
         if let Err(error) = observe(replicator, standby, &mut scans, report).await {
             // The replicator reports the outage of the store. An earlier result must not outlast it.
@@ -69,16 +85,16 @@ async fn observe(
         *report.lock() = None;
         return Ok(());
     };
-    if scans.probe_revision != revision {
-        *scans = Scans::after(revision);
-    }
+    let writers = kms_writers(standby, link.clock.now()).await;
+    let write_hashes = writers.as_ref().map(|writers| writers.key_id_hashes.clone());
+    scans.observe(revision, writers, link.clock.monotonic());
 
     let failure = read_failure(standby).await;
     // If the probe has changed meanwhile, the API server may have read it under another key.
     if stored_probe(link).await?.is_none_or(|probe| probe.mod_revision != revision) {
         return Ok(());
     }
-    let current = KmsReport { key_id, failure, key_ids_in_use: scans.key_ids.clone() };
+    let current = KmsReport { key_id, failure, key_ids_in_use: scans.key_ids.clone(), write_hashes };
     *report.lock() = Some(current.clone());
 
     if scans.next_at <= link.clock.monotonic() {
@@ -117,4 +133,28 @@ async fn key_ids_in_use(replicator: &Replicator) -> Result<BTreeSet<String>, Err
         key_ids.extend(kms_key_id(&item.value));
     }
     Ok(key_ids)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_counts_only_if_it_begins_after_the_last_write_under_an_earlier_key_id() {
+        let seconds = Duration::from_secs;
+        let writers =
+            |hash: &str| Some(Writers { key_id_hashes: [hash.to_owned()].into(), prune_delay: seconds(60) });
+        let mut scans = Scans::default();
+        scans.observe(1, writers("one"), seconds(0));
+        scans.key_ids = Some(BTreeSet::new());
+
+        scans.observe(1, writers("one"), seconds(100));
+        assert!(scans.key_ids.is_some());
+
+        scans.observe(1, writers("two"), seconds(200));
+        assert_eq!((&scans.key_ids, scans.next_at), (&None, seconds(260)));
+
+        scans.observe(2, writers("two"), seconds(210));
+        assert_eq!(scans.next_at, seconds(260));
+    }
 }

@@ -13,6 +13,9 @@ pub const NAMESPACE: &str = "kube-public";
 pub const MARKER: &str = "etcd-sync";
 /// The ConfigMap on the Active that contains the [`StandbyReport`].
 pub const REPORT: &str = "etcd-encryption-standby-status";
+/// The content of [`REPORT`] on a site that shares its keys with another, from which it has no report. Without it, a
+/// promoted site would take itself for the only one, and call a KMS key unneeded that the former Active still needs.
+pub(crate) const NO_REPORT: &str = "{}";
 /// The data key of both ConfigMaps.
 pub const DATA_KEY: &str = "status.json";
 /// The Lease of the replicator, in `kube-system`.
@@ -176,6 +179,9 @@ pub struct KmsReport {
     pub failure: Option<String>,
     /// The key IDs of all live values of the Standby, from a scan that began after this probe had arrived.
     pub key_ids_in_use: Option<BTreeSet<String>>,
+    /// The hashes of the key IDs with which the Standby's servers write, if its agents prove them. The scan began
+    /// after the last write under any other key ID.
+    pub write_hashes: Option<BTreeSet<String>>,
 }
 
 impl KmsReport {

@@ -2,6 +2,9 @@
 //!
 //! Equal bytes in both stores prove nothing about keys that Coffer cannot compare, such as those in a KMS. So the
 //! newest value under each key is read as a client would read it. `pair`, `check` and `failover` all use [`prove`].
+//!
+//! A server caches the data keys of a KMS, and so still reads while its plugin is down, but only until it restarts.
+//! The proof therefore includes the server's own check of its plugins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,17 +15,26 @@ use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, Resource, SECRE
 use coffer_runtime::pages::Pages;
 use coffer_store::kv::{KeyValue, Revision};
 use coffer_types::time::Clock;
+use http::StatusCode;
+use kube::client::Body;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use super::diff::Cursor;
 use super::pair::key_label;
 use super::{Error, Link, Rules, Side, printable};
+use crate::objects::get_request;
 
 /// How often the store is sampled if a sample changes before the API server has read it.
 const ATTEMPTS: usize = 3;
 /// How long a promotion without the Active waits for the list of Secrets.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for the check of the plugins, which takes their whole timeout if one is down.
+const KMS_TIMEOUT: Duration = Duration::from_secs(15);
+
+const KMS_CHECK: &str = "/readyz/kms-providers";
+const KMS_FAILURE: &str = "The Standby's KMS does not work, so its API server can read Secrets only until it \
+    restarts. For the cause, run there: kubectl get --raw /readyz/kms-providers";
 
 /// Whether the Standby's API server decrypts what the Standby stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -33,10 +45,12 @@ pub(super) enum Readability {
     NotTested,
     /// It has returned a value under each key.
     Proven,
-    /// The caller's role may not read the values.
+    /// The caller's role may not read the values, or the health of their KMS is unknown.
     NotChecked { cause: String },
     /// It has failed to return these.
     Failed { values: Vec<Unreadable> },
+    /// It has values under a KMS, and its check of the plugins fails.
+    KmsUnavailable,
 }
 
 /// The newest value under a key that the Standby lacks.
@@ -48,15 +62,26 @@ pub(super) struct Unreadable {
     message: String,
 }
 
-/// What to do about [`Readability::Failed`].
-pub(super) const ADVICE: &str =
-    "give the Standby the Active's provider name and every version of its key, and repeat the command";
-
 impl Readability {
     /// Why the Standby must not be promoted.
     pub(super) fn failure(&self) -> Option<String> {
-        let Self::Failed { values } = self else { return None };
-        Some(Vec::from_iter(values.iter().map(|value| value.message.as_str())).join("\n"))
+        match self {
+            Self::Failed { values } => {
+                Some(Vec::from_iter(values.iter().map(|value| value.message.as_str())).join("\n"))
+            }
+            Self::KmsUnavailable => Some(KMS_FAILURE.to_owned()),
+            Self::NotTested | Self::Proven | Self::NotChecked { .. } => None,
+        }
+    }
+
+    /// What to do about a failure that stops a planned failover.
+    pub(super) fn advice(&self) -> &'static str {
+        if *self == Self::KmsUnavailable {
+            "start the Standby's plugin or unseal the KMS, and repeat the command; if the failover cannot wait for \
+             that, shut the Active down and add --active-lost"
+        } else {
+            "give the Standby the Active's provider name and every version of its key, and repeat the command"
+        }
     }
 
     /// What the user must know if the proof was not possible.
@@ -74,16 +99,37 @@ struct Sample {
     key: Vec<u8>,
     revision: Revision,
     encryption_key: String,
+    is_under_kms: bool,
 }
 
 /// Reads the newest Secret and the newest encrypted ConfigMap under each key through `standby`.
 pub(super) async fn prove(link: &Link, rules: &Rules, standby: &Api) -> Result<Readability, Error> {
     for _ in 0..ATTEMPTS {
-        if let Some(readability) = read_samples(link, standby, samples(link, rules).await?).await? {
-            return Ok(readability);
+        let samples = samples(link, rules).await?;
+        let needs_kms = samples.iter().any(|sample| sample.is_under_kms);
+        let Some(reads) = read_samples(link, standby, samples).await? else { continue };
+        if !needs_kms || reads.failure().is_some() {
+            return Ok(reads);
         }
+
+        let kms = check_kms(standby).await?;
+        return Ok(if reads == Readability::Proven || kms.failure().is_some() { kms } else { reads });
     }
     Err(ApiError::unreachable("the Standby's newest Secrets were deleted before they could be read").into())
+}
+
+/// Asks the server whether its KMS plugins work.
+async fn check_kms(standby: &Api) -> Result<Readability, ApiError> {
+    // The body is no Status object, so only the HTTP status counts.
+    let response = standby.client().send(get_request(KMS_CHECK)?.map(Body::from)).await?;
+    let status = response.status();
+    let cause = format!("its {KMS_CHECK} responds with {status}");
+    match status {
+        StatusCode::OK => Ok(Readability::Proven),
+        StatusCode::INTERNAL_SERVER_ERROR => Ok(Readability::KmsUnavailable),
+        StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => Ok(Readability::NotChecked { cause }),
+        _ => Err(ApiError::unreachable(format!("cannot check the Standby's KMS: {cause}"))),
+    }
 }
 
 /// Returns `None` if a sample is gone, so that its key needs another.
@@ -94,7 +140,7 @@ async fn read_samples(
 ) -> Result<Option<Readability>, Error> {
     let mut readability = if samples.is_empty() { Readability::NotTested } else { Readability::Proven };
     let mut values = Vec::new();
-    for Sample { resource, name, key, revision, encryption_key } in samples {
+    for Sample { resource, name, key, revision, encryption_key, .. } in samples {
         let (namespace, object) = name.split_once('/').unwrap_or_default();
         let cause = match standby.get::<IgnoredAny>(resource, &ObjectKey::new(namespace, object)).await {
             Ok(Some(_)) => continue,
@@ -135,7 +181,9 @@ async fn samples(link: &Link, rules: &Rules) -> Result<Vec<Sample>, Error> {
             let group = (path, rules.copies(&key), encryption_key.clone());
             if newest.get(&group).is_none_or(|sample| sample.revision < revision) {
                 let name = printable(&key[link.root.len() + path.len()..]);
-                newest.insert(group, Sample { resource, name, key: key.to_vec(), revision, encryption_key });
+                let is_under_kms = value.starts_with(b"k8s:enc:kms:");
+                let key = key.to_vec();
+                newest.insert(group, Sample { resource, name, key, revision, encryption_key, is_under_kms });
             }
         }
     }
@@ -165,4 +213,12 @@ pub(super) async fn list_warning(standby: &Api, clock: &dyn Clock) -> Option<Str
         () = clock.sleep(LIST_TIMEOUT) => format!("the list took more than {} s", LIST_TIMEOUT.as_secs()),
     };
     Some(format!("The Standby does not list its Secrets, so it may lack one of their keys: {cause}"))
+}
+
+/// A warning if the Standby says that its KMS does not work. Nothing here may stop a promotion without the Active.
+pub(super) async fn kms_warning(standby: &Api, clock: &dyn Clock) -> Option<String> {
+    tokio::select! {
+        result = check_kms(standby) => result.ok()?.failure(),
+        () = clock.sleep(KMS_TIMEOUT) => Some(format!("The Standby's {KMS_CHECK} does not respond, so its KMS may be down.")),
+    }
 }

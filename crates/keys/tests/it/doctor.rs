@@ -459,13 +459,16 @@ async fn a_site_that_follows_a_kms_needs_no_file_of_its_own_and_a_pair_no_root()
     let changes = [
         (CONFIG, "spec/type", json!("kms")),
         (CONFIG, "spec/keyStrategy", json!("random")),
+        (CONFIG, "status/rotation/loadedResources", json!(["secrets"])),
         (ROOT, "", Json::Null),
         ("/version", "gitVersion", json!("v1.34.1+k3s1")),
     ];
     let active = site(&changed(active(), &changes)).await;
     let standby = site(&changed(standby(), &changes)).await;
 
-    assert_eq!(concerns(&evaluate_pair(&active, &standby)), "");
+    let diagnosis = evaluate_pair(&active, &standby);
+    assert_eq!(concerns(&diagnosis), "");
+    assert!(diagnosis.checks.iter().any(|check| check.message == "both sites encrypt secrets"));
 }
 
 #[tokio::test]

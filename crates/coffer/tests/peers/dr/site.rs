@@ -110,8 +110,9 @@ impl Site {
         let roles = Roles::with_audit_rules(AUDIT_RULES);
         // `sync check` tries to read Secrets, and passes without that proof under the replicator's role.
         roles.expect_denied(|denial| {
-            let is_sample =
-                ["/secrets/", "/configmaps/"].iter().any(|resource| denial.path.contains(resource));
+            let is_sample = ["/secrets/", "/configmaps/", "/readyz/kms-providers"]
+                .iter()
+                .any(|resource| denial.path.contains(resource));
             let is_own =
                 ["coffer-kms-probe", "/configmaps/etcd-"].iter().any(|name| denial.path.contains(name));
             denial.user.ends_with(":coffer-sync") && denial.verb == "get" && is_sample && !is_own

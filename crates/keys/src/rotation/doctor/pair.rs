@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::rotation::{config, follows_kms};
 use super::site::FENCE;
 use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
-use crate::rotation::kinds::{Config, text};
+use crate::rotation::kinds::text;
 use crate::rotation::role::Role;
 use crate::rotation::status::{STALE_AFTER, is_recent};
 use crate::sync::pair::{DATA_KEY, MarkerStatus, StandbyReport};
@@ -105,18 +105,21 @@ fn group(active: &Site, standby: &Site) -> Finding {
 }
 
 fn resources(active: &Site, standby: &Site) -> Finding {
-    // A resource that was removed from the spec stays encrypted.
-    let managed = |config: &Config| -> BTreeSet<String> {
-        config.spec.resources.iter().chain(&config.status.rotation.loaded_resources).cloned().collect()
-    };
-    let (one, other) = (managed(config(active)?), managed(config(standby)?));
+    let one = BTreeSet::from_iter(config(active)?.resources());
+    let other = BTreeSet::from_iter(config(standby)?.resources());
+    if one.is_empty() || other.is_empty() {
+        let fix = "on each site, see: coffer keys status";
+        return Err(unknown("a site has not reported what its servers encrypt", fix));
+    }
+
     let join = |names: Vec<&String>| names.into_iter().cloned().collect::<Vec<_>>().join(",");
     if one == other {
         return Ok(format!("both sites encrypt {}", join(one.iter().collect())));
     }
     let message = format!("only one site encrypts {}", join(one.symmetric_difference(&other).collect()));
-    let fix =
-        format!("on both sites, list {} in: coffer keys init --resources", join(one.union(&other).collect()));
+    let place =
+        if follows_kms(active) { " the servers' encryption files" } else { ": coffer keys init --resources" };
+    let fix = format!("on both sites, list {} in{place}", join(one.union(&other).collect()));
     // A Standby that encrypts more can still read everything until the roles change.
     Err(if one.is_subset(&other) { warning(message, fix) } else { failed(message, fix) })
 }

@@ -18,7 +18,7 @@ use coffer_types::time::Timestamp;
 
 use super::confirmation::{Confirmation, Unconfirmed};
 use super::servers::{Disagreement, Target, agree};
-use super::{Census, Standby};
+use super::{Census, IF_GONE, Standby};
 use crate::rotation::machine::{LONGEST_RETRY, Members, Problem};
 use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
@@ -207,7 +207,7 @@ impl Follower {
 
     fn is_probe_due(&self, facts: &Facts<'_>, target: &Target) -> bool {
         let has_arrived = facts.standby.probe_under(target).is_some();
-        *facts.standby != Standby::Absent
+        facts.standby.has_reported()
             && self.probed_at.is_none_or(|at| !has_arrived && self.is_due_again(facts, at))
     }
 
@@ -271,13 +271,15 @@ impl Follower {
     }
 
     fn wait_for_standby(&self, facts: &Facts<'_>, target: &Target) -> Option<Action> {
-        if *facts.standby == Standby::Absent {
+        if !facts.standby.has_reported() {
             return None;
         }
 
         let Some(probe) = facts.standby.probe_under(target) else {
-            let message = "the Standby has not read a value under the current key ID yet; if that lasts, check \
-                           that coffer sync run is up to date, and runs with --source-kubeconfig";
+            let message = format!(
+                "the Standby has not read a value under the current key ID yet; if that lasts, check that \
+                 coffer sync run is up to date, and runs with --source-kubeconfig; {IF_GONE}"
+            );
             return Some(self.wait_for(Phase::Preparing, Problem::new("StandbyNotReady", message), facts));
         };
         let failure = probe.failure.as_ref()?;

@@ -4,8 +4,9 @@
 //! rotation is to notice the new key ID, to migrate and to audit. Three invariants hold:
 //!
 //! 1. A migration writes only while every agent has just confirmed that its server has the same key ID.
-//! 2. On a pair, the Active migrates only after the Standby has read a value under that key ID.
-//! 3. A key ID is called unneeded only if no server writes with it, and no site stores a live value under it.
+//! 2. Once a Standby has reported, the Active migrates only after it has read a value under that key ID.
+//! 3. A key ID is called unneeded only if no server of either site writes with it, and neither site stores a live
+//!    value under it.
 
 mod confirmation;
 mod follower;
@@ -22,9 +23,14 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use follower::{Action, Facts, Follower};
 pub(super) use servers::Target;
+pub(crate) use servers::Writers;
 pub use usage::{KeyUse, Kms, KmsKey};
 
 use super::machine::Counts;
+
+/// The one way to tell an Active that it has no other site.
+pub(super) const IF_GONE: &str =
+    "if the other site is gone for good, delete the ConfigMap kube-public/etcd-encryption-standby-status";
 
 /// The key with which an API server writes through one plugin. Servers publish only the hash of its ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,9 +59,11 @@ pub(super) struct Census {
 /// What an Active knows about its Standby.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Standby {
-    /// No replicator has ever reported to this site, or this site is itself the Standby.
+    /// This site has no other, or is itself the Standby.
     #[default]
     Absent,
+    /// The other site has not reported since a failover or a pairing. It may still need any key ID.
+    Unreported,
     /// The replicator's report is old.
     Silent,
     /// The replicator reports, but no probe has arrived.
@@ -73,9 +81,16 @@ pub(super) struct Probe {
     pub(super) failure: Option<String>,
     /// The key IDs of the Standby's live values, once the replicator has counted them.
     pub(super) key_ids_in_use: Option<BTreeSet<String>>,
+    /// The hashes of the key IDs with which the Standby's servers write, if its agents prove them.
+    pub(super) write_hashes: Option<BTreeSet<String>>,
 }
 
 impl Standby {
+    /// Whether a replicator has reported, so that a probe can be expected to arrive.
+    fn has_reported(&self) -> bool {
+        !matches!(self, Self::Absent | Self::Unreported)
+    }
+
     /// The Standby's account of a probe under the key ID with which the Active writes now.
     pub(super) fn probe_under(&self, target: &Target) -> Option<&Probe> {
         match self {

@@ -1,13 +1,15 @@
 //! Finds the key ID with which the API servers write, from the reports of their agents.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coffer_crypto::Provider;
 use coffer_types::time::Timestamp;
 
+use crate::rotation::kinds::Config;
 use crate::rotation::layout::{KeyId, Rule, distinct, keys_for};
 use crate::rotation::machine::{Concern, Members, Problem};
-use crate::rotation::status::NodeStatus;
+use crate::rotation::status::{NodeStatus, STALE_AFTER, is_recent};
 
 /// The plugin and the key with which every server writes Secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,4 +99,30 @@ fn reported_hash<'a>(report: &'a NodeStatus, plugin: &KeyId) -> Option<&'a str> 
 pub(super) fn write_hashes(members: &Members) -> BTreeSet<&str> {
     let of_report = |report| NodeStatus::writers(report).filter_map(move |key| reported_hash(report, key));
     members.reports.iter().flat_map(|(_, report)| of_report(report)).collect()
+}
+
+/// The key IDs with which a site writes, as its replicator passes them on to the Active.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Writers {
+    pub(crate) key_id_hashes: BTreeSet<String>,
+    /// The longest time that a write under an earlier key ID can be in flight.
+    pub(crate) prune_delay: Duration,
+}
+
+impl Writers {
+    /// Returns `None` unless every server of the site has an agent with a current report of its key ID.
+    pub(in crate::rotation) fn of(config: &Config, now: Timestamp) -> Option<Self> {
+        // Only the manager knows of servers that have no agent.
+        let members = Members::new(config.nodes(), config.status.missing_nodes.clone(), &[]);
+        let is_proven = is_recent(config.status.observed_at, now, STALE_AFTER)
+            && members.concern(now).is_none()
+            && members.reports.iter().all(|(node, report)| target_of(node, report).is_ok());
+        if !is_proven {
+            return None;
+        }
+
+        let key_id_hashes = write_hashes(&members).into_iter().map(str::to_owned).collect();
+        let prune_delay = config.spec.policy(config.paused()).ok()?.prune_delay;
+        Some(Self { key_id_hashes, prune_delay })
+    }
 }

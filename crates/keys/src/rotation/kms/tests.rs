@@ -183,6 +183,17 @@ fn probed(key_id: &str, failure: Option<&str>, in_use: &[&str]) -> Standby {
         key_id: key_id.to_owned(),
         failure: failure.map(String::from),
         key_ids_in_use: Some(in_use.iter().map(ToString::to_string).collect()),
+        write_hashes: Some([key_id_hash(key_id)].into()),
+    })
+}
+
+/// A Standby that has read the probe under `v2`, has no other value, and writes with `key_id`.
+fn writing_with(key_id: Option<&str>) -> Standby {
+    Standby::Probed(Probe {
+        key_id: "v2".to_owned(),
+        failure: None,
+        key_ids_in_use: Some(["v2".to_owned()].into()),
+        write_hashes: key_id.map(|key_id| [key_id_hash(key_id)].into()),
     })
 }
 
@@ -277,6 +288,8 @@ fn a_key_id_is_unneeded_only_if_both_sites_are_known_to_have_no_value_under_it()
         (Role::Active, probed("v2", None, &["v2"]), 0, KeyUse::Unneeded),
         (Role::Active, probed("v2", None, &["v1", "v2"]), 0, KeyUse::Needed),
         (Role::Active, probed("v1", None, &[]), 0, KeyUse::Unknown),
+        (Role::Active, writing_with(Some("v1")), 0, KeyUse::Write),
+        (Role::Active, writing_with(None), 0, KeyUse::Unknown),
         (Role::Active, uncounted, 0, KeyUse::Unknown),
         (Role::Active, Standby::Silent, 0, KeyUse::Unknown),
         (Role::Active, Standby::Absent, 1, KeyUse::Unknown),
@@ -292,6 +305,20 @@ fn a_key_id_is_unneeded_only_if_both_sites_are_known_to_have_no_value_under_it()
         site.run(30);
         assert_eq!(site.usage("v1"), Some(usage), "{role:?} {:?}", site.standby);
     }
+}
+
+#[test]
+fn a_promoted_site_migrates_but_calls_no_key_id_unneeded_until_the_other_is_declared_gone() {
+    let mut site = Site::new(true);
+    site.standby = Standby::Unreported;
+    site.rotate("v2");
+    assert_eq!(site.run(600), "Idle");
+    assert_eq!(site.store, ["v2"; 3]);
+    assert_eq!(site.usage("v1"), Some(KeyUse::Unknown));
+
+    site.standby = Standby::Absent;
+    site.run(30);
+    assert_eq!(site.usage("v1"), Some(KeyUse::Unneeded));
 }
 
 #[test]

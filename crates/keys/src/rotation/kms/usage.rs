@@ -47,7 +47,7 @@ pub struct KmsKey {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum KeyUse {
-    /// Some API server writes with it.
+    /// Some API server of either site writes with it.
     Write,
     /// A live value on one of the sites is stored under it.
     Needed,
@@ -70,11 +70,13 @@ impl Kms {
 impl Follower {
     /// Describes the key IDs. `earlier` is the stored description, which alone has those that no value names any more.
     pub(in crate::rotation) fn describe(&self, facts: &Facts<'_>, earlier: Option<&Kms>) -> Kms {
-        let writing = write_hashes(facts.members);
         let census = self.census();
         let probe = self.target().and_then(|target| facts.standby.probe_under(target));
         let on_standby =
             probe.filter(|probe| probe.failure.is_none()).and_then(|of| of.key_ids_in_use.as_ref());
+        let standby_writes = probe.and_then(|probe| probe.write_hashes.as_ref());
+        let mut writing = write_hashes(facts.members);
+        writing.extend(standby_writes.into_iter().flatten().map(String::as_str));
 
         let mut keys = earlier.map(|kms| kms.keys.clone()).unwrap_or_default();
         let stored = census.iter().flat_map(|census| census.by_key_id.keys());
@@ -86,9 +88,10 @@ impl Follower {
         }
         keys.retain(|key| key.key_id.is_some() || writing.contains(key.key_id_hash.as_str()));
 
+        let covers_standby = on_standby.is_some() && standby_writes.is_some();
         // A Standby cannot know what the Active still has to send.
         let covers_all_sites =
-            facts.role == Role::Active && (*facts.standby == Standby::Absent || on_standby.is_some());
+            facts.role == Role::Active && (*facts.standby == Standby::Absent || covers_standby);
         let is_conclusive = covers_all_sites
             && self.is_settled(facts)
             && census.is_some_and(|census| census.unattributed == 0);

@@ -4,7 +4,7 @@ use coffer_crypto::derive::Algorithm;
 use coffer_types::time::Timestamp;
 
 use super::observe::Observed;
-use crate::rotation::kms::{Action, Follower, Standby};
+use crate::rotation::kms::{Action, Follower, IF_GONE, Probe, Standby};
 use crate::rotation::layout::{KeyId, manages, names};
 use crate::rotation::machine::{Approval, Concern, Guard, Problem, RESTORED, Step, Strategy, View, Wait};
 use crate::rotation::report::Phase;
@@ -122,11 +122,25 @@ fn shares_kms(observed: &Observed, follower: &Follower) -> Option<Finding> {
         return replicator_missing(observed);
     }
     if observed.peer.silent {
-        return Some(unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
+        let message = format!("no Standby has reported in the last 5 minutes; {IF_GONE}");
+        return Some(unknown("StandbyNotReady", &message));
+    }
+    if observed.peer.kms == Standby::Unreported {
+        let message = format!(
+            "the other site of the pair has not reported since the failover or pairing, and may need any key ID; \
+             run coffer sync pair, or, {IF_GONE}"
+        );
+        return Some(unknown("StandbyNotReady", &message));
     }
 
     match observed.peer.kms.probe_under(follower.target()?) {
-        Some(probe) => probe.failure.as_ref().map(|failure| failed("StandbyNotReady", failure)),
+        Some(Probe { failure: Some(failure), .. }) => Some(failed("StandbyNotReady", failure)),
+        Some(Probe { write_hashes: None, .. }) => Some(unknown(
+            "StandbyNotReady",
+            "the key ID with which the Standby writes is unknown, so none is called unneeded; run coffer keys \
+             status there",
+        )),
+        Some(_) => None,
         None => {
             Some(unknown("StandbyNotReady", "the Standby has not read a value under the current key ID yet"))
         }

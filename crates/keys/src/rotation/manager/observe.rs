@@ -239,6 +239,10 @@ impl Peer {
         let key = ObjectKey::new(pair::NAMESPACE, pair::REPORT);
         let Some(object) = api.get::<Json>(&CONFIG_MAPS, &key).await? else { return Ok(Self::default()) };
 
+        if payload(&object) == pair::NO_REPORT {
+            return Ok(Self { kms: Standby::Unreported, ..Self::default() });
+        }
+
         let report = serde_json::from_str::<StandbyReport>(payload(&object)).ok();
         let Some(report) =
             report.filter(|report| is_recent(report.observed_at.parse().ok(), now, STALE_AFTER))
@@ -247,8 +251,8 @@ impl Peer {
         };
 
         let kms = match KmsReport::of(payload(&object)) {
-            Some(KmsReport { key_id, failure, key_ids_in_use, .. }) => {
-                Standby::Probed(Probe { key_id, failure, key_ids_in_use })
+            Some(KmsReport { key_id, failure, key_ids_in_use, write_hashes }) => {
+                Standby::Probed(Probe { key_id, failure, key_ids_in_use, write_hashes })
             }
             None => Standby::Unprobed,
         };

@@ -230,7 +230,9 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     add(is_new && !begun, Step::Mark(ground));
     add(state.abandoned_pause, Step::EndPause);
     let awaits_replicator = !standby.replicating || state.past.rejected;
+    let resumes = is_new && standby.rotation.as_ref().is_some_and(|rotation| rotation.paused);
     if state.unmanaged {
+        add(resumes, Step::Resume);
         add(awaits_replicator, Step::AwaitReplicator);
         add(!state.verified, Step::Compare);
         add(true, Step::Review);
@@ -247,7 +249,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
         add(!rotation.has_manager || !rotation.has_agents, Step::AwaitServices(role));
         add(rotation.has_manager && rotation.role != Some(role), Step::AwaitRole(role));
     }
-    add(is_new && theirs.paused, Step::Resume);
+    add(resumes, Step::Resume);
     add(is_new && !standby.replicating && !ours.settled, Step::AwaitDerivedKey);
     add(awaits_replicator, Step::AwaitReplicator);
     add(!state.verified, Step::Verify);

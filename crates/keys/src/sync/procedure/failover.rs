@@ -102,6 +102,7 @@ impl Failover {
         }
         notes.extend(self.standby.surplus().await?.map(|surplus| surplus.warning()));
         notes.extend(readability::list_warning(&self.standby.api, &*self.clock).await);
+        notes.extend(readability::kms_warning(&self.standby.api, &*self.clock).await);
         for (applies, note) in [
             (
                 self.facts.marker.as_ref().is_some_and(|it| it.pairing.is_some()),
@@ -150,7 +151,7 @@ impl Planned {
         if self.readability.is_none() && steps.contains(&Step::Compare) {
             let readability = self.prove_readability(standby).await?;
             if let Some(cause) = readability.failure() {
-                return Err(Stopped::refused(cause, readability::ADVICE));
+                return Err(Stopped::refused(cause, readability.advice()));
             }
             self.readability = Some(readability);
         }
@@ -303,7 +304,11 @@ impl Procedure for Failover {
             }
             (Step::Promote(proof), _) => {
                 // A report from the site's last time as the Active must not approve a key.
-                self.standby.delete(&standby_report(), "").await?;
+                if self.facts.rotation.as_ref().is_some_and(|rotation| rotation.lineage.is_some()) {
+                    self.standby.delete(&standby_report(), "").await?;
+                } else {
+                    self.standby.empty_standby_report().await?;
+                }
                 self.standby.delete(&marker(), proof.marker()).await?;
                 self.facts.marker = None;
             }

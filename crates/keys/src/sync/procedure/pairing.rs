@@ -363,7 +363,11 @@ impl Procedure for Pairing<'_> {
             Step::Fence(role) => fence::apply(&self.site(*role).api).await?,
             Step::Mark(_) => {
                 // A report from before this pairing must not approve a key.
-                self.active.delete(&standby_report(), "").await?;
+                if self.is_unmanaged() {
+                    self.active.empty_standby_report().await?;
+                } else {
+                    self.active.delete(&standby_report(), "").await?;
+                }
                 let active = self.active.uid().await?;
                 let content = json!({"metadata": {"annotations": {PAIRING: active, HANDOVER: null}}});
                 self.standby.put(&marker(), content).await?;

@@ -151,6 +151,11 @@ impl Site {
         self.api.delete(&CONFIG_MAPS, key, Preconditions { uid, resource_version: "" }).await.map(drop)
     }
 
+    /// Discards the Standby's last report, but keeps the fact that there is another site.
+    pub(super) async fn empty_standby_report(&self) -> Result<(), ApiError> {
+        self.put(&standby_report(), json!({"data": {pair::DATA_KEY: pair::NO_REPORT}})).await
+    }
+
     pub(super) fn manager_command(&self) -> String {
         format!("coffer keys run {} {}", self.flags, self.etcd_flags).trim_end().to_owned()
     }

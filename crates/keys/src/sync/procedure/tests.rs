@@ -270,3 +270,17 @@ async fn a_run_passes_unrecorded_steps_and_warns_when_it_stops() {
 fn printed_words_stay_text() {
     assert_eq!(["a/b.yaml", "", "it's $(x)"].map(quote), ["a/b.yaml", "''", r"'it'\''s $(x)'"]);
 }
+
+#[test]
+fn a_failback_resumes_a_former_active_that_follows_a_kms() {
+    let (mut active, mut standby) = sites();
+    for site in [&mut active, &mut standby] {
+        site.rotation.as_mut().expect("set up").lineage = None;
+    }
+    standby.rotation.as_mut().expect("set up").paused = true;
+    let shared_kms = PairState { unmanaged: true, ..state(ESTABLISHED) };
+    check(pair(&active, &standby, &shared_kms), "Compare Review");
+
+    standby.marker = Some(Marker { handover: Some(("a".to_owned(), 7)), ..Marker::default() });
+    check(pair(&active, &standby, &shared_kms), "Mark Resume Compare Review RecordPairing");
+}

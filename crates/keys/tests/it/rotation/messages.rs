@@ -142,6 +142,24 @@ async fn the_active_names_a_standby_that_has_not_loaded_the_next_key_for_five_mi
     }
 }
 
+#[tokio::test]
+async fn an_active_that_follows_a_kms_says_why_the_other_site_is_unknown_and_how_to_declare_it_gone() {
+    for (report, cause) in
+        [("{}", "since the failover"), (r#"{"observedAt":"1969-01-01T00:00:00Z"}"#, "5 minutes")]
+    {
+        let mut fake = site();
+        *fake.page(CONFIG) = json!({"metadata": {"uid": "a"}, "spec": {"type": "kms"}});
+        *fake.page(STANDBY_REPORT) = json!({"data": {"status.json": report}});
+
+        let status = manager_status(&fake).await;
+        let conditions = status["conditions"].as_array().expect("conditions");
+        let paired = conditions.iter().find(|condition| condition["type"] == "Paired").expect("a condition");
+        let message = paired["message"].to_string();
+        assert_eq!(paired["status"], "Unknown");
+        assert!(message.contains(cause) && message.contains("delete the ConfigMap"), "{message}");
+    }
+}
+
 async fn agent_status(fake: &FakeApi) -> Json {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("encryption.yaml");

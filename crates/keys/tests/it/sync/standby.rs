@@ -18,6 +18,7 @@ use super::*;
 const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
 const PROBE: &str = "/api/v1/namespaces/kube-system/secrets/coffer-kms-probe";
 const LATE: &str = "/api/v1/namespaces/shop/secrets/late";
+const KMS_CHECK: &str = "/readyz/kms-providers";
 
 fn under_kms_key(key_id: &str) -> Vec<u8> {
     let object = EncryptedObject {
@@ -38,6 +39,7 @@ async fn after_a_kms_rotation() -> (Pair, [Objects; 2]) {
     for name in ["early", "newest"] {
         apis[1].put(&format!("/api/v1/namespaces/shop/secrets/{name}"), json!({}));
     }
+    apis[1].put(KMS_CHECK, json!({}));
     let running = pair.synced().await;
     running.task.abort();
     running.task.await.expect_err("stopped");
@@ -104,6 +106,71 @@ async fn a_check_and_a_planned_failover_need_the_standby_to_read_a_value_under_e
             Err(error) => panic!("{error}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_standby_that_reads_only_with_cached_data_keys_is_promoted_only_without_the_active() {
+    const DOWN: &str = "KMS does not work";
+    for (code, passes, shown) in [(500, false, DOWN), (403, true, "not checked"), (404, true, "not checked")]
+    {
+        let (pair, apis) = after_a_kms_rotation().await;
+        apis[1].put(LATE, json!({}));
+        apis[1].put(KMS_CHECK, json!(code));
+        let found = check_with_standby(&pair.link(), &pair.rules, &apis[1].api(), Duration::ZERO).await;
+        let found = found.expect("compared");
+        assert!(found.consistent == passes && found.to_string().contains(shown), "{found}");
+
+        let (result, _) = fail_over(planned(&pair, &apis)).await;
+        assert_eq!([result.is_ok(), apis[0].get(MARKER).is_some()], [passes; 2], "{result:?}");
+        if !passes {
+            let (result, notes) = fail_over(unplanned(&apis).await).await;
+            assert!(result.is_ok() && notes.contains(DOWN), "{result:?} {notes}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_promoted_site_keeps_the_fact_that_there_is_another() {
+    let (pair, apis) = established().await;
+    apis[1].put(REPORT, json!({"data": {"status.json": "an earlier report"}}));
+    fail_over(planned(&pair, &apis)).await.0.expect("promoted");
+    assert_eq!(payload(&apis[1], REPORT), "{}");
+
+    // A promotion by hand leaves what the replicator has written.
+    let (pair, apis) = established().await;
+    beside_replicator(&pair, &apis, until("the record", async || payload(&apis[1], REPORT) == "{}")).await;
+}
+
+#[tokio::test]
+async fn the_active_learns_with_which_key_id_the_standby_writes_while_the_evidence_is_current() {
+    const LONG_AGO: &str = "2020-01-01T00:00:00Z";
+    let (pair, apis) = established().await;
+    let now = rfc3339(SystemClock::new().now());
+    let set_status = |manager_at: &str, agent_at: &str| {
+        let rules = json!([{"resources": ["secrets"], "keys": [{"prefix": "k8s:enc:kms:v2:shared:"}]}]);
+        let plugin_keys = json!([{"provider": "shared", "keyIdHash": "sha256:1"}]);
+        let evidence =
+            json!({"observedAt": agent_at, "responds": true, "served": rules, "pluginKeys": plugin_keys});
+        let agent =
+            json!({"loadedGeneration": 0, "rules": rules, "observedAt": agent_at, "evidence": evidence});
+        let status = json!({"observedAt": manager_at, "deployStatus": {"b1": agent}});
+        apis[1]
+            .put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {"type": "kms"}, "status": status}));
+    };
+    let reported = || KmsReport::of(&payload(&apis[0], REPORT)).map(|kms| kms.write_hashes);
+    let known = Some(BTreeSet::from(["sha256:1".to_owned()]));
+    apis[1].put(PROBE, json!({}));
+    pair.source.put("secrets/kube-system/coffer-kms-probe", under_kms_key("two")).await;
+
+    beside_replicator(&pair, &apis, async {
+        for (manager_at, agent_at) in [(LONG_AGO, now.as_str()), (now.as_str(), LONG_AGO)] {
+            set_status(&now, &now);
+            until("the hash", async || reported() == Some(known.clone())).await;
+            set_status(manager_at, agent_at);
+            until("its withdrawal", async || reported() == Some(None)).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use coffer_model::annotations::login::ignores_secret;
+use coffer_model::annotations::login::{IGNORED_SECRETS, ignores_secret};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -58,6 +58,11 @@ impl Consumer {
     /// Whether its annotation says that it does not need the values of `secret`.
     pub fn ignores(&self, secret: &str) -> bool {
         self.annotations.as_ref().is_some_and(|annotations| ignores_secret(annotations, secret))
+    }
+
+    /// The value of that annotation, if it has one.
+    pub fn ignored_secrets(&self) -> Option<&str> {
+        self.annotations.as_ref()?.get(IGNORED_SECRETS).map(String::as_str)
     }
 }
 

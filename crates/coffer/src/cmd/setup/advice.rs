@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::application::Application;
 use super::connection::ConnectionString;
-use super::findings::Findings;
+use super::findings::{DatabaseServer, Findings};
 use super::names::Part;
 use super::proposal::{Destination, Edit, GRACE, INTERVAL, PREFIX, Proposal};
 use super::templates::NAME_KEY;
@@ -111,19 +111,32 @@ impl Advice<'_> {
                 self.kubectl(&format!("patch secret {} -p {}", quote(secret), quote(&patch))),
             ]);
         }
-        for server in &self.findings.servers {
-            items.push(vec![
-                format!(
-                    "{server} runs the database and reads the password, so each rotation would restart it:"
-                ),
-                self.kubectl(&format!(
-                    "annotate {} {IGNORED_SECRETS}={}",
-                    quote(&server.to_lowercase()),
-                    quote(secret)
-                )),
-            ]);
-        }
+        items.extend(self.findings.servers.iter().map(|it| self.server_problem(it)));
         items
+    }
+
+    fn server_problem(&self, server: &DatabaseServer) -> Item {
+        let DatabaseServer { workload, clients, ignored_secrets } = server;
+        let problem =
+            format!("{workload} runs the database and reads the password, so each rotation would restart it");
+        if !clients.is_empty() {
+            return vec![
+                format!("{problem}."),
+                format!("Its other containers may log in with that password: {}", clients.join(", ")),
+                "Give them an account of their own, and run this command again.".to_owned(),
+            ];
+        }
+
+        let others = ignored_secrets.iter().flat_map(|list| list.split(',')).map(str::trim);
+        let names =
+            Vec::from_iter(others.filter(|it| !it.is_empty() && *it != self.target()).chain([self.target()]));
+        let overwrite = if ignored_secrets.is_some() { " --overwrite" } else { "" };
+        let annotate = format!(
+            "annotate{overwrite} {} {IGNORED_SECRETS}={}",
+            quote(&workload.to_lowercase()),
+            quote(&names.join(","))
+        );
+        vec![format!("{problem}:"), self.kubectl(&annotate)]
     }
 
     fn preparations(&self) -> Vec<Item> {
@@ -184,7 +197,8 @@ impl Advice<'_> {
                 format!("GRANT {} TO {admin} WITH ADMIN OPTION;", identifier(login.engine, &login.user)),
             ]),
             Engine::Mysql => {
-                let database = identifier(login.engine, &login.database);
+                let pattern = grant_pattern(&login.database);
+                let database = identifier(login.engine, &pattern);
                 lines.extend([
                     format!("CREATE USER {admin} IDENTIFIED BY '...';"),
                     format!("GRANT CREATE USER, PROCESS ON *.* TO {admin};"),
@@ -199,6 +213,12 @@ impl Advice<'_> {
                         "GRANT CONNECTION ADMIN ON *.* TO {admin}; GRANT SELECT ON mysql.global_priv TO {admin}; -- MariaDB"
                     ),
                 ]);
+                if pattern != login.database {
+                    let literal = identifier(login.engine, &login.database);
+                    lines.push(format!(
+                        "-- If the server has partial_revokes=ON, write {literal} for {database}."
+                    ));
+                }
             }
         }
         lines
@@ -355,6 +375,11 @@ fn section(heading: &str, items: Vec<Item>) -> Vec<String> {
         lines.extend(item.iter().enumerate().map(|(index, line)| format!("{}{line}", indent(index))));
     }
     lines
+}
+
+/// The pattern that matches only the database `name` in MySQL's `GRANT`, where `_` and `%` are wildcards.
+fn grant_pattern(name: &str) -> String {
+    name.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
 }
 
 /// `name` as it is written in a statement. It is always quoted, because it may be a keyword.

@@ -90,6 +90,13 @@ impl<'a> ConnectionString<'a> {
     }
 }
 
+/// Whether `text` looks like a connection string or a configuration file, even one that cannot be parsed.
+pub(super) fn resembles_connection_string(text: &str) -> bool {
+    let compact = text.to_ascii_lowercase().replace(' ', "");
+    ["://", "jdbc:", "@tcp(", "@unix(", "password=", "pwd=", "\n"].iter().any(|it| compact.contains(it))
+        || ConnectionString::parse(text).is_some()
+}
+
 /// A scheme can name a driver or a mode, as in `postgresql+asyncpg` and `jdbc:mysql:replication`.
 fn engine_of(scheme: &str) -> Option<Engine> {
     match scheme.strip_prefix("jdbc:").unwrap_or(scheme).split(['+', ':']).next()? {

@@ -7,6 +7,19 @@ use super::application::Application;
 use super::proposal::Proposal;
 
 const SERVER_IMAGES: [&str; 5] = ["postgres", "postgis", "mysql", "mariadb", "percona"];
+/// These words mark a server's companion, whose image can bear the server's name, as `percona-pgbouncer` does.
+const CLIENT_IMAGES: [&str; 9] =
+    ["bouncer", "pool", "pgcat", "odyssey", "proxy", "router", "maxscale", "exporter", "client"];
+
+/// A workload that runs the database and reads the application's login.
+pub(super) struct DatabaseServer {
+    /// As `KIND/NAME`.
+    pub(super) workload: String,
+    /// Its other containers that read the login. They may log in with it, so the workload must not ignore the Secret.
+    pub(super) clients: Vec<String>,
+    /// The present value of its annotation `coffer.dev/ignored-secrets`.
+    pub(super) ignored_secrets: Option<String>,
+}
 
 #[derive(Default)]
 pub(super) struct Findings {
@@ -14,8 +27,8 @@ pub(super) struct Findings {
     pub(super) failing: Vec<PasswordOnly>,
     /// The Jobs that would fail if they ran again.
     pub(super) failing_later: Vec<PasswordOnly>,
-    /// The database servers that each rotation would restart, as `KIND/NAME`.
-    pub(super) servers: Vec<String>,
+    /// The database servers that each rotation would restart.
+    pub(super) servers: Vec<DatabaseServer>,
     /// The other consumers that get the new login.
     pub(super) following: Vec<String>,
     /// The following workloads whose restart takes their only pod down.
@@ -38,10 +51,17 @@ impl Findings {
         let mut findings = Self::default();
         let affected = |it: &&Consumer| !it.ignores(secret) && it.containers().any(reads_login);
         for consumer in application.consumers.iter().filter(affected) {
-            if consumer.containers().any(|it| is_server(it, proposal)) {
-                findings.servers.push(consumer.to_string());
+            let readers = consumer.containers().filter(|it| reads_login(*it));
+            let (servers, clients): (Vec<_>, Vec<_>) = readers.partition(|it| is_server(*it, proposal));
+            if !servers.is_empty() {
+                findings.servers.push(DatabaseServer {
+                    workload: consumer.to_string(),
+                    clients: clients.iter().map(|it| it.name().to_owned()).collect(),
+                    ignored_secrets: consumer.ignored_secrets().map(str::to_owned),
+                });
                 continue;
             }
+
             match login_keys.as_ref().and_then(|it| it.password_only(consumer)) {
                 Some(finding) if consumer.has_finished() => findings.failing_later.push(finding),
                 Some(finding) => findings.failing.push(finding),
@@ -83,7 +103,8 @@ fn login_keys(
 
 /// Whether it runs the database itself. Clients use such images too, and poolers listen on that port.
 fn is_server(container: Container<'_>, proposal: &Proposal) -> bool {
-    let image = container.image();
+    let image = container.image().rsplit('/').next().unwrap_or_default();
     container.has_port(proposal.login.engine.default_port())
         && SERVER_IMAGES.iter().any(|it| image.contains(it))
+        && !CLIENT_IMAGES.iter().any(|it| image.contains(it))
 }

@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_resolver::login_keys::{Container, Variable};
 
 use super::application::Application;
-use super::connection::{ConnectionString, is_host, split_port};
+use super::connection::{ConnectionString, is_host, resembles_connection_string, split_port};
 use super::names::{self, Part};
 use crate::cli::setup::{Engine, Setup, TlsMode};
 use crate::exit::Failure;
+
+/// The most bytes in a name that is taken for that of a database or a user.
+const MAX_NAME: usize = 128;
 
 /// The login that an application has now.
 pub(super) struct Login {
@@ -95,7 +98,14 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
             Failure::usage(format!("Secret {secret} has no key {key} with a text"))
                 .next(application.list_keys())
         })?;
-        return Ok((key.clone(), in_connection_string(text).unwrap_or_else(|| (*text).to_owned())));
+        return match in_connection_string(text) {
+            Some(password) => Ok((key.clone(), password)),
+            None if resembles_connection_string(text) => Err(Failure::problem(format!(
+                "the key {key} of Secret {secret} seems to have a connection string, but no password can be read from it"
+            ))
+            .next("percent-encode the special characters of a URL's password, or give the password a key of its own")),
+            None => Ok((key.clone(), (*text).to_owned())),
+        };
     }
 
     let mut clues = Clues::default();
@@ -105,7 +115,7 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
 
         let (value, strength) = match in_connection_string(text) {
             Some(password) => (password, Strength::ConnectionString),
-            None if labels.is_empty() => continue,
+            None if labels.is_empty() || resembles_connection_string(text) => continue,
             None if labels.iter().any(|it| names::mentions_database(it)) => {
                 ((*text).to_owned(), Strength::Named)
             }
@@ -154,7 +164,9 @@ impl Clues {
                     Some(_) => {}
                     None => clues.add_fields(&found, Strength::Named, key),
                 },
-                None if *key == password_key || names::mentions_other_login(key) => {}
+                None if *key == password_key
+                    || names::mentions_other_login(key)
+                    || names::has_secret_word(key) => {}
                 None => {
                     application.names_of(key).iter().for_each(|name| clues.add_variable(name, text));
                     if let Some(part) = names::exact_part(key) {
@@ -190,6 +202,8 @@ impl Clues {
         let is_engine = ["postgres", "postgresql", "mysql", "mariadb"].contains(&text);
         match names::part(name) {
             Some(Part::Database) if is_engine && !name.to_ascii_lowercase().ends_with("name") => {}
+            // The value of a variable such as `PASSWORD_DB` must not be printed as a name.
+            Some(Part::Database | Part::User) if names::has_secret_word(name) => {}
             Some(part) => self.add(part, text.to_owned(), Strength::Named, name),
             None => {}
         }
@@ -216,7 +230,8 @@ impl Clues {
         let is_possible = match part {
             Part::Host => is_host(&value),
             Part::Port => value.parse::<u16>().is_ok(),
-            _ => !value.is_empty(),
+            Part::Database | Part::User => is_plain_name(&value),
+            Part::Password | Part::TlsMode => !value.is_empty(),
         };
         if is_possible {
             self.all.push(Clue { part, value, strength, origin: origin.to_owned() });
@@ -261,6 +276,12 @@ impl Clues {
             _ => [Engine::Postgresql, Engine::Mysql].into_iter().find(|it| Some(it.default_port()) == port),
         }
     }
+}
+
+/// Whether `text` can be printed as a name. A variable such as `REPORTS_DB` can have a whole connection string instead.
+fn is_plain_name(text: &str) -> bool {
+    (1..=MAX_NAME).contains(&text.len())
+        && text.chars().all(|it| it.is_alphanumeric() || "_-.@$ ".contains(it))
 }
 
 fn noun(part: Part) -> &'static str {

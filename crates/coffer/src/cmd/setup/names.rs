@@ -43,6 +43,8 @@ const OTHER_WORDS: [&str; 14] = [
 /// In Bitnami's charts, this key has the superuser's password, and `password` the application's.
 const SUPERUSER_KEY: &str = "postgres-password";
 const SECRET_WORDS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "credential", "signature"];
+/// The other forms that those words take at the end of a word.
+const SECRET_FORMS: [&str; 5] = ["password", "passwd", "passphrase", "pw", "credentials"];
 
 /// The part that `name` ends with, as `DB_USER` does.
 pub(super) fn part(name: &str) -> Option<Part> {
@@ -54,6 +56,13 @@ pub(super) fn part(name: &str) -> Option<Part> {
 pub(super) fn exact_part(name: &str) -> Option<Part> {
     let name = squashed(name);
     ENDINGS.iter().find(|(_, words)| words.contains(&name.as_str())).map(|(part, _)| *part)
+}
+
+/// What precedes the word for `part` in `name`: `db` for both `DB_USER` and `db-password`.
+pub(super) fn stem(name: &str, part: Part) -> Option<String> {
+    let name = squashed(name);
+    let (_, words) = ENDINGS.iter().find(|(it, _)| *it == part)?;
+    words.iter().find_map(|word| name.strip_suffix(word)).map(str::to_owned)
 }
 
 pub(super) fn mentions_database(name: &str) -> bool {
@@ -80,6 +89,22 @@ pub(super) fn mentions_other_login(name: &str) -> bool {
 pub(super) fn mentions_secret(name: &str) -> bool {
     let name = squashed(name);
     SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// Whether a word of `name` stands for a secret, as in `PASSWORD_DB` and `apiKeyDb`. Unlike [`mentions_secret`], this
+/// is false for a product's name such as `KEYCLOAK_DATABASE_USER`.
+pub(super) fn has_secret_word(name: &str) -> bool {
+    let name = name.as_bytes();
+    let ends_word = |end: usize| match name.get(end) {
+        Some(next) if next.is_ascii_uppercase() => name[end - 1].is_ascii_lowercase(),
+        Some(next) => !next.is_ascii_lowercase(),
+        None => true,
+    };
+
+    (1..=name.len()).filter(|end| ends_word(*end)).any(|end| {
+        let start = name[..end].to_ascii_lowercase();
+        SECRET_WORDS.iter().chain(&SECRET_FORMS).any(|word| start.ends_with(word.as_bytes()))
+    })
 }
 
 /// Only the letters and digits of `name`, in lower case, so that `DB_USER`, `db-user` and `dbUser` are alike.

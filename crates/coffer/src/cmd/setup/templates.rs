@@ -86,13 +86,32 @@ impl Writer<'_> {
 
         if text == password && (key == password_key || is_password) {
             Ok(Some(self.action("password", "")))
-        } else if text == user && parts.contains(&Part::User) {
+        } else if text == user && self.is_for_database_user(key) {
             Ok(self.changes_name.then(|| self.action("username", "")))
         } else if text != password && self.contains_password(text) {
             Err(self.mixed(key, "text that is no connection string, and may be secret"))
         } else {
             Ok(None)
         }
+    }
+
+    /// Whether `key` is for the user of this login. Another service's user, as in `MAIL_USERNAME`, can have the same name.
+    fn is_for_database_user(&self, key: &str) -> bool {
+        let stems = |key: &str, part| {
+            Vec::from_iter(self.application.names_of(key).iter().filter_map(|name| names::stem(name, part)))
+        };
+        let texts = self.application.texts();
+
+        stems(key, Part::User).iter().any(|stem| {
+            // `APP_USER` belongs to the password in `APP_PASSWORD`, if the Secret has that key.
+            let partners =
+                Vec::from_iter(texts.iter().filter(|(other, _)| stems(other, Part::Password).contains(stem)));
+            if partners.is_empty() {
+                stem.is_empty() || names::mentions_database(stem)
+            } else {
+                partners.iter().any(|(_, text)| **text == self.login.password)
+            }
+        })
     }
 
     fn connection_template(

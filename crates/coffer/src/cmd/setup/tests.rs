@@ -127,7 +127,14 @@ fn a_name_and_a_password_are_escaped_only_inside_a_url() {
 #[test]
 fn only_the_keys_of_the_applications_login_change() {
     let reader = "postgresql://reader:hunter2-hunter2@pg/shop";
-    let cases: [(Values<'_>, &str, &str); 6] = [
+    let cases: [(Values<'_>, &str, &str); 9] = [
+        (&[("DB_PASS", PASSWORD), ("DB_USER", "shop"), ("MAIL_USERNAME", "shop")], SERVER, "DB_PASS DB_USER"),
+        (&[("APP_PASSWORD", PASSWORD), ("APP_USER", "shop")], SERVER, "APP_PASSWORD APP_USER"),
+        (
+            &[("PGPASSWORD", PASSWORD), ("PGUSER", "shop"), ("password", "hunter2"), ("user", "shop")],
+            SERVER,
+            "PGPASSWORD PGUSER",
+        ),
         (&[("database", "shop"), ("password", "shop"), ("username", "shop")], SERVER, "password username"),
         (&[("password", PASSWORD), ("postgres-password", PASSWORD)], SERVER, "password username"),
         (&[("DB_PASS", PASSWORD), ("DB_USER", "shop"), ("password", "hunter2")], SERVER, "DB_PASS DB_USER"),
@@ -217,6 +224,105 @@ fn what_is_missing_or_ambiguous_names_its_flag() {
 }
 
 #[test]
+fn a_secret_is_never_taken_for_the_name_of_the_database_or_the_user() {
+    let with_password = format!("Data Source=pg;Password={PASSWORD}");
+    for (name, value) in [
+        ("ConnectionStrings__ShopDb", &*with_password),
+        ("REPORTS_DB", "sqlserver://sa:hunter2@reports"),
+        ("REPORTS_DB_USER", "sa/hunter2@reports"),
+        ("SECRET_KEY_DB", "hunter2"),
+        ("apiKeyDbUser", "hunter2"),
+    ] {
+        let reader = workload("Deployment", "web", env(&[("DB_PASSWORD", "key:password"), (name, value)]));
+        let as_key = application(&[("password", PASSWORD), (name, value)], &[]);
+        let as_variable = application(&[("password", PASSWORD)], &[reader]);
+
+        for application in [as_key, as_variable] {
+            assert!(
+                error(&application, "--engine mysql --host m --user shop").contains("add --database"),
+                "{name}"
+            );
+            assert!(
+                error(&application, "--engine mysql --host m --database shop").contains("add --user"),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_product_whose_name_contains_a_word_for_a_secret_still_shows_its_database() {
+    let values = [("KEYCLOAK_DATABASE_NAME", "realms"), ("PASSBOLT_DB_USER", "shop"), ("password", PASSWORD)];
+    let proposal = Proposal::new(&application(&values, &[]), &flags("--engine mysql --host m")).unwrap();
+    assert_eq!((&*proposal.login.database, &*proposal.login.user), ("realms", "shop"));
+}
+
+#[test]
+fn a_connection_string_without_a_readable_password_is_not_taken_for_the_password() {
+    for text in [
+        "postgresql://shop:hunter2?x@pg/shop",
+        "postgresql://shop@pg/shop",
+        "sqlserver://sa:hunter2@pg",
+        "Data Source=pg;Password=hunter2",
+    ] {
+        let message = error(&application(&[("URL", text)], &[]), &format!("{SERVER} --password-key URL"));
+        assert!(message.contains("no password can be read from it"), "{message}");
+    }
+}
+
+/// A container that listens on PostgreSQL's port and reads the password.
+fn listener(image: &str) -> Json {
+    let mut container = env(&[("DB_PASSWORD", "key:password")]);
+    container["image"] = image.into();
+    container["ports"] = json!([{"containerPort": 5432}]);
+    container
+}
+
+fn advice_for(workload: Json) -> String {
+    let application = application(&[("password", PASSWORD)], &[workload]);
+    advice(&application, &Proposal::new(&application, &flags(SERVER)).unwrap())
+}
+
+#[test]
+fn a_workload_is_told_to_ignore_the_secret_only_if_nothing_in_it_logs_in() {
+    let mut server = workload("StatefulSet", "pg", listener("postgres:17"));
+    let text = advice_for(server.clone());
+    assert!(text.contains("annotate statefulset/pg coffer.dev/ignored-secrets=db\n"), "{text}");
+
+    let mut exporter = env(&[("DATA_SOURCE_PASS", "key:password")]);
+    exporter["name"] = "metrics".into();
+    server["spec"]["template"]["spec"]["containers"].as_array_mut().unwrap().push(exporter);
+    let text = advice_for(server);
+    assert!(text.contains("may log in with that password: metrics") && !text.contains("annotate"), "{text}");
+
+    let text = advice_for(workload("Deployment", "pooler", listener("percona/percona-pgbouncer:1.24")));
+    assert!(text.contains("Deployment/pooler (container main) reads the password"), "{text}");
+    assert!(!text.contains("annotate statefulset") && !text.contains("runs the database"), "{text}");
+}
+
+#[test]
+fn the_printed_annotation_keeps_the_secrets_that_are_ignored_already() {
+    let mut server = workload("StatefulSet", "pg", listener("postgres:17"));
+    server["metadata"]["annotations"] = json!({"coffer.dev/ignored-secrets": "one, two"});
+
+    let text = advice_for(server).replace('\'', "");
+    assert!(
+        text.contains("annotate --overwrite statefulset/pg coffer.dev/ignored-secrets=one,two,db\n"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_printed_grant_covers_only_the_applications_database() {
+    let application = application(&[("password", PASSWORD)], &[]);
+    for words in ["", "--role"] {
+        let flags = flags(&format!("--engine mysql --host m --user shop --database my_shop% {words}"));
+        let text = advice(&application, &Proposal::new(&application, &flags).unwrap());
+        assert!(text.contains(r" ON `my\_shop\%`.* TO ") && text.contains("partial_revokes"), "{text}");
+    }
+}
+
+#[test]
 fn each_consumer_is_sorted_by_what_a_rotation_would_do_to_it() {
     let password_only = env(&[("DB_USER", "shop"), ("DB_PASSWORD", "key:password")]);
     let both = env(&[("DB_USER", "key:username"), ("DB_PASSWORD", "key:password")]);
@@ -243,7 +349,7 @@ fn each_consumer_is_sorted_by_what_a_rotation_would_do_to_it() {
     let found = findings(SERVER);
     assert_eq!(Vec::from_iter(found.failing.iter().map(|it| &it.consumer)), ["Deployment/fixed"]);
     assert_eq!(Vec::from_iter(found.failing_later.iter().map(|it| &it.consumer)), ["Job/migrate"]);
-    assert_eq!(found.servers, ["StatefulSet/postgresql"]);
+    assert_eq!(Vec::from_iter(found.servers.iter().map(|it| &it.workload)), ["StatefulSet/postgresql"]);
     assert_eq!(found.following, ["Deployment/web", "StatefulSet/single"]);
     assert_eq!(found.interrupted, ["StatefulSet/single"]);
     assert!(!findings("--engine mysql --host m --database shop").has_problem());

@@ -184,22 +184,42 @@ impl Postgresql {
         }
     }
 
-    /// Removes what has ended an earlier use of the login's name, and would end this one too: a `VALID UNTIL`, and a
-    /// connection limit of 0.
-    async fn lift_earlier_bans(&mut self, username: &str) -> Result<()> {
+    /// Removes what has ended an earlier use of the login's name, and would end this one too: a `VALID UNTIL` that has
+    /// passed, and a connection limit of 0. Returns warnings about the limits that remain.
+    async fn lift_earlier_bans(&mut self, username: &str) -> Result<Vec<String>> {
         let query = format!(
-            "SELECT isfinite(rolvaliduntil), rolconnlimit = 0 FROM pg_roles WHERE rolname = {}",
+            "SELECT rolvaliduntil <= now(), rolconnlimit = 0, \
+             CASE WHEN now() < rolvaliduntil AND isfinite(rolvaliduntil) THEN rolvaliduntil END \
+             FROM pg_roles WHERE rolname = {}",
             escape_literal(username)
         );
         let row = self.run(&query).await?;
+        let [has_expired, is_shut_out, future_expiry] = row.as_slice() else { return Ok(Vec::new()) };
+
+        // A date in the future may be the server's policy, so it stays.
+        let mut warnings = Vec::new();
+        if !future_expiry.is_empty() {
+            warnings.push(format!(
+                "the login {username:?} stops working at {future_expiry:.40} because of its VALID UNTIL, unless it is \
+                 replaced before then"
+            ));
+        }
 
         // Each is changed only if it is set, because some clients cannot decode an infinite date.
-        for (is_set, remedy) in row.iter().zip(["VALID UNTIL 'infinity'", "CONNECTION LIMIT -1"]) {
-            if is_set == "t" {
-                self.run(&format!("ALTER ROLE {} {remedy}", escape_identifier(username))).await?;
+        let bans = [(has_expired, "VALID UNTIL 'infinity'"), (is_shut_out, "CONNECTION LIMIT -1")];
+        for (_, remedy) in bans.into_iter().filter(|(is_set, _)| *is_set == "t") {
+            let statement = format!("ALTER ROLE {} {remedy}", escape_identifier(username));
+            match self.attempt(&statement).await {
+                Ok(_) => {}
+                // The check of the login decides whether it works all the same.
+                Err(Failure::Rejected(code)) => warnings.push(format!(
+                    "the login {username:?} may be unable to connect, because the server has rejected {statement} \
+                     (SQLSTATE {code})"
+                )),
+                Err(Failure::Other(error)) => return Err(error),
             }
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Warns about the ways in which the login does not act as its role.
@@ -278,19 +298,15 @@ impl Connection for Postgresql {
             .ok_or_else(|| failure(&"the server did not count the sessions"))
     }
 
-    async fn require_membership(&mut self, role: &str) -> Result<()> {
+    async fn require_membership(&mut self, username: &str, role: &str) -> Result<()> {
+        // A pooler can run every session as a user of its own, whose roles say nothing about the login.
         let query = format!(
-            "{SEARCH_PATH}; SELECT pg_has_role(session_user, oid, 'MEMBER') FROM pg_roles WHERE rolname = {}",
-            escape_literal(role)
+            "SELECT pg_has_role(session_user, oid, 'MEMBER') FROM pg_roles WHERE rolname = {} AND session_user = {}",
+            escape_literal(role),
+            escape_literal(username)
         );
-        let rows = match self.send(&query).await? {
-            Ok(messages) => rows_of(&messages)?,
-            // The login itself has worked, and a server can hide its catalog from an application.
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => return Ok(()),
-            Err(error) => return Err(statement_error(error)),
-        };
 
-        if rows == [["f"]] {
+        if self.rows(&query).await? == [["f"]] {
             return Err(ProviderError::Auth(format!(
                 "the login is no longer a member of the role {role:?}, so it has lost that role's rights"
             )));
@@ -375,9 +391,10 @@ impl Connection for Postgresql {
         // A repeated attempt does all of this again, because any of it may be why the login has failed its check.
         self.grant_role(&role, &login).await?;
         self.keep_administering(&login).await?;
-        self.lift_earlier_bans(grant.username).await?;
+        let remaining_limits = self.lift_earlier_bans(grant.username).await?;
         self.run(&format!("ALTER ROLE {login} SET role = {role}")).await?;
         let mut report = copy(self, grant).await?;
+        report.warnings.extend(remaining_limits);
         report.warnings.extend(self.differences(grant).await?);
 
         self.write_mark(grant.username, &(grant.mark)(report.copied)).await?;

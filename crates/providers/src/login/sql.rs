@@ -139,8 +139,9 @@ pub(crate) trait Connection: Send {
     /// Counts the other sessions of `username`, or of the user that is logged in.
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64>;
 
-    /// Fails with [`ProviderError::Auth`] if the login that is connected has lost the rights of `role`.
-    async fn require_membership(&mut self, role: &str) -> Result<()>;
+    /// Fails with [`ProviderError::Auth`] only if the session is that of `username`, and the server says that this
+    /// login has lost the rights of `role`.
+    async fn require_membership(&mut self, username: &str, role: &str) -> Result<()>;
 
     /// Warnings about what the connected login does not share with the other logins, whose names start with `prefix`.
     async fn unshared_rights(&mut self, prefix: &str) -> Result<Vec<String>>;

@@ -148,11 +148,17 @@ impl GeneratorBackend for DatabaseLogin {
             return Ok(Some(database.try_login(&credential, context).await));
         }
 
+        let has_connected = AtomicBool::new(false);
         let check = async {
             let mut server = database.connect(&credential, context).await?;
-            role::check_login(&mut *server, &spec, context).await
+            has_connected.store(true, Ordering::Relaxed);
+            role::check_login(&mut *server, &spec, name, context).await
         };
-        Ok(Some(Outcome::of(database.with_deadline(context, check).await)))
+        Ok(Some(match Outcome::of(database.with_deadline(context, check).await) {
+            // The login has worked, so an inspection that fails or runs out of time must not withhold it.
+            Outcome::Unreachable(_) if has_connected.load(Ordering::Relaxed) => Outcome::Accepted,
+            outcome => outcome,
+        }))
     }
 
     async fn count_sessions(spec: Spec, state: &Json, context: &ProviderContext) -> Result<Option<Sessions>> {

@@ -4,12 +4,17 @@
 //! An issue skips each name that is not free, so that namespaces and clusters can share a role, and a login whose
 //! record was lost blocks nothing. Only the state with the ID in its mark disables a login.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::logins::{self, Logins, Mark, State};
 use super::spec::Spec;
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, ValidCredential, config};
 use crate::login::sql::{Connection, Grant, Progress};
+
+/// How long [`check_login`] waits. A pooler accepts a login at once, but queues its queries while its pool is full.
+const INSPECTION_DEADLINE: Duration = Duration::from_secs(3);
 
 async fn read_logins<'a>(
     server: &mut dyn Connection,
@@ -38,21 +43,31 @@ pub(super) async fn check_issue(
     free_name(server, spec, context).await.map(drop)
 }
 
-/// Fails if the login with which `server` is connected has lost its role, and warns about rights that only it has.
+/// Inspects the login `username`, with which `server` is connected, and warns about rights that only it has.
+///
+/// [`ProviderError::Auth`] means that it has lost its role. Any other error says nothing about the login.
 pub(super) async fn check_login(
     server: &mut dyn Connection,
     spec: &Spec,
+    username: &str,
     context: &ProviderContext,
 ) -> Result<()> {
-    server.require_membership(&spec.role).await?;
+    let inspection = async {
+        server.require_membership(username, &spec.role).await?;
 
-    if context.observes_warnings() {
-        // The login has worked, so a failure of this inspection must not withhold a rotation.
-        for warning in server.unshared_rights(&spec.prefix()).await.unwrap_or_default() {
-            context.warn(&warning);
+        if context.observes_warnings() {
+            for warning in server.unshared_rights(&spec.prefix()).await.unwrap_or_default() {
+                context.warn(&warning);
+            }
         }
+        Ok(())
+    };
+
+    tokio::select! {
+        biased;
+        result = inspection => result,
+        () = context.clock().sleep(INSPECTION_DEADLINE) => Ok(()),
     }
-    Ok(())
 }
 
 /// Enables the login of `state`, and returns warnings.

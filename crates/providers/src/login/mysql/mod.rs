@@ -277,7 +277,7 @@ impl Connection for Mysql {
     }
 
     /// A login has its own grant, without which it could not have selected its database.
-    async fn require_membership(&mut self, _: &str) -> Result<()> {
+    async fn require_membership(&mut self, _: &str, _: &str) -> Result<()> {
         Ok(())
     }
 

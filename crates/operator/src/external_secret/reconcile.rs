@@ -103,10 +103,19 @@ impl Controller {
 
         // The finalizer has to precede the first write if a deletion takes the target, or has to be noted in the
         // record of generated values. Otherwise it shares a request with the source versions.
-        if deleting_spec(object).is_some() || object.spec.as_deref().is_ok_and(writer::generates) {
+        if deleting_spec(object).is_some() {
             let patched = self.patch_metadata(object, None).await;
             self.report_denial(object, patched).await?;
+        } else if object.spec.as_deref().is_ok_and(writer::generates) {
+            match self.patch_metadata(object, None).await {
+                // A denial lasts until a person acts, and the values must not wait for that.
+                Err(error) if denial::is_denial(&error) => {
+                    denial::report(&self.shared.recorder, &object.reference(), &error);
+                }
+                result => result?,
+            }
         }
+
         let released = Box::pin(self.release(object)).await;
         let corrected = Box::pin(self.correct_marks(object)).await;
         let standing = Box::pin(self.standing(object)).await;

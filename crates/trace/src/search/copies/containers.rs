@@ -1,7 +1,7 @@
 //! Searches running containers for an old value that no object has any more.
 //!
 //! A container that has the value is stale, wherever it got it. One that cannot be read counts only if it uses the
-//! traced Secret or a copy.
+//! traced Secret or a copy. A workload that names that Secret in `coffer.dev/ignored-secrets` may keep its old values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,10 +125,15 @@ impl Containers<'_> {
     /// The worst result that passes for one use of `object`, or `None` if that is no reason to read its container.
     fn tolerated(&self, pod: &Pod, usage: &Use, object: &ObjectRef) -> Option<Sighting> {
         let Some(Run::Running(started)) = pod.run(&usage.container) else { return None };
+        if pod.ignores(usage) {
+            return None;
+        }
+
         let revokes = self.options.mode() == Mode::Revoke;
         let Some(subject) = self.tracked.get(object) else {
             let is_worth_reading = (revokes || pod.namespace == self.namespace)
                 && !(usage.is_of(InputKind::ConfigMap, ROOT_CA) || self.acknowledged.ignores(object))
+                && !self.may_keep_old_values(pod)
                 && !self.scan.companions.contains(object)
                 && self.scan.writes.get(object).is_none_or(|it| it.may_be_missed_by(pod));
             return is_worth_reading.then_some(Sighting::Failed);
@@ -144,6 +149,11 @@ impl Containers<'_> {
             (false, true) => Sighting::Denied,
             (_, false) => Sighting::Failed,
         })
+    }
+
+    /// Whether `pod` uses a tracked Secret that it ignores. A read for any other object would find that Secret's values.
+    fn may_keep_old_values(&self, pod: &Pod) -> bool {
+        pod.uses.iter().any(|it| pod.ignores(it) && self.tracked.contains_key(&it.object(&pod.namespace)))
     }
 
     async fn read(&self, client: &Client, candidate: &Candidate<'_>, needles: &Needles) -> Sighting {

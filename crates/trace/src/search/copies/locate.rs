@@ -85,7 +85,7 @@ pub fn locate<'a>(
             }
         };
         let scope = Scope::new([namespace], &options.searched_namespaces);
-        let mut searched = scan::each(client, &scope, Objects::All, &mut visit, &mut |_, _| ()).await;
+        let mut searched = scan::each(client, &scope, Objects::All, &mut visit, &mut |_, _, _| ()).await;
         let mut custom = |reference: ObjectRef, object: &Json| {
             visit(&reference.kind, &as_secret(&reference, object), &|| {
                 Parts::new(&object["metadata"]["labels"], &Json::Null, [])

@@ -12,6 +12,7 @@ use coffer_inventory::pod::Pod;
 use coffer_inventory::secret::{Secret, Subject};
 use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
+use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, SECRETS};
 use coffer_types::SecretBytes;
@@ -48,14 +49,14 @@ pub(super) enum Objects {
 pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
 
 /// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
-/// under the name of its workload, which can therefore occur more than once. `visit_pod` then gets the pod itself,
-/// with that workload.
+/// under the name of its workload, which can therefore occur more than once. `visit_program` then gets each pod or
+/// controller itself, with its kind and its workload.
 pub(super) async fn each(
     client: &Client,
     scope: &Scope<'_>,
     wanted: Objects,
     visit: &mut (dyn FnMut(&str, &Secret, Rest<'_>) + Send),
-    visit_pod: &mut (dyn FnMut(&Object, &ObjectRef) + Send),
+    visit_program: &mut (dyn FnMut(&str, &Object, &ObjectRef) + Send),
 ) -> Vec<Search> {
     let mut secret = |secret: Secret| {
         if wanted == Objects::All || !secret.is_internal() {
@@ -113,9 +114,7 @@ pub(super) async fn each(
                 }
             };
             visit(&workload.kind, &named(&workload, literals(spec, annotations)), &|| whole(&object));
-            if resource == kinds::PODS {
-                visit_pod(&object, &workload);
-            }
+            visit_program(kinds::owner_kind(&resource), &object, &workload);
         };
         searched.extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut program).await);
     }
@@ -277,16 +276,26 @@ impl Scan {
             }
         };
         let mut pods = Vec::new();
-        let mut visit_pod = |object: &Object, workload: &ObjectRef| {
-            if reads_containers || mode == Mode::Revoke {
+        let mut ignored_secrets = HashMap::new();
+        let mut visit_program = |kind: &str, object: &Object, workload: &ObjectRef| {
+            if let Some(list) = object.metadata.annotations[IGNORED_SECRETS].as_str() {
+                let names = Vec::from_iter(list.split(',').map(|name| name.trim().to_owned()));
+                ignored_secrets.insert(object.reference(kind), names);
+            }
+            if kind == kinds::PODS.kind && (reads_containers || mode == Mode::Revoke) {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
                 readers.add_pod(&pod, object);
                 pods.push(pod);
             }
         };
-        let mut searched = each(client, scope, Objects::Active, &mut visit, &mut visit_pod).await;
+        let mut searched = each(client, scope, Objects::Active, &mut visit, &mut visit_program).await;
         searched.extend(classes);
+
+        // Some controllers are listed after their pods.
+        for pod in &mut pods {
+            pod.ignored_secrets = ignored_secrets.get(&pod.workload).cloned().unwrap_or_default();
+        }
         Self { searched, readers, pods, ..scan }
     }
 

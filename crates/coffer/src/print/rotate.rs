@@ -196,7 +196,7 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
 pub(crate) fn report(
     rotation: &Rotation,
     remainder: Option<&Remainder>,
-    unchecked: Option<&Untested>,
+    missing_check: Option<&Untested>,
     now: Timestamp,
 ) -> String {
     let mut text = match (rotation.stage, remainder) {
@@ -239,7 +239,7 @@ pub(crate) fn report(
     if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
         text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
     }
-    let caution = unchecked.map(|it| untested("has tested", it)).unwrap_or_default();
+    let caution = missing_check.map(|it| untested("has tested", it)).unwrap_or_default();
     format!("{}\n{caution}{text}\n", generations(rotation, now))
 }
 

@@ -367,6 +367,15 @@ mod tests {
         }
     }
 
+    /// Released operators have stored this message, and nothing else in the status tells that a target is frozen.
+    #[test]
+    fn the_message_for_a_frozen_target_keeps_its_words() {
+        assert_eq!(
+            IMMUTABLE_KEPT,
+            "the immutable secret keeps other values and must be deleted to get the new ones"
+        );
+    }
+
     #[test]
     fn a_store_is_described_by_the_address_that_its_provider_uses() {
         for (provider, expected) in [

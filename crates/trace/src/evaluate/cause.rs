@@ -1,4 +1,7 @@
-//! The causes of findings, and their sentences. Nothing decides by a sentence, so any of them can be reworded.
+//! The causes of findings, and their sentences. No verdict or hold depends on a sentence.
+//!
+//! Before you reword one, search for it in `ui/assets`: `secret.js`, `overview.js`, `parts.js` and `health.js` choose
+//! colours and hide repetitions by some messages and titles. `From<Life> for Trace` also reads two of them.
 
 use std::fmt;
 

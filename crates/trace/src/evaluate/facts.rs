@@ -337,7 +337,8 @@ impl Trace {
     /// requested.
     pub fn needs_verification(&self) -> bool {
         let is_open = |it: &Consumer| !it.certain && it.verdict != Verdict::Current && !it.is_unhealthy();
-        !self.verify && self.under_way.is_empty() && self.life.consumers.iter().any(is_open)
+        let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
+        !self.verify && !is_changing && self.life.consumers.iter().any(is_open)
     }
 }
 
@@ -350,8 +351,10 @@ impl From<Life> for Trace {
         };
         let kinds = life.consumers.iter().map(|it| kind(it).unwrap_or(UseKind::Environment)).collect();
         let finding_standings = life.findings.iter().map(|it| it.severity.into()).collect();
-        let details = vec![FindingDetail::default(); life.findings.len()];
+
         // A `Life` has only the sentences.
+        let waivers = life.findings.iter().map(|it| Waiver::from_flag(&it.fix));
+        let details = waivers.map(|waiver| FindingDetail { waiver, ..FindingDetail::default() }).collect();
         let has_unfound_value = life.findings.iter().any(|it| it.message.starts_with(OLD_VALUE_NOT_FOUND));
         Self {
             standing: Standing::of(life.verdict, true),

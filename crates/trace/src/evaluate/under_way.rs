@@ -20,7 +20,7 @@ use crate::search::options::Options;
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct UnderWay {
-    /// In progress, or stale if it needs a person.
+    /// In progress, or stale if it cannot go on without a person. Current for a stalled rotation that has finished.
     pub standing: Standing,
     /// What it is, such as "rotation in progress" or "restart halted".
     pub title: &'static str,
@@ -112,6 +112,11 @@ impl UnderWay {
             }
             _ => in_progress,
         })
+    }
+
+    /// False for a rotation that has finished, and is listed only because it is stalled.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.standing != Standing::Current
     }
 }
 

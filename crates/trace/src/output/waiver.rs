@@ -7,6 +7,7 @@ use coffer_model::ObjectRef;
 pub(crate) const LIST: &str = "List";
 /// The name that stands for all forbidden lists.
 pub(crate) const FORBIDDEN: &str = "forbidden";
+const FLAG: &str = "--acknowledge";
 
 /// What a person can acknowledge so that a wait passes a finding.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +43,13 @@ impl Waiver {
 
     /// The flag of `coffer trace` that gives it.
     pub(crate) fn flag(&self) -> String {
-        format!("--acknowledge {}", self.name)
+        format!("{FLAG} {}", self.name)
+    }
+
+    /// The reverse of [`Self::flag`], for a report that has lost its types.
+    pub(crate) fn from_flag(flag: &str) -> Option<Self> {
+        let name = flag.strip_prefix(FLAG)?.strip_prefix(' ')?;
+        let list = name.trim_matches('\'').strip_prefix(LIST).and_then(|it| it.strip_prefix('/'));
+        Some(list.map_or_else(|| Self { name: name.to_owned(), subject: Waived::Holder }, Self::of_list))
     }
 }

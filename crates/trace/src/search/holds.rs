@@ -9,6 +9,9 @@
 //! | an ignored copy | also a stale copy, with its pods |
 //!
 //! For the operator, the Secret's annotation counts as deliberate. Nothing passes a stale pod of the Secret itself.
+//!
+//! `holders::unchecked` matches acknowledgements to objects. The holds by pods, lost keys and failed lists are in
+//! `evaluate::judge`, which gives each finding its severity.
 
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;

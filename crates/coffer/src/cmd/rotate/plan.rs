@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::annotations::rotation::{self, Rotation};
-use coffer_operator::rotation_requests::request::Coverage;
+use coffer_operator::rotation_requests::request::{self, Coverage};
 use coffer_trace::{Verdict, Waived, gather};
 use coffer_types::time::Clock as _;
 use serde::Serialize;
@@ -42,12 +42,18 @@ impl Plan {
         is_emergency: bool,
     ) -> Result<Self, Failure> {
         let object = &subject.object;
-        let spec = subject.refreshable()?;
-        let target = subject.secret(&object.target()).await?;
-        let states = if is_emergency { Some(subject.states().await?) } else { None };
+        let refused = |refusal| advice::refusal(subject, &refusal);
 
-        let coverage = Coverage::of_rotation(object, target.as_ref(), record, states.as_deref());
-        let coverage = coverage.map_err(|refusal| advice::refusal(subject, &refusal))?;
+        // Each refusal comes before the reads that it does not need, because the user may not be allowed those.
+        let spec = request::rotatable(object).map_err(refused)?;
+        let target = subject.secret(&object.target()).await?;
+        let mut coverage = Coverage::of_rotation(object, target.as_ref(), record, None).map_err(refused)?;
+        if is_emergency {
+            let states = subject.states().await?;
+            coverage =
+                Coverage::of_rotation(object, target.as_ref(), record, Some(&states)).map_err(refused)?;
+        }
+
         let has_check = target.is_some_and(|target| untested::has_check(object, spec, &target));
         Ok(Self { coverage, untested: (!has_check).then(Untested::default), ..Self::default() })
     }

@@ -95,6 +95,8 @@ impl<'a> Watch<'a> {
     async fn show(&mut self, mut progress: Progress) -> Option<Outcome> {
         let clock = &self.subject.clock;
         let now = clock.monotonic();
+        // It can quote a condition, which anybody with access to the status may have written.
+        progress.rotation.obstacle = printable(&progress.rotation.obstacle);
 
         let lines =
             self.display.update(&progress.rotation, progress.is_routine && now < self.began + REACTION);
@@ -106,10 +108,7 @@ impl<'a> Watch<'a> {
         if progress.outcome == Some(Outcome::Stuck) && now < confirmed_at {
             progress.outcome = None;
             if self.last.is_none() {
-                say(&format!(
-                    "coffer: waiting for the operator to confirm: {}",
-                    printable(&progress.rotation.obstacle)
-                ));
+                say(&format!("coffer: waiting for the operator to confirm: {}", progress.rotation.obstacle));
             }
         }
 

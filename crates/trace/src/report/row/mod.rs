@@ -368,8 +368,8 @@ impl ListedSecret {
         let mut named = BTreeSet::new();
         self.problems.retain(|it| it.object.is_empty() || named.insert(it.object.clone()));
 
-        let may_restart =
-            self.under_way.is_empty() && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
+        let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
+        let may_restart = !is_changing && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
         for problem in &mut self.problems {
             problem.advise(&self.row, may_restart, options);
         }

@@ -32,7 +32,8 @@ use super::mode::Mode;
 use super::options::Options;
 use super::pass::{Case, Pass};
 
-/// Reports list the reasons for a holder, and the gaps, in this order.
+/// Reports list the reasons for a holder, and the gaps, in this order. The checks that look for old values find
+/// nothing in a wait that knows none.
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
     // These find objects that may have an old value.

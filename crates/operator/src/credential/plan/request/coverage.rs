@@ -93,7 +93,7 @@ impl Coverage {
         record: Option<&Rotation>,
         emergency: Option<&[Object]>,
     ) -> Result<Self, Refusal> {
-        let spec = refreshable(object)?;
+        let spec = rotatable(object)?;
         let target = rotatable_target(object, spec, target, record)?;
 
         let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
@@ -181,15 +181,24 @@ pub fn refreshable(object: &ExternalSecret) -> Result<&Spec, Refusal> {
     }
 }
 
+/// The spec of `object`.
+///
+/// # Errors
+/// Unless it is [`refreshable`] and writes a Secret.
+pub fn rotatable(object: &ExternalSecret) -> Result<&Spec, Refusal> {
+    let spec = refreshable(object)?;
+    if spec.target.manifest.is_some() || spec.target.creation == CreationPolicy::None {
+        return Err(Refusal::NoTarget(object.key.clone()));
+    }
+    Ok(spec)
+}
+
 fn rotatable_target<'a>(
     object: &ExternalSecret,
     spec: &Spec,
     secret: Option<&'a Secret>,
     record: Option<&Rotation>,
 ) -> Result<&'a Secret, Refusal> {
-    if spec.target.manifest.is_some() || spec.target.creation == CreationPolicy::None {
-        return Err(Refusal::NoTarget(object.key.clone()));
-    }
     let target = object.target();
     let sync_failure =
         Condition::ready(&object.status.conditions).filter(|it| !it.holds()).map(|it| it.message.clone());

@@ -19,7 +19,7 @@ mod remainder;
 use coffer_model::annotations::rotation::{COMPANION_TYPE, Rotation, UNDO};
 use coffer_model::secret::{Secret, SecretMap};
 
-pub use self::coverage::{Coverage, Refusal, refreshable};
+pub use self::coverage::{Coverage, Refusal, refreshable, rotatable};
 pub use self::follower::{Follower, Progress};
 pub use self::outcome::{Completion, Outcome};
 pub use self::pending::Pending;

@@ -114,7 +114,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     assert!(absent.code == 1 && absent.stderr.contains("has written nothing"), "{}", absent.stderr);
     let never = coffer.ask(&["refresh", "es/certificate"]);
     assert!(never.code == 1 && never.stderr.contains("never refreshes"), "{}", never.stderr);
-    assert_eq!(coffer.ask(&["rotate", "secret/plain"]).code, 2);
+    assert_eq!(coffer.ask(&["rotate", "deployment/plain"]).code, 2);
     let emergency = coffer.ask(&["rotate", "es/plain", "--emergency"]);
     assert!(
         emergency.code == 1 && emergency.stderr.contains("no credential that Coffer can revoke"),

@@ -80,7 +80,8 @@ impl Readability {
             "start the Standby's plugin or unseal the KMS, and repeat the command; if the failover cannot wait for \
              that, shut the Active down and add --active-lost"
         } else {
-            "give the Standby the Active's provider name and every version of its key, and repeat the command"
+            "give the Standby the Active's provider name and every version of its key, check that its KMS plugin \
+             runs if it has one, and repeat the command"
         }
     }
 

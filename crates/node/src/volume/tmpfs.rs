@@ -51,8 +51,9 @@ enum NoMemoryCause {
         candidates.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
     )]
     NoTmpfs { root: PathBuf, mount: String, candidates: Vec<PathBuf> },
-    #[error(transparent)]
-    InUse(InUse),
+    /// The message of an [`InUse`]. That type can hold an I/O error, which would keep [`NoMemory`] from being `UnwindSafe`.
+    #[error("{0}")]
+    InUse(String),
 }
 
 /// Containers may use a directory, so a node without a runtime must neither mount over it nor wipe it.
@@ -105,7 +106,7 @@ pub fn choose(
     candidates: &[PathBuf],
     instance: &str,
 ) -> Result<Place, NoMemory> {
-    check_unused(mounter, root).map_err(|in_use| NoMemory(NoMemoryCause::InUse(in_use)))?;
+    check_unused(mounter, root).map_err(|in_use| NoMemory(NoMemoryCause::InUse(in_use.to_string())))?;
 
     let made = private_directory(root);
     let mounted = match made {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use coffer_types::SecretBytes;
 
-/// A history of hourly rotations reaches this size after ten years.
+/// The size limit of a file with keys. A history of hourly rotations reaches it after ten years.
 const LARGEST_FILE: u64 = 16 << 20;
 
 /// Reads a file of at most 16 MiB.
@@ -14,7 +14,7 @@ pub fn read_bounded(path: &Path) -> io::Result<SecretBytes> {
     read_stream(&mut File::open(path)?)
 }
 
-/// As [`read_bounded`], from a stream.
+/// Reads a stream of at most 16 MiB.
 pub(crate) fn read_stream(input: &mut dyn io::Read) -> io::Result<SecretBytes> {
     let mut content = Vec::new();
     let length = input.take(LARGEST_FILE + 1).read_to_end(&mut content)?;
@@ -26,7 +26,8 @@ pub(crate) fn read_stream(input: &mut dyn io::Read) -> io::Result<SecretBytes> {
     }
 }
 
-/// `encryption-provider-<suffix>` for `encryption-provider.conf`.
+/// The path of a file that is kept next to a configuration, such as `encryption-provider-<suffix>` for
+/// `encryption-provider.conf`.
 pub(crate) fn sibling(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_stem().unwrap_or_default().to_owned();
     name.push(format!("-{suffix}"));

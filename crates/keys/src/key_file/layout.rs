@@ -11,9 +11,9 @@ const MANAGED_PREFIX: &str = "k8s:enc:aesgcm:v1:key_";
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KeyId {
-    /// The start of its stored values; empty for identity.
+    /// The bytes with which the values that this key has encrypted begin. Empty for the identity provider.
     pub prefix: String,
-    /// Equal for equal keys; empty for identity and KMS.
+    /// A digest that shows whether two keys are equal without revealing them. Empty for identity and KMS.
     pub check_value: String,
 }
 
@@ -23,12 +23,13 @@ impl KeyId {
         Self { prefix: format!("{MANAGED_PREFIX}{revision}:"), check_value }
     }
 
-    /// The revision in its name. Adopted keys have none.
+    /// The number in a managed key's name, such as 3 for `key_3`.
+    /// An adopted key, which was in the file before rotation was set up, has none.
     pub fn revision(&self) -> Option<u64> {
         revision_of(&self.prefix)
     }
 
-    /// Whether this stands for plaintext.
+    /// Whether this is the identity provider, which stores values in plaintext.
     pub fn is_identity(&self) -> bool {
         self.prefix.is_empty()
     }
@@ -44,7 +45,7 @@ impl KeyId {
 }
 
 impl fmt::Display for KeyId {
-    /// `key_3`, `aescbc/key1` or `identity`.
+    /// Writes the name that users see, such as `key_3`, `aescbc/key1` or `identity`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rest = self.prefix.get(ENCRYPTED_PREFIX.len()..).and_then(|rest| rest.strip_suffix(':'));
         match rest.unwrap_or_default().splitn(3, ':').collect::<Vec<_>>()[..] {
@@ -60,15 +61,18 @@ pub(crate) fn revision_of(prefix: &str) -> Option<u64> {
     prefix.strip_prefix(MANAGED_PREFIX)?.strip_suffix(':')?.parse().ok()
 }
 
-/// The [`KeyId::prefix`] of a stored value. Key names can contain a colon, so the longest held prefix wins.
+/// Returns the [`KeyId::prefix`] of the key that a stored value names.
+///
+/// A key's name can contain a colon, so the longest matching prefix among the `held` keys is preferred to parsing.
 pub(crate) fn prefix_of(value: &[u8], held: &[KeyId]) -> String {
     if !value.starts_with(ENCRYPTED_PREFIX) {
         return String::new();
     }
-    let fitting = held.iter().filter(|key| !key.is_identity() && value.starts_with(key.prefix.as_bytes()));
-    match (fitting.max_by_key(|key| key.prefix.len()), describe(value, &[])) {
+
+    let matching = held.iter().filter(|key| !key.is_identity() && value.starts_with(key.prefix.as_bytes()));
+    match (matching.max_by_key(|key| key.prefix.len()), describe(value, &[])) {
         (Some(key), _) => key.prefix.clone(),
-        (None, Some(under)) => format!("{}{}:", under.provider.prefix(), under.key_name),
+        (None, Some(parsed)) => format!("{}{}:", parsed.provider.prefix(), parsed.key_name),
         (None, None) => String::from_utf8_lossy(ENCRYPTED_PREFIX).into_owned(),
     }
 }
@@ -78,11 +82,11 @@ pub(crate) fn prefix_of(value: &[u8], held: &[KeyId]) -> String {
 pub struct Rule {
     /// Resource names and wildcards.
     pub resources: Vec<String>,
-    /// All keys read, and the first one writes.
+    /// The rule's keys. A server decrypts with any of them, and encrypts with the first one.
     pub keys: Vec<KeyId>,
 }
 
-/// The keys with which a server reads `resource`. The first one writes.
+/// The keys with which a server decrypts `resource`, the write key first. Without a rule, that is identity.
 pub(crate) fn keys_for<'a>(rules: &'a [Rule], resource: &str) -> &'a [KeyId] {
     static PLAINTEXT: [KeyId; 1] = [KeyId { prefix: String::new(), check_value: String::new() }];
     let rule =
@@ -96,7 +100,7 @@ pub(crate) fn selector<'a>(rules: &'a [Rule], resource: &str) -> Option<&'a Stri
     names.filter(|name| covers(name, resource)).min_by_key(|name| breadth(name))
 }
 
-/// Whether a name or wildcard includes another.
+/// Whether `pattern`, a resource name or a wildcard such as `*.apps`, includes the resource or wildcard `name`.
 pub(crate) fn covers(pattern: &str, name: &str) -> bool {
     let group = || name.split_once('.').map_or("", |(_, group)| group);
     pattern == name
@@ -104,6 +108,7 @@ pub(crate) fn covers(pattern: &str, name: &str) -> bool {
         || pattern.strip_prefix("*.").is_some_and(|wanted| wanted == "*" || wanted == group())
 }
 
+/// Ranks a name by how much it covers: 0 for one resource, 1 for a group such as `*.apps`, and 2 for `*.*`.
 pub(crate) fn breadth(name: &str) -> usize {
     name.matches('*').count().min(2)
 }

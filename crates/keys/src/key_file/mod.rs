@@ -25,32 +25,35 @@ use crate::error::Error;
 pub struct KeyFile {
     /// The rules that were parsed.
     pub rules: Vec<Rule>,
-    /// Each value is a provider with at most one key.
+    /// The definition of every known key, as a provider that has only that key.
     providers: BTreeMap<KeyId, ProviderRule>,
     /// The rules of the files that were merged in.
     merged: Vec<Vec<Rule>>,
-    /// The keys that came from an escrow. One that is in no rule is a former key, so it has replaced no write key.
+    /// The keys that came from an escrow. If no rule lists such a key, it was retired, and is not a newer write key.
     escrowed: BTreeSet<KeyId>,
 }
 
 impl KeyFile {
-    /// Parses and validates an EncryptionConfiguration. Errors call it `name`.
+    /// Parses and validates an EncryptionConfiguration. Error messages refer to the file as `name`.
     pub fn parse(name: &str, content: &[u8]) -> Result<Self, Error> {
         let mut file = Self::default();
         for rule in encryption::parse(name, content, Reload::Never).map_err(Error::rejected)?.resources {
-            let singles = rule.providers.iter().flat_map(|provider| match local_keys(provider) {
-                Some((kind, keys)) => keys.iter().map(|key| single(kind, key.clone())).collect(),
-                None => vec![provider.clone()],
-            });
-            let keys = singles.map(|provider| file.insert(provider)).collect();
+            let single_key_providers =
+                rule.providers.iter().flat_map(|provider| match local_keys(provider) {
+                    Some((kind, keys)) => {
+                        keys.iter().map(|key| single_key_provider(kind, key.clone())).collect()
+                    }
+                    None => vec![provider.clone()],
+                });
+            let keys = single_key_providers.map(|provider| file.insert(provider)).collect();
             file.rules.push(Rule { resources: rule.resources, keys });
         }
         Ok(file)
     }
 
-    /// Adds `key_<revision>`, given in base64.
+    /// Adds the managed key `key_<revision>`. `secret` is the key in base64.
     pub fn add_revision(&mut self, revision: u64, secret: &SecretBytes) -> KeyId {
-        self.insert(single(Provider::AesGcm, Key { name: format!("key_{revision}"), secret: secret.clone() }))
+        self.add_aes_gcm(format!("key_{revision}"), secret.clone())
     }
 
     /// Adds the keys of a history file and returns them. A line that a crash cut short is skipped.
@@ -64,15 +67,15 @@ impl KeyFile {
     /// Adds one entry of a history or an export, unless it is malformed or contradicts its check value.
     pub(crate) fn add_entry(&mut self, entry: &Json) -> Option<KeyId> {
         let provider = entry_provider(entry)?;
-        let found = identify(&provider).check_value;
-        let intact = !found.is_empty()
+        let actual = identify(&provider).check_value;
+        let is_intact = !actual.is_empty()
             && entry["keyName"] != ""
-            && entry["checkValue"].as_str().is_none_or(|stated| stated == found);
-        intact.then(|| self.insert(provider))
+            && entry["checkValue"].as_str().is_none_or(|stated| stated == actual);
+        is_intact.then(|| self.insert(provider))
     }
 
     pub(crate) fn add_aes_gcm(&mut self, name: String, secret: SecretBytes) -> KeyId {
-        self.insert(single(Provider::AesGcm, Key { name, secret }))
+        self.insert(single_key_provider(Provider::AesGcm, Key { name, secret }))
     }
 
     /// Adds the keys of `other`, and keeps its rules apart from those of this file.
@@ -82,7 +85,7 @@ impl KeyFile {
         self.escrowed.extend(other.escrowed);
     }
 
-    /// Adds those of `keys` that `other` has. A plugin that is already known keeps its definition.
+    /// Copies each of `keys` that `other` knows. A KMS plugin that this file already knows keeps its definition.
     pub(crate) fn copy_keys<'a>(&mut self, other: &Self, keys: impl Iterator<Item = &'a KeyId>) {
         for provider in keys.filter_map(|key| other.providers.get(key)) {
             self.insert(provider.clone());
@@ -95,7 +98,7 @@ impl KeyFile {
         self.escrowed.extend(escrow.keys().cloned());
     }
 
-    /// Whether a key is in no known rule, and no escrow records it. It may be newer than those that are.
+    /// Whether some key is in no known rule and came from no escrow. Such a key may be newer than the listed ones.
     pub(crate) fn has_unplaced_key(&self) -> bool {
         let is_listed = |key: &KeyId| self.layouts().flatten().any(|rule| rule.keys.contains(key));
         self.keys().any(|key| !key.is_identity() && !is_listed(key) && !self.escrowed.contains(key))
@@ -106,7 +109,7 @@ impl KeyFile {
         self.providers.get(id)?.kms.as_ref()
     }
 
-    /// A KMS plugin as a configuration and an export record it.
+    /// The definition of a KMS plugin in the JSON form that configurations and exports use.
     pub(crate) fn plugin_entry(&self, id: &KeyId) -> Option<Json> {
         let kms = self.plugin(id)?;
         let mut fields = json!({
@@ -130,6 +133,7 @@ impl KeyFile {
         Some(())
     }
 
+    /// Records the rules of another file, without merging them into this file's rules.
     pub(crate) fn add_layout(&mut self, rules: Vec<Rule>) {
         if !self.merged.contains(&rules) {
             self.merged.push(rules);
@@ -141,7 +145,7 @@ impl KeyFile {
         [&self.rules].into_iter().chain(&self.merged).map(Vec::as_slice).filter(|rules| !rules.is_empty())
     }
 
-    /// The transformer that has only this key.
+    /// Builds a transformer that encrypts and decrypts with only the key `id`.
     pub(crate) fn transformer(&self, id: &KeyId, random: Arc<dyn Random>) -> Option<Arc<dyn Transformer>> {
         let providers = vec![self.providers.get(id)?.clone()];
         let resources = vec![ResourceRule { resources: vec!["secrets".to_owned()], providers }];
@@ -149,7 +153,7 @@ impl KeyFile {
         Some(built.transformer_for("", "secrets"))
     }
 
-    /// A local key as a history or an export records it.
+    /// A local key, including its secret, in the JSON form that history files and exports use.
     pub(crate) fn entry(&self, id: &KeyId) -> Option<Json> {
         let (kind, [key]) = local_keys(self.providers.get(id)?)? else { return None };
         Some(json!({
@@ -165,12 +169,12 @@ impl KeyFile {
         Some(format!("{entry}\n").into())
     }
 
-    /// Every known key.
+    /// Every known key, whether or not a rule lists it.
     pub fn keys(&self) -> impl Iterator<Item = &KeyId> {
         self.providers.keys()
     }
 
-    /// Whether a file with this key can be rendered.
+    /// Whether the key's definition is known, so that a configuration with this key can be rendered.
     pub fn has(&self, key: &KeyId) -> bool {
         key.is_identity() || self.providers.contains_key(key)
     }
@@ -185,13 +189,15 @@ impl KeyFile {
             yaml += &format!("- resources: {}\n  providers:\n", json!(rule.resources));
             self.render_providers(&rule.keys, &mut yaml)?;
         }
+
         let content = SecretBytes::from(yaml);
-        match Self::parse(name, content.expose())?.rules == rules {
-            true => Ok(content),
-            false => Err(Error::Rejected(format!("{name}: the new content does not have the intended keys"))),
+        if Self::parse(name, content.expose())?.rules != rules {
+            return Err(Error::Rejected(format!("{name}: the new content does not have the intended keys")));
         }
+        Ok(content)
     }
 
+    /// Appends the providers of one rule to `yaml`. Consecutive keys of one cipher share a provider block.
     fn render_providers(&self, keys: &[KeyId], yaml: &mut String) -> Result<(), Error> {
         let mut open_block = None;
         for (index, id) in keys.iter().enumerate() {
@@ -199,7 +205,8 @@ impl KeyFile {
             let previous = open_block.take();
             if let Some((kind, [key])) = provider.and_then(local_keys) {
                 // Two keys of one name go into separate blocks, and the server tries both.
-                if previous != Some(kind) || keys[..index].iter().any(|other| other.prefix == id.prefix) {
+                let repeats_name = || keys[..index].iter().any(|other| other.prefix == id.prefix);
+                if previous != Some(kind) || repeats_name() {
                     *yaml += &format!("  - {kind}:\n      keys:\n");
                 }
                 let secret = json!(String::from_utf8_lossy(key.secret.expose()));
@@ -226,7 +233,7 @@ impl KeyFile {
     }
 }
 
-/// The transformers of a configuration. Its KMS plugins are not connected, so they read nothing.
+/// Builds the transformers of a configuration without connecting to its KMS plugins, whose values stay unreadable.
 pub(crate) fn offline_transformers(
     name: &str,
     content: &SecretBytes,
@@ -237,6 +244,7 @@ pub(crate) fn offline_transformers(
         .map_err(Error::rejected)
 }
 
+/// Computes the prefix and the check value of a provider that has at most one key.
 fn identify(provider: &ProviderRule) -> KeyId {
     let rule = ResourceRule { resources: Vec::new(), providers: vec![provider.clone()] };
     let shown = EncryptionConfiguration { resources: vec![rule] }.shown();
@@ -250,11 +258,12 @@ fn identify(provider: &ProviderRule) -> KeyId {
     id.unwrap_or_default()
 }
 
+/// Converts an entry of a history or an export into a provider. Returns `None` if the entry is malformed.
 fn entry_provider(entry: &Json) -> Option<ProviderRule> {
     let kinds = [Provider::AesGcm, Provider::AesCbc, Provider::Secretbox];
     let kind = kinds.into_iter().find(|kind| entry["type"] == kind.name())?;
     let secret = entry["secretBase64"].as_str()?.to_owned().into();
-    Some(single(kind, Key { name: entry["keyName"].as_str()?.to_owned(), secret }))
+    Some(single_key_provider(kind, Key { name: entry["keyName"].as_str()?.to_owned(), secret }))
 }
 
 fn local_keys(provider: &ProviderRule) -> Option<(Provider, &[Key])> {
@@ -266,7 +275,7 @@ fn local_keys(provider: &ProviderRule) -> Option<(Provider, &[Key])> {
     }
 }
 
-fn single(kind: Provider, key: Key) -> ProviderRule {
+fn single_key_provider(kind: Provider, key: Key) -> ProviderRule {
     let keys = Some(Keys { keys: vec![key] });
     match kind {
         Provider::AesCbc => ProviderRule { aes_cbc: keys, ..ProviderRule::default() },

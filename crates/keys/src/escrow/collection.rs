@@ -16,8 +16,8 @@ use crate::key_file::KeyFile;
 #[derive(Debug, Default)]
 pub struct Collection {
     pub(crate) keys: KeyFile,
-    /// Keys that contradict their check values. Only a backup can show which of the two is damaged.
-    pub(crate) doubtful: KeyFile,
+    /// Keys that contradict their check values. Only decrypting a backup shows whether such a key is intact.
+    pub(crate) unverified: KeyFile,
     pub(crate) roots: Vec<SecretBytes>,
     pub(super) damage: Vec<String>,
 }
@@ -33,21 +33,21 @@ pub struct Listed {
     pub check_value: String,
 }
 
-/// The proof that an export was written.
+/// Shows that an export was written, and has the check values of its keys for the cluster's record.
 #[derive(Debug)]
 pub struct Written {
     pub(crate) check_values: Vec<String>,
 }
 
 impl Collection {
-    /// Adds a root.
+    /// Adds a root from which keys are derived, unless the collection already has it.
     pub fn add_root(&mut self, root: SecretBytes) {
         if !self.roots.contains(&root) {
             self.roots.push(root);
         }
     }
 
-    /// The keys: adopted ones first, then by revision. A KMS plugin keeps its key to itself.
+    /// Lists the local keys: adopted ones first, then by revision. KMS plugins are omitted, as they reveal no key.
     pub fn keys(&self) -> Vec<Listed> {
         let mut keys: Vec<_> = self.keys.keys().filter(|key| !key.check_value.is_empty()).collect();
         keys.sort_by_key(|key| key.revision());
@@ -74,7 +74,7 @@ impl Collection {
     /// Creates the export with mode 0600. It appears complete or not at all, and replaces no file.
     pub fn write(&self, path: &Path, protection: &Protection, now: Timestamp) -> Result<Written, Error> {
         self.deliver(protection, now, |content| {
-            staged(path, content, |file| file.persist_noclobber(path))
+            write_atomically(path, content, |file| file.persist_noclobber(path))
                 .map_err(|error| format!("cannot create {}: {error}", path.display()))
         })
     }
@@ -92,6 +92,7 @@ impl Collection {
         })
     }
 
+    /// Passes the finished export to `write`. Fails without calling it if there is neither a key nor a root.
     fn deliver(
         &self,
         protection: &Protection,
@@ -102,15 +103,18 @@ impl Collection {
         if check_values.is_empty() && self.roots.is_empty() {
             return Err(Error::rejected("found no key to export"));
         }
+
         write(&self.content(protection, now)?).map_err(Error::Rejected)?;
         Ok(Written { check_values })
     }
 
+    /// Encodes and encrypts the export, and verifies that it could be imported again.
     pub(super) fn content(&self, protection: &Protection, now: Timestamp) -> Result<SecretBytes, Error> {
         let plain = self.encode(now);
         Self::default()
             .decode(plain.expose())
             .map_err(|cause| Error::Rejected(format!("the export would be unreadable: {cause}")))?;
+
         let content = protection.apply(plain)?;
         if files::LARGEST_FILE < content.len() {
             return Err(Error::rejected("the export would be larger than 16 MiB"));
@@ -119,8 +123,8 @@ impl Collection {
     }
 }
 
-/// Writes a private file durably. `rename` moves it to `path` once it is complete.
-pub(super) fn staged(
+/// Writes a private temporary file next to `path`, and syncs it. `rename` then moves the complete file to `path`.
+pub(super) fn write_atomically(
     path: &Path,
     content: &SecretBytes,
     rename: impl FnOnce(tempfile::NamedTempFile) -> Result<std::fs::File, tempfile::PersistError>,
@@ -129,6 +133,7 @@ pub(super) fn staged(
     let mut file = tempfile::Builder::new().prefix(".coffer-export-").tempfile_in(&directory)?;
     file.write_all(content.expose())?;
     file.as_file().sync_all()?;
+
     rename(file)?;
     std::fs::File::open(directory)?.sync_all()
 }

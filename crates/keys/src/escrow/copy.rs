@@ -16,7 +16,7 @@ use super::stored::{leases_copy_key, leases_path};
 use crate::error::Error;
 use crate::objects::{list, text};
 
-/// Writes the copy. Any number of processes may run one.
+/// Copies the escrow Leases to an unencrypted etcd key. Any number of processes may run a copier.
 #[non_exhaustive]
 pub struct Copier {
     api: Api,
@@ -32,7 +32,7 @@ impl Copier {
         Self { api, kv, prefix, failure: None }
     }
 
-    /// Checks at each interval until the future is dropped.
+    /// Calls [`Self::check`] at each interval until the future is dropped.
     pub async fn run(mut self, clock: &dyn Clock, interval: Duration) -> Infallible {
         loop {
             self.check().await;
@@ -43,7 +43,9 @@ impl Copier {
     /// Brings the copy up to date, and logs a new failure.
     pub async fn check(&mut self) {
         let failure = self.reconcile().await.err();
-        if let Some(error) = failure.as_ref().filter(|_| self.failure != failure) {
+        if let Some(error) = &failure
+            && self.failure != failure
+        {
             tracing::warn!("cannot copy the escrow out of its Leases: {error}");
         }
         self.failure = failure;
@@ -70,7 +72,8 @@ impl Copier {
             return Ok(());
         }
 
-        // The comparison fails if another process has a newer copy, and in the etcd of another cluster.
+        // The transaction fails if a Lease has changed since it was listed, so that an older copy never replaces
+        // a newer one. It also fails in the etcd of another cluster.
         let unchanged = |lease: &Json| {
             let key = format!("{}{}", leases_path(&root), text(lease, "/metadata/name"));
             Compare::ModRevision(key.into(), text(lease, "/metadata/resourceVersion").parse().unwrap_or(-1))
@@ -79,8 +82,11 @@ impl Copier {
         let success = vec![Op::Put { key, value: SharedValue(content), lease: 0 }];
         let response =
             self.kv.txn(Txn { compare, success, failure: Vec::new() }).await.map_err(Error::rejected)?;
-        response.succeeded.then_some(()).ok_or_else(|| {
-            Error::rejected("etcd has other Leases than the API server; if this lasts, check --etcd-servers and --etcd-prefix")
-        })
+        if !response.succeeded {
+            return Err(Error::rejected(
+                "etcd has other Leases than the API server; if this lasts, check --etcd-servers and --etcd-prefix",
+            ));
+        }
+        Ok(())
     }
 }

@@ -12,8 +12,8 @@ use super::files::{read, utf8};
 use crate::error::Error;
 use crate::key_file::disk::read_stream;
 
-const BINARY: &[u8] = b"age-encryption.org/";
-const ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
+const BINARY_HEADER: &[u8] = b"age-encryption.org/";
+const ARMORED_HEADER: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
 /// The public key of an age identity.
 #[derive(Clone)]
@@ -35,13 +35,13 @@ impl FromStr for Recipient {
     }
 }
 
-/// The protection of an export.
+/// Whether and to whom an export is encrypted.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Protection {
-    /// Each recipient can decrypt it. There must be at least one.
+    /// The export is encrypted so that each of these recipients can decrypt it. There must be at least one.
     Age(Vec<Recipient>),
-    /// Only the file's mode protects it.
+    /// The export is not encrypted, and only the file's mode protects it.
     Plain,
 }
 
@@ -56,6 +56,7 @@ impl Protection {
                 ),
                 error => Error::Rejected(format!("cannot encrypt the export: {error}")),
             })?;
+
         let mut writer = encryptor.wrap_output(Vec::new()).map_err(Error::rejected)?;
         writer
             .write_all(plain.expose())
@@ -75,7 +76,7 @@ impl Identities {
         self.add(&path.display().to_string(), read(path)?)
     }
 
-    /// Adds the content of such a file from standard input.
+    /// Adds the identities of an `age-keygen` file that is piped to standard input.
     pub fn add_input(&mut self, input: &mut dyn std::io::Read) -> Result<(), Error> {
         let content = read_stream(input)
             .map_err(|error| Error::Rejected(format!("cannot read standard input: {error}")))?;
@@ -89,20 +90,25 @@ impl Identities {
         let text = SecretBytes::from(lines.collect::<Vec<_>>().join(&b'\n'));
 
         let parsed = IdentityFile::from_buffer(text.expose()).ok();
-        let found = parsed.and_then(|file| file.into_identities().ok()).filter(|found| !found.is_empty());
-        self.0.extend(found.ok_or_else(|| Error::Rejected(format!("{name} {}", mistake(text.expose()))))?);
+        let identities = parsed
+            .and_then(|file| file.into_identities().ok())
+            .filter(|identities| !identities.is_empty())
+            .ok_or_else(|| Error::Rejected(format!("{name} {}", describe_mistake(text.expose()))))?;
+        self.0.extend(identities);
         Ok(())
     }
 
-    /// Decrypts `content`, unless it is plain.
+    /// Decrypts an export. Content without an age header is returned unchanged.
     pub(super) fn decrypt(&self, content: SecretBytes) -> Result<SecretBytes, &'static str> {
         const DAMAGED: &str = "it is damaged or incomplete; copy it again, in binary mode";
-        if content.expose().trim_ascii_start().starts_with(ARMORED) {
+
+        if content.expose().trim_ascii_start().starts_with(ARMORED_HEADER) {
             return Err("it has ASCII armor; decrypt it with: age --decrypt");
         }
-        if !content.expose().starts_with(BINARY) {
+        if !content.expose().starts_with(BINARY_HEADER) {
             return Ok(content);
         }
+
         let decryptor = Decryptor::new_buffered(content.expose()).map_err(|_| DAMAGED)?;
         let mut reader = decryptor.decrypt(self.0.iter().map(|identity| &**identity as _)).map_err(
             |error| match error {
@@ -111,7 +117,8 @@ impl Identities {
                 _ => DAMAGED,
             },
         )?;
-        // The buffer never grows, so it leaves no copy behind.
+
+        // The buffer is large enough never to be reallocated, which would leave a copy of the keys in freed memory.
         let mut plain = Vec::with_capacity(content.len());
         let result = reader.read_to_end(&mut plain);
         let plain = SecretBytes::from(plain);
@@ -120,9 +127,9 @@ impl Identities {
 }
 
 /// Says what was given in place of an identity, without quoting it.
-fn mistake(text: &[u8]) -> &'static str {
+fn describe_mistake(text: &[u8]) -> &'static str {
     let has_line = |start: &[u8]| text.split(|byte| *byte == b'\n').any(|line| line.starts_with(start));
-    if has_line(BINARY) || has_line(ARMORED) {
+    if has_line(BINARY_HEADER) || has_line(ARMORED_HEADER) {
         "is encrypted; if it is an identity with a passphrase, pipe it in: age --decrypt FILE | coffer … --identity -"
     } else if has_line(b"AGE-PLUGIN-") {
         "is the identity of an age plugin, which is not supported; use an identity of age-keygen"

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::key_file::KeyFile;
 use crate::key_file::disk::{read_bounded, sibling};
 
-/// The limit of [`read_bounded`].
+/// The size limit of [`read_bounded`], and so of an export that can be imported again.
 pub(super) const LARGEST_FILE: usize = 16 << 20;
 
 impl Collection {
@@ -26,12 +26,14 @@ impl Collection {
     pub fn add_node(&mut self, path: &Path) -> Result<(), Error> {
         self.add_config(path)?;
         let path = path.canonicalize().map_err(|error| unreadable(path, &error))?;
+
         let history = sibling(&path, "history.bak");
         if history.try_exists().unwrap_or(true)
             && let Err(error) = self.add_entries(&history)
         {
             self.damage.push(error.to_string());
         }
+
         let directory = sibling(&path, "bak");
         let backups =
             directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
@@ -68,13 +70,13 @@ impl Collection {
                 file.rules.clear();
                 self.keys.merge(file);
             }
-            // An agent is writing this copy of the current file, or was killed while it did.
+            // An agent is still writing this temporary backup, or was killed while it wrote it.
             Err(_) if path.extension().is_some_and(|extension| extension == "tmp") => {}
             Err(error) => self.damage.push(error.to_string()),
         }
     }
 
-    /// Returns the number of keys in a history.
+    /// Adds the keys of a history file, and returns their number. Damaged entries are recorded in `damage`.
     fn add_entries(&mut self, path: &Path) -> Result<usize, Error> {
         let text = utf8(read(path)?);
         let mut found = 0;
@@ -84,16 +86,21 @@ impl Collection {
                 found += 1;
                 continue;
             }
+
             self.damage.push(format!("entry {} of {} is damaged", index + 1, path.display()));
-            if entry.as_object_mut().and_then(|fields| fields.remove("checkValue")).is_some() {
-                found += usize::from(self.doubtful.add_entry(&entry).is_some());
+            // If only the check value is damaged, the key can still decrypt a backup.
+            let had_check_value =
+                entry.as_object_mut().and_then(|fields| fields.remove("checkValue")).is_some();
+            if had_check_value && self.unverified.add_entry(&entry).is_some() {
+                found += 1;
             }
         }
         Ok(found)
     }
 }
 
-/// The entries of a history, which a tool may have indented or put in an array. One that is not JSON is `None`.
+/// Splits a history into its entries, even if a tool has indented them or put them in an array.
+/// An entry that is not valid JSON becomes `None`.
 fn entries(text: &[u8]) -> Vec<Option<Json>> {
     if let Ok(all) = serde_json::Deserializer::from_slice(text).into_iter().collect::<Result<Vec<Json>, _>>()
     {
@@ -103,15 +110,17 @@ fn entries(text: &[u8]) -> Vec<Option<Json>> {
         });
         return flattened.map(Some).collect();
     }
+
     let lines = text.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.trim_ascii().is_empty());
     let parsed: Vec<_> = lines.map(serde_json::from_slice::<Json>).collect();
+
     // A crash can cut a line short. The agent then records the key again before it uses it.
-    let torn = |index: usize| {
+    let is_torn = |index: usize| {
         parsed[index].as_ref().is_err_and(serde_json::Error::is_eof)
             && parsed[index..].iter().any(Result::is_ok)
     };
     (0..parsed.len())
-        .filter(|index| !torn(*index))
+        .filter(|index| !is_torn(*index))
         .map(|index| parsed[index].as_ref().ok().cloned())
         .collect()
 }
@@ -126,22 +135,23 @@ pub(super) fn read(path: &Path) -> Result<SecretBytes, Error> {
 
 /// Removes a byte order mark, and converts the UTF-16 that PowerShell's redirection writes.
 pub(super) fn utf8(content: SecretBytes) -> SecretBytes {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match content.expose() {
+    let (decode_unit, rest): (fn([u8; 2]) -> u16, _) = match content.expose() {
         [0xef, 0xbb, 0xbf, rest @ ..] => return rest.to_vec().into(),
         [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
         [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
         _ => return content,
     };
-    let characters = char::decode_utf16(rest.as_chunks().0.iter().copied().map(unit));
+    let characters = char::decode_utf16(rest.as_chunks().0.iter().copied().map(decode_unit));
     characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect::<String>().into()
 }
 
+/// Builds the error for an unreadable file. A private key that was given as the path is not quoted.
 fn unreadable(path: &Path, cause: &dyn std::fmt::Display) -> Error {
     let name = path.display().to_string();
-    Error::Rejected(match name.contains("AGE-SECRET-KEY-") {
-        true => {
-            "an age private key was given in place of a file; specify the file that contains it".to_owned()
-        }
-        false => format!("cannot read {name}: {cause}"),
-    })
+    if name.contains("AGE-SECRET-KEY-") {
+        return Error::rejected(
+            "an age private key was given in place of a file; specify the file that contains it",
+        );
+    }
+    Error::Rejected(format!("cannot read {name}: {cause}"))
 }

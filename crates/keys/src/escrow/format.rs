@@ -26,6 +26,7 @@ impl Collection {
             "format": FORMAT, "version": VERSION, "createdAt": rfc3339(now), "keys": keys,
             "roots": roots.collect::<Vec<_>>(), "configurations": self.keys.layouts().collect::<Vec<_>>(),
         });
+
         let plugins: Vec<Json> = self.keys.keys().filter_map(|key| self.keys.plugin_entry(key)).collect();
         if !plugins.is_empty() {
             document["plugins"] = plugins.into();
@@ -33,7 +34,8 @@ impl Collection {
         format!("{document:#}\n").into()
     }
 
-    /// Adds all of an export, or fails. No error quotes the content.
+    /// Adds the keys, roots, plugins and rules of an export, and fails at the first damaged one.
+    /// No error quotes the content.
     pub(super) fn decode(&mut self, text: &[u8]) -> Result<(), String> {
         let document: Json = serde_json::from_slice(text).map_err(|error| {
             format!("it is not a complete export of keys: invalid JSON in line {}", error.line())
@@ -46,23 +48,28 @@ impl Collection {
             Some(other) => return Err(format!("it has version {other}; read it with a newer coffer")),
             None => return Err("\"version\" is not an integer".to_owned()),
         }
+
         let list = |name: &str| document[name].as_array().ok_or_else(|| format!("{name:?} is not a list"));
         let damaged = |name: &str, index| {
             format!(
                 "{name}[{index}] is damaged: a field is invalid, or the secret does not match its check value"
             )
         };
+
         for (index, entry) in list("keys")?.iter().enumerate() {
-            let checked = entry["checkValue"].is_string();
-            self.keys.add_entry(entry).filter(|_| checked).ok_or_else(|| damaged("keys", index))?;
+            let has_check_value = entry["checkValue"].is_string();
+            self.keys.add_entry(entry).filter(|_| has_check_value).ok_or_else(|| damaged("keys", index))?;
         }
+
         for (index, entry) in list("roots")?.iter().enumerate() {
-            self.add_root(root(entry).ok_or_else(|| damaged("roots", index))?);
+            self.add_root(decode_root(entry).ok_or_else(|| damaged("roots", index))?);
         }
-        // The first exports had no such field, and their readers ignore it.
+
+        // The first exports had no `plugins`, so this list is optional.
         for (index, entry) in document["plugins"].as_array().into_iter().flatten().enumerate() {
             self.keys.add_plugin(entry).ok_or_else(|| format!("plugins[{index}] is not a KMS provider"))?;
         }
+
         for (index, rules) in list("configurations")?.iter().enumerate() {
             let rules = Vec::<Rule>::deserialize(rules);
             self.keys
@@ -72,8 +79,10 @@ impl Collection {
     }
 }
 
-fn root(entry: &Json) -> Option<SecretBytes> {
+/// Decodes an entry of `roots`. Returns `None` unless the root matches its check value.
+fn decode_root(entry: &Json) -> Option<SecretBytes> {
     let root = SecretBytes::from(STANDARD.decode(entry["secretBase64"].as_str()?).ok()?);
-    (root.len() == SECRET_LEN && entry["checkValue"] == root_check_value(root.expose(), FORMAT)?)
-        .then_some(root)
+    let is_intact =
+        root.len() == SECRET_LEN && entry["checkValue"] == root_check_value(root.expose(), FORMAT)?;
+    is_intact.then_some(root)
 }

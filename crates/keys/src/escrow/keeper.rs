@@ -21,10 +21,11 @@ use crate::objects::{FIELD_MANAGER, NAMESPACE, create};
 
 /// An unchanged escrow is confirmed again after this long, to show that its node still has that file.
 const HEARTBEAT: Duration = Duration::from_secs(60);
-/// After this many keys, the former ones stay in their part, and the next ones begin another.
+/// The number of keys that are collected in one part of the escrow.
+/// Beyond it, the former keys stay in their part, and keys that leave the file later begin a new part.
 const MOST_KEYS_IN_PART: usize = 200;
 
-/// The escrow of one node.
+/// Keeps the escrow in one node's Lease up to date with that node's encryption configuration.
 #[non_exhaustive]
 pub struct Keeper {
     api: Api,
@@ -77,31 +78,33 @@ impl Keeper {
             return Ok(());
         }
 
-        // The file is read first, so that a key that passes through it during an outage is kept too.
+        // The file is read before any request, so that a key that is in it only during an outage is escrowed too.
         let record = self.read_file()?;
         let object: Option<Json> = self.api.get(&LEASES, &key).await?;
         let stored = object.as_ref().and_then(NodeEscrow::of);
         let stored_parts = stored.iter().flat_map(|stored| stored.record.clone().into_parts());
-        let record = self.adopt(record, stored_parts);
+        let record = self.set_wanted(record, stored_parts);
 
         let now = self.clock.now();
-        if stored.is_some_and(|stored| stored.record == record && stored.is_confirmed_within(HEARTBEAT, now))
-        {
+        let is_up_to_date = stored
+            .is_some_and(|stored| stored.record == record && stored.is_confirmed_within(HEARTBEAT, now));
+        if is_up_to_date {
             return Ok(());
         }
+
         let mut lease = json!({
             "metadata": {"name": key.name, "labels": {ESCROW: "true"}, "annotations": {ESCROW: json!(record).to_string()}},
             "spec": {"holderIdentity": self.node, "renewTime": rfc3339_micro(now)},
         });
         let Some(object) = object else { return Ok(create(&self.api, &LEASES, lease).await?) };
 
-        // An earlier process may still be running, and its parts must not be overwritten unseen.
+        // An earlier process may still be running. The precondition keeps this one from overwriting its parts.
         lease["metadata"]["resourceVersion"] = object["metadata"]["resourceVersion"].clone();
         self.api.merge_patch::<Json>(&LEASES, &key, "", &lease, FIELD_MANAGER).await?;
         Ok(())
     }
 
-    /// Returns the record of the file as it is now. It encrypts only after a change.
+    /// Reads the file and returns its record. The keys are encrypted again only if the file has changed.
     fn read_file(&mut self) -> Result<Record, Error> {
         let content = read(&self.file)?;
         let config_hash = content_hash(content.expose());
@@ -119,8 +122,9 @@ impl Keeper {
             );
         }
 
-        // Former keys get a part of their own. It outlasts a change of recipients, and has no key in use.
-        // A key that left before this process started keeps its whole part instead, which the doctor reports.
+        // Keys that have left the file get a part of their own. That part has no key in use, so it can stay after
+        // a change of recipients. A key that left before this process started cannot be encrypted again, so its
+        // original part stays whole, which the doctor reports.
         let mut former = KeyFile::default();
         if self.seen.keys().count() < MOST_KEYS_IN_PART {
             former.copy_keys(&self.seen, self.seen.keys().filter(|key| !file.has(key)));
@@ -130,7 +134,7 @@ impl Keeper {
         self.seen.copy_keys(&former, former.keys());
 
         let previous = self.wanted.take().into_iter().flat_map(Record::into_parts);
-        Ok(self.adopt(record, [former_part].into_iter().chain(previous)))
+        Ok(self.set_wanted(record, [former_part].into_iter().chain(previous)))
     }
 
     fn encrypt(&self, file: &KeyFile) -> Result<Part, Error> {
@@ -139,8 +143,8 @@ impl Keeper {
         Ok(Part { recipients: self.recipients.names().to_vec(), keys, data })
     }
 
-    /// Makes `record` the wanted one, with those of `parts` that have other keys.
-    fn adopt(&mut self, mut record: Record, parts: impl Iterator<Item = Part>) -> Record {
+    /// Makes `record` the wanted record, after adding each of `parts` that has a key that `record` lacks.
+    fn set_wanted(&mut self, mut record: Record, parts: impl Iterator<Item = Part>) -> Record {
         let dropped = record.keep(parts);
         if !dropped.is_empty() {
             tracing::warn!("the escrow is full, so only earlier backups have {}", names(&dropped));

@@ -19,7 +19,7 @@ pub(super) const ESCROW: &str = "coffer.dev/escrow";
 pub(super) const NAME_PREFIX: &str = "coffer-escrow-";
 /// An escrow that has not been confirmed for this long no longer describes its node.
 pub(crate) const STALE_AFTER: Duration = Duration::from_secs(300);
-/// An object's annotations may have 256 KiB in all.
+/// The size limit of a serialized record, which leaves room within the 256 KiB of an object's annotations.
 const LARGEST_RECORD: usize = 200 << 10;
 
 /// One node's escrow. Only the `data` of its parts is secret, and that is encrypted.
@@ -29,9 +29,9 @@ pub(crate) struct Record {
     /// The hash of the node's file.
     pub(super) config_hash: String,
     pub(crate) rules: Vec<Rule>,
-    /// The file.
+    /// The export of the node's file as it is now.
     pub(crate) current: Part,
-    /// The keys that have left the file, newest first. An agent has no identity, so it cannot merge these parts.
+    /// Exports with keys that have left the file, newest first. An agent cannot decrypt them, so it cannot merge them.
     pub(super) earlier: Vec<Part>,
 }
 
@@ -40,14 +40,15 @@ pub(crate) struct Record {
 #[serde(default)]
 pub(crate) struct Part {
     pub(crate) recipients: Vec<String>,
-    /// Its keys and KMS plugins.
+    /// The keys and KMS plugins that the export contains.
     pub(crate) keys: Vec<KeyId>,
-    /// In base64.
+    /// The encrypted export, in base64.
     pub(super) data: String,
 }
 
 impl Record {
-    /// Keeps each of `parts` that has a key that no newer part has. Returns the keys that no longer fit.
+    /// Appends each of `parts` that has a key that the record still lacks.
+    /// Returns the keys that are lost because the record has reached its size limit.
     pub(super) fn keep(&mut self, parts: impl Iterator<Item = Part>) -> Vec<KeyId> {
         let mut size = json!(self).to_string().len();
         let mut dropped = Vec::new();
@@ -90,7 +91,7 @@ impl Record {
     }
 }
 
-/// The content of a Lease.
+/// One node's escrow with the time of its last confirmation, as a Lease stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NodeEscrow {

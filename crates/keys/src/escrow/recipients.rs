@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-use super::collection::{Collection, staged};
+use super::collection::{Collection, write_atomically};
 use super::encryption::Protection;
 use super::files::{read, utf8};
 use crate::error::Error;
@@ -19,7 +19,7 @@ use crate::key_file::layout::KeyId;
 
 /// A post-quantum recipient adds 4 KiB to each node's report.
 const MOST_RECIPIENTS: usize = 8;
-/// In place of the recipients, this ends escrow.
+/// The value that a user gives in place of the recipients to end escrow.
 const NONE: &str = "none";
 
 /// The recipients of a node's escrow. By default there are none, and no escrow.
@@ -39,13 +39,14 @@ impl Recipients {
         Ok(recipients)
     }
 
-    /// Stores these recipients next to a node's configuration. If there are none, returns the stored ones.
+    /// Stores these recipients next to a node's configuration. If the setting is unset, returns the stored ones.
     pub fn persist(self, config: &Path) -> Result<Self, Error> {
         let path = sibling(&config.canonicalize().unwrap_or_else(|_| config.to_owned()), "recipients.txt");
         let failed = |cause: &dyn std::fmt::Display| Error::Rejected(format!("{}: {cause}", path.display()));
+
         if !self.0.is_empty() {
             let content = SecretBytes::from(self.0.join("\n") + "\n");
-            staged(&path, &content, |file| file.persist(&path)).map_err(|error| failed(&error))?;
+            write_atomically(&path, &content, |file| file.persist(&path)).map_err(|error| failed(&error))?;
         } else if path.try_exists().unwrap_or(true) {
             let content = utf8(read(&path)?);
             let text = String::from_utf8_lossy(content.expose());

@@ -33,11 +33,12 @@ use crate::objects::{NAMESPACE, text, to_json};
 
 /// The path of the EtcdEncryptionConfig below the servers' prefix.
 const REPORTS: &str = "cluster.alauda.io/etcdencryptionconfigs/default";
+/// The start of the etcd keys to which encrypted Leases and reports are copied.
 const COPIES: &str = "/coffer-escrow/";
 /// Every cluster has this object, so its key shows the servers' prefix.
-const LANDMARK: &str = "/namespaces/kube-system";
+const SYSTEM_NAMESPACE_KEY: &str = "/namespaces/kube-system";
 
-/// The etcd key of the manager's copy of the reports' escrows, which has one on each line.
+/// The etcd key of the manager's copy of the reports' escrows. Its value has one escrow on each line.
 pub(crate) fn reports_copy_key(root: &str) -> String {
     format!("{COPIES}v1{}", root.trim_end_matches('/'))
 }
@@ -62,16 +63,17 @@ pub struct Escrows {
 
 #[derive(Default)]
 struct Newest {
-    at: (Revision, i64),
-    /// `None` for a deletion.
+    /// The etcd revision of the record, and its position within that revision.
+    version: (Revision, i64),
+    /// `None` if the newest record deletes the key.
     value: Option<Vec<u8>>,
 }
 
 impl Escrows {
-    /// Reads a backup once.
+    /// Collects the escrows of a backup in one pass over its records.
     pub fn read(backup: &Backup) -> Result<Self, BackupError> {
         let mut escrows = Self::default();
-        backup.records(&mut |record| escrows.note(&record))?;
+        backup.records(&mut |record| escrows.add_record(&record))?;
         Ok(escrows)
     }
 
@@ -83,29 +85,31 @@ impl Escrows {
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(Report, Self), BackupError> {
         let mut escrows = Self::default();
-        let report = backup.audit_observed(auditor, hash, progress, &mut |record| escrows.note(record))?;
+        let report =
+            backup.audit_observed(auditor, hash, progress, &mut |record| escrows.add_record(record))?;
         Ok((report, escrows))
     }
 
     /// The prefixes under which the backup has a cluster, such as `/registry`.
     pub fn prefixes(&self) -> Vec<&str> {
-        self.live().filter_map(|(key, _)| key.strip_suffix(LANDMARK)).collect()
+        self.live().filter_map(|(key, _)| key.strip_suffix(SYSTEM_NAMESPACE_KEY)).collect()
     }
 
-    fn note(&mut self, record: &StoredRecord<'_>) {
+    /// Keeps a record that may hold an escrow or show a prefix, unless a newer record of its key is known.
+    fn add_record(&mut self, record: &StoredRecord<'_>) {
         let name = record.key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_wanted = name.starts_with(NAME_PREFIX.as_bytes())
             || record.key.starts_with(COPIES.as_bytes())
             || record.key.ends_with(REPORTS.as_bytes())
-            || record.key.ends_with(LANDMARK.as_bytes());
+            || record.key.ends_with(SYSTEM_NAMESPACE_KEY.as_bytes());
         if !is_wanted {
             return;
         }
 
-        let at = (record.revision, record.sub);
+        let version = (record.revision, record.sub);
         let newest = self.values.entry(String::from_utf8_lossy(record.key).into_owned()).or_default();
-        if newest.at <= at {
-            *newest = Newest { at, value: (!record.deleted).then(|| record.value.to_vec()) };
+        if newest.version <= version {
+            *newest = Newest { version, value: (!record.deleted).then(|| record.value.to_vec()) };
         }
     }
 
@@ -117,7 +121,7 @@ impl Escrows {
         self.values.get(key)?.value.as_deref()
     }
 
-    /// The parts of the escrows below `root`: those that describe a running node, then all others.
+    /// Returns the parts of all escrows below `root` in two lists: the current parts of running nodes, and the rest.
     pub(super) fn parts(&self, root: &str) -> (Vec<Part>, Vec<Part>) {
         let escrows = [self.in_reports(root), self.in_leases(root)].concat();
         let mut current = Vec::new();
@@ -137,7 +141,7 @@ impl Escrows {
             self.live().filter(|(key, _)| key.starts_with(&path)).map(|(_, value)| decode(value)).collect();
         let mut escrows: Vec<NodeEscrow> = leases.iter().flatten().filter_map(NodeEscrow::of).collect();
 
-        // The copy stays when escrow ends, so it counts only while the backup has an encrypted escrow Lease.
+        // The copy is not deleted when escrow ends, so it is used only if the backup has an encrypted escrow Lease.
         if leases.iter().any(Option::is_none) {
             let copy = self.value(&leases_copy_key(root)).unwrap_or_default();
             escrows.extend(serde_json::from_slice::<Vec<NodeEscrow>>(copy).unwrap_or_default());
@@ -145,10 +149,11 @@ impl Escrows {
         escrows
     }
 
+    /// Reads the escrows from the agents' reports or, if those are absent or encrypted, from the manager's copy.
     fn in_reports(&self, root: &str) -> Vec<NodeEscrow> {
         let Some(config) = self.value(&format!("{root}{REPORTS}")).and_then(decode) else {
             let copy = String::from_utf8_lossy(self.value(&reports_copy_key(root)).unwrap_or_default());
-            let unlisted = |line: &str| {
+            let from_line = |line: &str| {
                 let current = Part { data: line.to_owned(), ..Part::default() };
                 NodeEscrow {
                     node: String::new(),
@@ -156,14 +161,15 @@ impl Escrows {
                     record: Record { current, ..Record::default() },
                 }
             };
-            return copy.lines().map(unlisted).collect();
+            return copy.lines().map(from_line).collect();
         };
+
         let reports = config["status"]["deployStatus"].as_object().into_iter().flatten();
         reports.filter_map(|(node, report)| of_report(node, report)).collect()
     }
 }
 
-/// Returns `None` for an encrypted value.
+/// Decodes a stored object. Returns `None` if the value is encrypted or malformed.
 fn decode(value: &[u8]) -> Option<Json> {
     if value.starts_with(ENCRYPTED_PREFIX) {
         return None;
@@ -196,7 +202,7 @@ fn supersedes(newer: &NodeEscrow, older: &NodeEscrow) -> bool {
 impl Collection {
     /// Adds each escrow of a backup that the identities decrypt. Returns `false` if the backup has no escrow.
     ///
-    /// If they decrypt only earlier parts, [`Self::damage`] says so.
+    /// If the identities decrypt only earlier parts and no current one, [`Self::damage`] gets a warning.
     pub fn add_escrows(
         &mut self,
         backup: &Backup,
@@ -217,13 +223,15 @@ impl Collection {
                     continue;
                 }
             };
-            // Earlier rules would contradict the current ones about the write key.
-            if index < current.len() || !found {
+
+            let is_current = index < current.len();
+            // Earlier rules would contradict the current ones about the write key, so they are only a fallback.
+            if is_current || !found {
                 escrow.keys.layouts().for_each(|rules| self.keys.add_layout(rules.to_vec()));
             }
             self.keys.add_escrowed(&escrow.keys);
             found = true;
-            found_current |= index < current.len();
+            found_current |= is_current;
         }
 
         if found && !found_current {
@@ -234,6 +242,7 @@ impl Collection {
             }
             self.damage.push(warning);
         }
+
         match failure.filter(|_| !found) {
             Some(cause) => Err(Error::Rejected(format!("cannot read the backup's escrow: {cause}"))),
             None => Ok(found),
@@ -253,14 +262,14 @@ impl Collection {
         Ok(())
     }
 
-    /// The configuration with the newest keys, which also reads with all other keys.
-    /// Its KMS plugins are not connected.
+    /// Builds the transformers of the escrowed configuration that has the newest key, with every other local key
+    /// added for reading. Its KMS plugins are not connected.
     pub fn transformers(&self, random: Arc<dyn Random>) -> Result<Transformers, Error> {
         const NAME: &str = "the escrowed configuration";
         let newest = |rules: &&[Rule]| rules.iter().flat_map(|rule| &rule.keys).map(KeyId::revision).max();
         let mut rules = self.keys.layouts().max_by_key(newest).unwrap_or_default().to_vec();
         for rule in &mut rules {
-            // The first escrows name a plugin without its definition.
+            // The first escrows name a KMS plugin without its definition, so it cannot be rendered.
             rule.keys.retain(|key| self.keys.has(key));
             if rule.keys.is_empty() {
                 rule.keys.push(KeyId::default());

@@ -13,7 +13,7 @@ use crate::key_file::layout::{KeyId, distinct};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Summary {
-    /// The age public keys whose identities get the most of the needed keys. Empty if the escrow lists nothing.
+    /// The age public keys whose identities decrypt the most of the needed keys. Empty if the escrow names none.
     pub recipients: Vec<String>,
     /// The keys and plugin definitions that stored values need, and that are not listed for those identities.
     pub missing: Vec<String>,
@@ -41,11 +41,12 @@ fn used_keys(report: &Report) -> Vec<KeyId> {
     distinct(keys.iter())
 }
 
+/// Finds the recipients for whom the escrow lacks the fewest of the `used` keys, and names the keys that it lacks.
 fn summarize(parts: &[Part], used: &[KeyId]) -> Summary {
     let missing_for = |recipient: &String| -> Vec<String> {
         let readable = parts.iter().filter(|part| part.recipients.contains(recipient));
         let listed: Vec<&KeyId> = readable.flat_map(|part| &part.keys).collect();
-        // Without the keys, an audit may cut a name at a colon.
+        // An audit without the keys may cut a key's name at a colon, so the start of a prefix is enough.
         let is_listed = |key: &KeyId| listed.iter().any(|other| other.prefix.starts_with(&key.prefix));
         used.iter().filter(|key| !is_listed(key)).map(KeyId::to_string).collect()
     };

@@ -10,7 +10,7 @@ use super::recover::Sources;
 impl Collection {
     /// The input of a recovery of a backup whose etcd keys start with `prefix`.
     pub fn into_sources(mut self, prefix: String) -> Sources {
-        self.keys.merge(self.doubtful);
+        self.keys.merge(self.unverified);
         Sources { roots: self.roots, keys: self.keys, prefix }
     }
 }

@@ -11,19 +11,20 @@ use std::time::Duration;
 use super::View;
 use crate::rotation::layout::KeyId;
 
-/// An activation policy.
+/// The activation policy, which decides when a derived key may become the write key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Approval {
-    /// After a delay, whatever the Standby's state.
+    /// The key is approved after this delay, whether or not the Standby has it.
     Timed(Duration),
-    /// Only by a person.
+    /// Only a user approves the key.
     Manual,
-    /// On proof from the Standby.
+    /// The key is approved once the Standby reports that all its servers have loaded it.
     Ready,
 }
 
 impl Approval {
-    /// Returns the ground for approval. This process has known the key for `waited`.
+    /// Returns the reason for approving `key`, or `None` if it has to wait.
+    /// `waited` is the time since this process first saw the key.
     pub(super) fn grant(self, view: &View<'_>, key: &KeyId, waited: Duration) -> Option<&'static str> {
         if view.bundles.iter().any(|bundle| bundle.approved && bundle.key.as_ref() == Ok(key)) {
             return Some("by a user");
@@ -31,12 +32,13 @@ impl Approval {
         match self {
             Self::Timed(delay) => (delay <= waited).then_some("after the delay"),
             Self::Manual => None,
-            Self::Ready => standby_holds(view, key).then_some("on proof from the Standby"),
+            Self::Ready => standby_has_loaded(view, key).then_some("on proof from the Standby"),
         }
     }
 }
 
-pub(super) fn standby_holds(view: &View<'_>, key: &KeyId) -> bool {
+/// Whether every server of the Standby has loaded `key`, for all the resources that this site encrypts.
+pub(super) fn standby_has_loaded(view: &View<'_>, key: &KeyId) -> bool {
     view.peer.is_some_and(|standby| {
         standby.holds(&key.prefix, &key.check_value)
             && standby.nodes_loaded == standby.nodes_total

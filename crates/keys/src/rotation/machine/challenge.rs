@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::{Event, Members, Problem, Step, View, Wait};
 
-/// Answers count for this long after the challenge, on the manager's monotonic clock.
+/// The agents' responses count for this long after the challenge, on the manager's monotonic clock.
 const LIFETIME: Duration = Duration::from_secs(60);
 
-/// A step that may be performed. One that promotes or prunes needs the answers of all agents.
+/// A step that the manager may perform. A promotion or removal becomes one only after all agents have confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cleared(Step);
 
@@ -18,7 +18,7 @@ pub struct Cleared(Step);
 struct Confirmed(());
 
 impl Cleared {
-    /// The step.
+    /// The step to perform.
     pub fn step(&self) -> &Step {
         &self.0
     }
@@ -34,22 +34,31 @@ impl From<Problem> for Cleared {
     }
 }
 
+/// The manager's request that every agent reads its file and its server again.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Challenge {
-    /// The token, the serial of the state to which it belongs, and the time of its creation.
-    open: Option<(String, u64, Duration)>,
-    /// The time since which the step has been due.
+    open: Option<OpenChallenge>,
+    /// The time since which a promotion or removal has been waiting for the agents.
     due_since: Option<Duration>,
+}
+
+#[derive(Debug, Clone)]
+struct OpenChallenge {
+    /// The value that each agent must repeat in its report.
+    token: String,
+    /// The serial of the state for which the token was created.
+    serial: u64,
+    created_at: Duration,
 }
 
 impl Challenge {
     pub(super) fn token(&self) -> Option<&str> {
-        self.open.as_ref().map(|(token, ..)| token.as_str())
+        self.open.as_ref().map(|open| open.token.as_str())
     }
 
     /// Closes a challenge that is too old, and returns whether it did.
     pub(super) fn expire(&mut self, view: &View<'_>) -> bool {
-        self.open.take_if(|(_, _, at)| *at + LIFETIME <= view.monotonic).is_some()
+        self.open.take_if(|open| open.created_at + LIFETIME <= view.monotonic).is_some()
     }
 
     /// The nodes that have not answered the open challenge.
@@ -58,32 +67,43 @@ impl Challenge {
         members.not_repeating(token)
     }
 
-    /// Lets a step pass, or replaces it with a wait for the agents.
+    /// Returns `step`, unless it promotes or prunes and some agent has not confirmed yet. Then it returns a wait.
     pub(super) fn clear(&mut self, step: Step, view: &View<'_>, members: &Members) -> Cleared {
         if !matches!(step, Step::Save(_, Event::Promoted(_) | Event::Pruned(_))) {
             self.open = None;
-            self.due_since.take_if(|_| step != Step::Audit);
+            // An expired challenge causes an audit, which must not restart the wait for the agents.
+            if step != Step::Audit {
+                self.due_since = None;
+            }
             return Cleared(step);
         }
-        let (serial, now) = (view.state.serial, view.monotonic);
-        self.open.take_if(|(_, of, _)| *of != serial);
-        self.open.get_or_insert_with(|| (format!("{serial}/{}/{now:?}", view.now), serial, now));
+
+        let serial = view.state.serial;
+        let now = view.monotonic;
+        self.open.take_if(|open| open.serial != serial);
+        self.open.get_or_insert_with(|| OpenChallenge {
+            token: format!("{serial}/{}/{now:?}", view.now),
+            serial,
+            created_at: now,
+        });
+
         if let Some(proof) = self.confirm(view, members) {
             self.due_since = None;
             return Cleared::confirmed(step, proof);
         }
-        let overdue = *self.due_since.get_or_insert(now) + LIFETIME <= now;
-        let problem = members.outdated().or_else(|| {
+
+        let is_overdue = *self.due_since.get_or_insert(now) + LIFETIME <= now;
+        let problem = members.outdated_agents().or_else(|| {
             let names = self.unanswered(members).join(", ");
             let message =
                 format!("{names} did not confirm the loaded keys; start the agent and its API server");
-            overdue.then(|| Problem::new("AgentMissing", message))
+            is_overdue.then(|| Problem::new("AgentMissing", message))
         });
         problem.map_or(Cleared(Step::Wait(Wait::Nodes)), Cleared::from)
     }
 
     fn confirm(&self, view: &View<'_>, members: &Members) -> Option<Confirmed> {
-        (self.open.is_some() && view.converged() && self.unanswered(members).is_empty())
-            .then_some(Confirmed(()))
+        let is_confirmed = self.open.is_some() && view.converged() && self.unanswered(members).is_empty();
+        is_confirmed.then_some(Confirmed(()))
     }
 }

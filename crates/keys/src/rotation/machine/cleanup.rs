@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::standby::expected_keys;
-use super::{Event, Machine, Problem, Step, View, Wait};
+use super::{AuditStart, Event, Machine, Problem, Step, View, Wait};
 use crate::rotation::layout::KeyId;
 use crate::rotation::role::Role;
 
@@ -20,6 +20,7 @@ use crate::rotation::role::Role;
 pub(crate) const LONGEST_RETRY: Duration = Duration::from_secs(600);
 
 impl Machine {
+    /// The next step while no rotation is being prepared. See the table at the top of this file.
     pub(super) fn clean_up(&mut self, view: &View<'_>) -> Step {
         let state = view.state;
         if !view.converged() {
@@ -31,15 +32,17 @@ impl Machine {
         if !state.withdrawn.is_empty() {
             return self.prune(view);
         }
+
         if !self.can_audit {
             return Step::Wait(Wait::Idle);
         }
-        if self.audit.is_none_or(|(_, at)| self.is_due_again(view, at)) {
+        if self.audit.is_none_or(|audit| self.is_due_again(view, audit.started_at)) {
             return Step::Audit;
         }
         if self.stale_values(view) != 0 {
             return view.save(Event::Observed, |state| state.unmigrated = true);
         }
+
         let mut unused = view.expired();
         unused.retain(|key| !self.in_use(key));
         if unused.is_empty() {
@@ -51,11 +54,13 @@ impl Machine {
         })
     }
 
+    /// Rewrites the objects, verifies the result with an audit, and repeats a failed migration after a pause.
     fn migrate(&mut self, view: &View<'_>) -> Step {
-        let Some((result, at)) = &self.migration else { return Step::Migrate };
+        let Some((result, ended_at)) = &self.migration else { return Step::Migrate };
         if self.can_audit && self.audit.is_none() {
             return Step::Audit;
         }
+
         let problem = match (result, self.stale_values(view)) {
             (Err(message), _) => Problem::new("MigrationFailed", message),
             (Ok(()), 0) => {
@@ -69,26 +74,32 @@ impl Machine {
                 format!("stored values that do not use the write key: {stale}"),
             ),
         };
-        if !self.is_due_again(view, *at) {
+
+        if !self.is_due_again(view, *ended_at) {
             return problem.into();
         }
         self.migration = None;
         Step::Migrate
     }
 
+    /// Removes the withdrawn keys once an audit that began after the prune delay has found them unused.
     fn prune(&self, view: &View<'_>) -> Step {
         let mut unused = if self.can_audit { view.expired() } else { Vec::new() };
         unused.retain(|key| view.state.withdrawn.contains(key) && !self.in_use(key));
         if unused.is_empty() {
             return view.save(Event::Observed, |state| state.withdrawn.clear());
         }
-        let settled = self.unchanged_since() + view.policy.prune_delay;
-        if view.monotonic < settled {
+
+        let settled_at = self.unchanged_since() + view.policy.prune_delay;
+        if view.monotonic < settled_at {
             return Step::Wait(Wait::PruneDelay);
         }
-        if self.audit.is_none_or(|(serial, at)| serial != view.state.serial || at < settled) {
+        let is_conclusive =
+            |audit: AuditStart| audit.serial == view.state.serial && settled_at <= audit.started_at;
+        if !self.audit.is_some_and(is_conclusive) {
             return Step::Audit;
         }
+
         view.save(Event::Pruned(unused.clone()), |state| {
             let plan = state.revise();
             plan.keys.retain(|key| !unused.contains(key));
@@ -96,7 +107,8 @@ impl Machine {
         })
     }
 
-    /// A Standby has none: its replicated values are the Active's to rewrite.
+    /// The number of audited values that are not under the write key.
+    /// It is 0 on a Standby, because the Active rewrites the replicated values.
     fn stale_values(&self, view: &View<'_>) -> u64 {
         let (Role::Active, Some(write)) = (view.role, &view.state.plan.write) else { return 0 };
         self.counts
@@ -107,10 +119,10 @@ impl Machine {
             .sum()
     }
 
-    /// The pause doubles for as long as the state does not change.
+    /// Whether work that was done at `last` is due again. The pause doubles for as long as the state does not change.
     fn is_due_again(&self, view: &View<'_>, last: Duration) -> bool {
-        last + last.saturating_sub(self.unchanged_since()).min(LONGEST_RETRY).max(self.retry)
-            <= view.monotonic
+        let pause = last.saturating_sub(self.unchanged_since()).min(LONGEST_RETRY).max(self.retry);
+        last + pause <= view.monotonic
     }
 
     fn unchanged_since(&self) -> Duration {
@@ -119,11 +131,12 @@ impl Machine {
 }
 
 impl View<'_> {
-    /// The held keys that only stored values can keep in the file.
+    /// The keys of the nodes' files that are beyond the retention, and are pruned unless a stored value uses them.
     pub fn expired(&self) -> Vec<KeyId> {
         let Some(write) = &self.state.plan.write else { return Vec::new() };
         let mut held = self.held();
         let revisions: BTreeSet<u64> = held.iter().filter_map(KeyId::revision).collect();
+
         // Adopted keys are older than any revision. Plaintext and KMS plugins are not keys to keep.
         let adopted = held.iter().filter(|key| key.is_local() && key.revision().is_none());
         let kept: Vec<KeyId> =
@@ -132,9 +145,10 @@ impl View<'_> {
         held.retain(|key| {
             key.prefix != write.prefix && key.revision() < Some(oldest_kept) && !kept.contains(key)
         });
+
         if self.role == Role::Standby {
             let expected = expected_keys(self);
-            // A node keeps a later write key after a restore, until the Active has overtaken it.
+            // After a restore, a node keeps a later write key than the plan's until the Active has rotated past it.
             held.retain(|key| self.managed_rules().all(|rule| rule.keys.first() != Some(key)));
             // An adopted key cannot be derived again, so it stays until the Active is known to have removed it.
             held.retain(|key| {

@@ -5,7 +5,7 @@
 //! | a server restarted, someone else changed a file, the resources changed, or a server's keys are in doubt | audit |
 //! | a rule of `repair.rs` applies | repair |
 //! | Secrets cannot be read | wait |
-//! | the machine waits for a server that has had no agent for a while | name it |
+//! | the machine waits for a server that has had no agent for a while | report that server |
 //! | the machine promotes another key, and the escrow lacks a key of some file | wait |
 //! | the machine promotes or prunes | first challenge the agents; see `challenge.rs` |
 
@@ -13,45 +13,47 @@ use std::time::Duration;
 
 use super::challenge::{Challenge, Cleared};
 use super::cleanup::LONGEST_RETRY;
-use super::repair::{Survey, Usage};
+use super::repair::{KeyComparison, Usage};
 use super::{Concern, Counts, Event, Machine, Members, Problem, Step, View, Wait};
 
 /// The time that the agent of a new or restarted server has for its first report.
 const AGENT_GRACE: Duration = Duration::from_secs(30);
-/// A list of Secrets that fails for less than this time says nothing about their keys.
+/// Secrets must be unreadable for this long before the manager suspects a missing key.
 const LIST_GRACE: Duration = Duration::from_secs(60);
 
-/// The machine of one manager process, with its knowledge of the servers. Losing it only repeats work.
+/// Wraps the [`Machine`] of one manager process with its knowledge of the servers.
+/// None of this is stored, because losing it only repeats work.
 #[derive(Debug, Clone, Default)]
 pub struct Guard {
     machine: Machine,
     challenge: Challenge,
     usage: Usage,
-    /// Each node's name, server process and count of disturbances.
+    /// Each node's name, with its server's start time and its count of restarts and foreign changes of the file.
     sources: Vec<(String, Option<(i64, u64)>)>,
     /// Whether some server may be writing values that another cannot read.
-    doubted: bool,
+    servers_may_disagree: bool,
+    /// The serial of the last observed state. A lower one shows that etcd was restored.
     serial: u64,
     /// The resources that an audit covers.
     scope: Vec<String>,
     /// The time since which a running server has had no agent.
-    unattended_since: Option<Duration>,
+    agent_missing_since: Option<Duration>,
     /// The time since which Secrets have been unreadable.
-    unlisted_since: Option<Duration>,
-    /// The time at which `sources`, `doubted` or `scope` last changed, or the state went back.
+    list_failing_since: Option<Duration>,
+    /// The time at which `sources`, `servers_may_disagree` or `scope` last changed, or the state went back.
     disturbed_at: Duration,
-    /// The start of the last audit since then.
+    /// The start of the last successful audit since `disturbed_at`.
     audited_at: Option<Duration>,
-    /// The start of the last attempt, or its end if it failed.
+    /// The start of the last attempt at an audit, or its end if it failed.
     attempted_at: Option<Duration>,
-    /// Whether the last step was an attempt that has not succeeded.
-    attempting: bool,
-    /// The values that the last audit could not decrypt.
+    /// Whether the last step was an audit whose result has not been recorded.
+    is_audit_unfinished: bool,
+    /// The problem with values that the last audit could not decrypt.
     undecryptable: Option<Problem>,
 }
 
 impl Guard {
-    /// Takes a new machine.
+    /// Creates a guard around a machine that has not run yet.
     pub fn new(machine: Machine) -> Self {
         Self { machine, ..Self::default() }
     }
@@ -59,14 +61,17 @@ impl Guard {
     /// Decides the next action. `unlisted` is the reason for which `view` has no Secrets and bundles.
     pub fn step(&mut self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Cleared {
         self.observe(view, members);
-        self.unlisted_since = unlisted.map(|_| self.unlisted_since.unwrap_or(view.monotonic));
+        self.list_failing_since = unlisted.map(|_| self.list_failing_since.unwrap_or(view.monotonic));
+
         let step = self
-            .audit(view)
+            .audit_if_due(view)
             .or_else(|| self.repair(view, members, unlisted))
             .unwrap_or_else(|| self.machine.step(view));
-        let overdue = self.unattended_since.is_some_and(|since| since + AGENT_GRACE <= view.monotonic);
+
+        let is_agent_overdue =
+            self.agent_missing_since.is_some_and(|since| since + AGENT_GRACE <= view.monotonic);
         let problem = match &step {
-            Step::Wait(Wait::Nodes) if overdue => members.unattended(),
+            Step::Wait(Wait::Nodes) if is_agent_overdue => members.servers_without_agent(),
             Step::Save(_, Event::Promoted(key)) if view.state.plan.write.as_ref() != Some(key) => {
                 members.escrow_problem()
             }
@@ -78,11 +83,12 @@ impl Guard {
     /// Records the result of the [`Step::Audit`] that `view` led to.
     pub fn audited(&mut self, view: &View<'_>, counts: Counts, usage: Usage) {
         self.machine.audited(view, counts);
-        (self.usage, self.audited_at) = (usage, Some(view.monotonic));
-        self.attempting = false;
+        self.usage = usage;
+        self.audited_at = Some(view.monotonic);
+        self.is_audit_unfinished = false;
     }
 
-    /// Records whether that audit found a value that no key of its name decrypts.
+    /// Records whether the last audit found a value that no key of its name decrypts.
     pub(crate) fn decrypted(&mut self, problem: Option<Problem>) {
         self.undecryptable = problem;
     }
@@ -99,7 +105,13 @@ impl Guard {
 
     /// The reason for which some server may be unable to read some value.
     pub fn servers(&self, view: &View<'_>, members: &Members) -> Option<Concern> {
-        members.concern(view.now).or_else(|| self.survey(view, members).unreadable(true).map(Concern::Failed))
+        members.concern(view.now).or_else(|| {
+            let comparison = self.compare_keys(view, members);
+            comparison
+                .unreadable_write()
+                .or_else(|| comparison.unreadable_stored_value())
+                .map(Concern::Failed)
+        })
     }
 
     /// The reason for which the keys of the stored values are unknown or missing.
@@ -111,7 +123,8 @@ impl Guard {
                 "without --etcd-servers, the manager verifies no migration and prunes no key",
             );
         }
-        match self.survey(view, members).missing_key().or_else(|| self.undecryptable.clone()) {
+
+        match self.compare_keys(view, members).missing_key().or_else(|| self.undecryptable.clone()) {
             Some(problem) => Some(Concern::Failed(problem)),
             None if self.is_audit_outdated(view) => {
                 unknown("AuditPending", "the stored values have not been counted yet")
@@ -129,80 +142,105 @@ impl Guard {
     }
 
     pub(crate) fn is_restored(&self, view: &View<'_>, members: &Members) -> bool {
-        self.survey(view, members).is_restored()
+        self.compare_keys(view, members).is_restored()
     }
 
-    fn survey<'a>(&'a self, view: &'a View<'a>, members: &'a Members) -> Survey<'a> {
-        Survey { view, members, usage: &self.usage }
+    fn compare_keys<'a>(&'a self, view: &'a View<'a>, members: &'a Members) -> KeyComparison<'a> {
+        KeyComparison { view, members, usage: &self.usage }
     }
 
+    /// Updates the timers, and discards the last audit if something has happened that it may have missed.
     fn observe(&mut self, view: &View<'_>, members: &Members) {
         let sources = members.reports.iter().map(|(name, report)| {
-            (name.clone(), report.evidence.as_ref().map(|of| (of.started_micros, of.disturbances)))
+            let evidence = report.evidence.as_ref();
+            (name.clone(), evidence.map(|evidence| (evidence.started_micros, evidence.disturbances)))
         });
         let sources: Vec<_> = sources.collect();
-        let doubted =
-            members.concern(view.now).is_some() || self.survey(view, members).unreadable(false).is_some();
+        let servers_may_disagree = members.concern(view.now).is_some()
+            || self.compare_keys(view, members).unreadable_write().is_some();
+
         self.machine.observe(view);
-        if std::mem::take(&mut self.attempting) {
+        if std::mem::take(&mut self.is_audit_unfinished) {
             self.attempted_at = Some(view.monotonic);
         }
-        self.unattended_since = members.unattended().map(|_| self.unattended_since.unwrap_or(view.monotonic));
-        let widened = self.scope != view.scope();
+        self.agent_missing_since =
+            members.servers_without_agent().map(|_| self.agent_missing_since.unwrap_or(view.monotonic));
+
+        let scope_changed = self.scope != view.scope();
+        let servers_changed = sources != self.sources || servers_may_disagree != self.servers_may_disagree;
+        let state_went_back = view.state.serial < self.serial;
         self.scope = view.scope().to_vec();
-        if widened || sources != self.sources || doubted != self.doubted || view.state.serial < self.serial {
-            (self.disturbed_at, self.audited_at, self.attempted_at) = (view.monotonic, None, None);
-            self.machine.distrust(view);
+        if scope_changed || servers_changed || state_went_back {
+            self.disturbed_at = view.monotonic;
+            self.audited_at = None;
+            self.attempted_at = None;
+            self.machine.discard_audit(view);
         }
-        (self.sources, self.doubted, self.serial) = (sources, doubted, view.state.serial);
+        self.sources = sources;
+        self.servers_may_disagree = servers_may_disagree;
+        self.serial = view.state.serial;
+
         if self.challenge.expire(view) {
             self.machine.audit = None;
         }
     }
 
+    /// Whether no audit has followed the last disturbance, or the prune delay has ended since that audit began.
     /// A write that was in flight during a disturbance can arrive until the prune delay has passed.
     fn is_audit_outdated(&self, view: &View<'_>) -> bool {
-        let settled = self.disturbed_at + view.policy.prune_delay;
-        self.audited_at.is_none_or(|at| at < settled && settled <= view.monotonic)
+        let settled_at = self.disturbed_at + view.policy.prune_delay;
+        self.audited_at.is_none_or(|at| at < settled_at && settled_at <= view.monotonic)
     }
 
-    fn audit(&mut self, view: &View<'_>) -> Option<Step> {
-        // While the doubt lasts, the pause doubles.
-        let repeat = |last: Duration| last + (last - self.disturbed_at).min(LONGEST_RETRY) <= view.monotonic;
-        let due = self.is_audit_outdated(view) || (self.doubted && self.audited_at.is_some_and(repeat));
-        // An audit that keeps failing must not keep the nodes from receiving keys.
-        let rested = self.attempted_at.is_none_or(|at| at + self.machine.retry <= view.monotonic)
-            || (self.attempted_at <= self.audited_at && self.is_audit_outdated(view));
-        (self.machine.can_audit && view.state.plan.generation != 0 && due && rested).then(|| {
-            (self.attempted_at, self.attempting) = (Some(view.monotonic), true);
-            Step::Audit
-        })
+    fn audit_if_due(&mut self, view: &View<'_>) -> Option<Step> {
+        // While the servers may disagree, the audit is repeated with a pause that doubles.
+        let is_repeat_due =
+            |last: Duration| last + (last - self.disturbed_at).min(LONGEST_RETRY) <= view.monotonic;
+        let is_due = self.is_audit_outdated(view)
+            || (self.servers_may_disagree && self.audited_at.is_some_and(is_repeat_due));
+
+        // A failed audit is retried only after a pause, so that the nodes still receive keys in between.
+        let pause_is_over = self.attempted_at.is_none_or(|at| at + self.machine.retry <= view.monotonic);
+        let last_attempt_succeeded = self.attempted_at <= self.audited_at;
+        let may_start = pause_is_over || (last_attempt_succeeded && self.is_audit_outdated(view));
+
+        let can_audit = self.machine.can_audit && view.state.plan.generation != 0;
+        if !(can_audit && is_due && may_start) {
+            return None;
+        }
+        self.attempted_at = Some(view.monotonic);
+        self.is_audit_unfinished = true;
+        Some(Step::Audit)
     }
 
+    /// Applies the first matching rule of `repair.rs`. While Secrets are unreadable, this always returns a step.
     fn repair(&self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Option<Step> {
-        let survey = self.survey(view, members);
-        let planned = view.state.plan.generation != 0 && view.state.role == Some(view.role);
-        let lasting = self.unlisted_since.is_some_and(|since| since + LIST_GRACE <= view.monotonic);
-        let spread = if view.state.plan.generation == 0 {
-            lasting.then(|| survey.start_plan()).flatten()
+        let comparison = self.compare_keys(view, members);
+        let has_plan_for_role = view.state.plan.generation != 0 && view.state.role == Some(view.role);
+        let list_keeps_failing =
+            self.list_failing_since.is_some_and(|since| since + LIST_GRACE <= view.monotonic);
+
+        let extend_plan = if view.state.plan.generation == 0 {
+            list_keeps_failing.then(|| comparison.start_plan()).flatten()
         } else {
-            survey
+            comparison
                 .reclaim_rules()
-                .or_else(|| survey.spread_keys())
-                .or_else(|| lasting.then(|| survey.spread_namesakes())?)
+                .or_else(|| comparison.distribute_needed_keys())
+                .or_else(|| list_keeps_failing.then(|| comparison.distribute_keys_of_same_name())?)
         };
+
         match unlisted {
             Some(problem) => {
-                spread.or_else(|| self.audit_again(view)).or_else(|| Some(problem.clone().into()))
+                extend_plan.or_else(|| self.audit_again(view)).or_else(|| Some(problem.clone().into()))
             }
-            None if planned => spread
-                .or_else(|| survey.rotate_after_restore(&self.machine))
-                .or_else(|| survey.drop_lost_key(&self.machine)),
+            None if has_plan_for_role => extend_plan
+                .or_else(|| comparison.rotate_after_restore(&self.machine))
+                .or_else(|| comparison.drop_lost_key(&self.machine)),
             None => None,
         }
     }
 
-    /// The value that breaks a list may be newer than the last audit.
+    /// Repeats the audit while lists fail, because the value that breaks them may be newer than the last audit.
     fn audit_again(&self, view: &View<'_>) -> Option<Step> {
         self.audited_at.filter(|at| *at + self.machine.retry <= view.monotonic).map(|_| Step::Audit)
     }

@@ -14,8 +14,8 @@ pub struct Members {
     pub(crate) reports: Vec<(String, NodeStatus)>,
     /// The servers without an agent.
     pub(crate) missing: Vec<String>,
-    /// Whether a live Lease belongs to no agent's server.
-    unattended: bool,
+    /// Whether a live identity Lease belongs to a server that no agent reads.
+    has_server_without_agent: bool,
     /// The reason for which backups do not carry the reports' escrows in a readable form.
     escrow_failure: Option<String>,
 }
@@ -24,31 +24,31 @@ pub struct Members {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Concern {
-    /// Something is wrong.
+    /// The evidence shows a fault, and the condition is `False`.
     Failed(Problem),
-    /// Evidence is missing.
+    /// Evidence is missing, and the condition is `Unknown`.
     Unknown(Problem),
 }
 
 impl Members {
     /// Combines the reports, the expected nodes without one, and the names of the live identity Leases.
     pub fn new(reports: Vec<(String, NodeStatus)>, unreported: Vec<String>, leases: &[String]) -> Self {
-        let unaccounted = unaccounted(leases, &reports);
-        let unattended = !unaccounted.is_empty();
+        let unaccounted = leases_without_agent(leases, &reports);
+        let has_server_without_agent = !unaccounted.is_empty();
         let missing = if unreported.is_empty() { unaccounted } else { unreported };
-        Self { reports, missing, unattended, escrow_failure: None }
+        Self { reports, missing, has_server_without_agent, escrow_failure: None }
     }
 
-    /// Records that the escrows are stored only under the keys that they contain.
+    /// Records that backups have the escrows only in encrypted reports, so that no key counts as escrowed.
     pub fn discount_escrows(&mut self, cause: String) {
         self.escrow_failure = Some(cause);
     }
 
-    /// The machine's view of the servers. A proof that two agents present counts for neither.
+    /// The servers as the machine sees them. If two agents read the same server, neither counts as loaded.
     pub fn nodes(&self) -> Vec<Node> {
         let reported = self.reports.iter().map(|(name, report)| Node {
             name: name.clone(),
-            loaded: report.loaded_generation.filter(|_| self.twin(name, report).is_none()),
+            loaded: report.loaded_generation.filter(|_| self.agent_of_same_server(name, report).is_none()),
             rules: report.rules.clone(),
         });
         reported
@@ -68,9 +68,12 @@ impl Members {
 
     /// The nodes whose agent has not read its server since the manager published `token`.
     pub(crate) fn not_repeating(&self, token: &str) -> Vec<&str> {
-        self.named(|report| report.evidence.as_ref().is_none_or(|of| !of.responds || of.challenge != token))
+        self.named(|report| {
+            report.evidence.as_ref().is_none_or(|evidence| !evidence.responds || evidence.challenge != token)
+        })
     }
 
+    /// The nodes whose last report is too old to describe the present.
     pub(crate) fn silent(&self, now: Timestamp) -> Vec<&str> {
         self.named(|report| !is_recent(report.observed_at, now, STALE_AFTER))
     }
@@ -80,7 +83,7 @@ impl Members {
         self.escrow_failure.is_none() && escrows.any(|escrow| escrow.check_values.contains(&key.check_value))
     }
 
-    /// Once any agent has a recipient: the reason for which a key of some file is in no escrow.
+    /// Reports a key of some node's file that is in no escrow. Returns `None` if no agent keeps an escrow.
     pub(super) fn escrow_problem(&self) -> Option<Problem> {
         self.reports.iter().find_map(|(_, report)| report.escrow_data())?;
         let message = self.escrow_failure.clone().or_else(|| {
@@ -93,17 +96,19 @@ impl Members {
         Some(Problem::new("EscrowIncomplete", message))
     }
 
-    /// Another agent that reads the same server process.
-    fn twin(&self, name: &str, report: &NodeStatus) -> Option<&str> {
+    /// The name of another agent that reads the same server process as the agent `name`.
+    fn agent_of_same_server(&self, name: &str, report: &NodeStatus) -> Option<&str> {
         let process = report.process()?;
         let mut others = self.reports.iter().filter(|(other, _)| other != name);
         others.find(|(_, other)| other.process() == Some(process)).map(|(other, _)| other.as_str())
     }
 
-    /// The running servers without an agent, unless an agent reads the wrong server.
-    pub(super) fn unattended(&self) -> Option<Problem> {
-        let is_shared = self.reports.iter().any(|(name, report)| self.twin(name, report).is_some());
-        (self.unattended && !is_shared).then(|| {
+    /// Reports the running servers that have no agent.
+    /// Returns `None` while two agents read one server, because one of them then has the wrong address.
+    pub(super) fn servers_without_agent(&self) -> Option<Problem> {
+        let is_shared =
+            self.reports.iter().any(|(name, report)| self.agent_of_same_server(name, report).is_some());
+        (self.has_server_without_agent && !is_shared).then(|| {
             let message = format!(
                 "no agent reports for {}; run coffer keys agent there with that API server as --apiserver-url, \
                  or stop the server, which then counts for up to 2 minutes",
@@ -113,8 +118,8 @@ impl Members {
         })
     }
 
-    /// The agents that cannot answer a challenge.
-    pub(super) fn outdated(&self) -> Option<Problem> {
+    /// Reports the agents that are too old to respond to a challenge.
+    pub(super) fn outdated_agents(&self) -> Option<Problem> {
         let names = self.named(|report| report.evidence.is_none()).join(", ");
         let message = format!(
             "upgrade coffer keys agent on {names}; its proofs do not expire, so no key is promoted or pruned"
@@ -126,8 +131,9 @@ impl Members {
     pub(crate) fn concern(&self, now: Timestamp) -> Option<Concern> {
         let failed = |reason, message: String| Some(Concern::Failed(Problem::new(reason, message)));
         let unknown = |reason, message: String| Some(Concern::Unknown(Problem::new(reason, message)));
+
         for (name, report) in &self.reports {
-            if let Some(other) = self.twin(name, report) {
+            if let Some(other) = self.agent_of_same_server(name, report) {
                 let message = format!(
                     "the agents of {name} and {other} read the same API server; give each its own --apiserver-url. \
                      If they have, the servers started at the same instant; restart one. \
@@ -135,6 +141,7 @@ impl Members {
                 );
                 return failed("ServerShared", message);
             }
+
             let reason = match report.state {
                 DeployState::UpdateFailed if report.loaded_generation.is_none() => "UpdateFailed",
                 DeployState::RestartFailed if report.loaded_generation.is_none() => "RestartFailed",
@@ -142,8 +149,9 @@ impl Members {
             };
             return failed(reason, format!("{name}: {}", report.message));
         }
+
         let mut absent = self.silent(now);
-        if let Some(problem) = self.unattended().filter(|_| absent.is_empty()) {
+        if let Some(problem) = self.servers_without_agent().filter(|_| absent.is_empty()) {
             return Some(Concern::Unknown(problem));
         }
         absent.extend(self.missing.iter().map(String::as_str));
@@ -153,7 +161,8 @@ impl Members {
         if self.reports.is_empty() {
             return unknown("AgentMissing", "no agent has reported".to_owned());
         }
-        self.outdated().map(Concern::Unknown).or_else(|| {
+
+        self.outdated_agents().map(Concern::Unknown).or_else(|| {
             let (name, report) =
                 self.reports.iter().find(|(_, report)| report.process().and(report.served()).is_none())?;
             unknown(
@@ -166,16 +175,21 @@ impl Members {
 
 /// The Leases of the running servers whose metrics no agent has read.
 ///
-/// Before 1.34 a kube-apiserver publishes its name only after a reload, so each such process accounts for one Lease.
-/// Coffer's server publishes no name, and its Lease states its start. An outdated agent does not report that.
-fn unaccounted(leases: &[String], reports: &[(String, NodeStatus)]) -> Vec<String> {
+/// A report normally identifies its Lease: by the hash of the name for kube-apiserver, and by the start time for
+/// Coffer's server. Two kinds of report cannot, so each of them accounts for one of the remaining Leases:
+///
+/// - Before 1.34, kube-apiserver publishes its name only after a reload.
+/// - An outdated agent does not report the start time.
+fn leases_without_agent(leases: &[String], reports: &[(String, NodeStatus)]) -> Vec<String> {
     let holds = |report: &NodeStatus, lease: &str| match started_micros(lease) {
         Some(started) => report.evidence.as_ref().is_some_and(|evidence| evidence.started_micros == started),
         None => report.server == content_hash(lease.as_bytes()),
     };
     let reports = || reports.iter().map(|(_, report)| report);
+
     let mut unproven = leases.to_vec();
     unproven.retain(|lease| !reports().any(|report| holds(report, lease)));
+
     let nameless = reports()
         .filter(|report| report.server.is_empty() && !leases.iter().any(|lease| holds(report, lease)));
     for report in nameless {

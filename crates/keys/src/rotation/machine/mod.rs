@@ -45,7 +45,7 @@ use super::kinds::PLAINTEXT_RESOURCES;
 use super::layout::{KeyId, distinct, managed, manages};
 use super::role::Role;
 
-/// The clocks of two managers may differ by this much without a correction of the times that they record.
+/// A recorded time may be this far in the future before it is corrected, since two managers' clocks can differ.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
 /// The timers and results of one manager process. Losing them only repeats work.
@@ -56,13 +56,24 @@ pub struct Machine {
     retry: Duration,
     /// The serial of the state and the time at which it was first seen.
     state_seen: Option<(u64, Duration)>,
+    /// The target's key and the time at which it was first seen, from which timed approval counts.
     target_seen: Option<(KeyId, Duration)>,
     /// The plan generation to which `migration` and `audit` belong.
     generation: u64,
+    /// The result and the end of the last migration.
     migration: Option<(Result<(), String>, Duration)>,
-    /// The state's serial and the time at the start of the last audit, while it is valid.
-    audit: Option<(u64, Duration)>,
+    /// The start of the last audit, for as long as that audit is valid.
+    audit: Option<AuditStart>,
+    /// The result of the last audit, even if that is no longer valid.
     counts: Option<Counts>,
+}
+
+/// The moment at which an audit began.
+#[derive(Debug, Clone, Copy)]
+struct AuditStart {
+    /// The serial of the state at that moment.
+    serial: u64,
+    started_at: Duration,
 }
 
 impl Machine {
@@ -76,20 +87,20 @@ impl Machine {
         self.observe(view);
         change_role(view)
             .or_else(|| correct_times(view))
-            .or_else(|| adopt(view))
+            .or_else(|| check_adoption(view))
             .or_else(|| record_loaded(view))
             .or_else(|| self.provide_keys(view))
             .or_else(|| delete_pruned(view))
             .or_else(|| match view.role {
-                Role::Active => self.lead(view),
-                Role::Standby => self.follow(view),
+                Role::Active => self.step_as_active(view),
+                Role::Standby => self.step_as_standby(view),
             })
             .unwrap_or_else(|| self.clean_up(view))
     }
 
     /// Records the result of the [`Step::Audit`] that `view` led to.
     pub fn audited(&mut self, view: &View<'_>, counts: Counts) {
-        self.audit = Some((view.state.serial, view.monotonic));
+        self.audit = Some(AuditStart { serial: view.state.serial, started_at: view.monotonic });
         self.counts = Some(counts);
     }
 
@@ -104,19 +115,23 @@ impl Machine {
         self.counts.as_ref()
     }
 
+    /// Starts the timers of a new state or target, and discards results that no longer apply.
     fn observe(&mut self, view: &View<'_>) {
         let state = view.state;
         if self.state_seen.is_none_or(|(serial, _)| serial != state.serial) {
             self.state_seen = Some((state.serial, view.monotonic));
         }
+
         let target = state.target.as_ref().and_then(|target| target.key.as_ref());
         if self.target_seen.as_ref().map(|(key, _)| key) != target {
             self.target_seen = target.map(|key| (key.clone(), view.monotonic));
         }
+
         // A server with another configuration may have written under any key.
         if self.generation != state.plan.generation || !view.converged() {
-            (self.generation, self.migration) = (state.plan.generation, None);
-            self.distrust(view);
+            self.generation = state.plan.generation;
+            self.migration = None;
+            self.discard_audit(view);
         }
         if !state.unmigrated || view.policy.paused {
             self.migration = None;
@@ -124,10 +139,12 @@ impl Machine {
     }
 
     /// Discards the audit and starts the prune delay again.
-    fn distrust(&mut self, view: &View<'_>) {
-        (self.audit, self.state_seen) = (None, Some((view.state.serial, view.monotonic)));
+    fn discard_audit(&mut self, view: &View<'_>) {
+        self.audit = None;
+        self.state_seen = Some((view.state.serial, view.monotonic));
     }
 
+    /// Whether the last audit found a value under this key's name.
     fn in_use(&self, key: &KeyId) -> bool {
         self.counts.as_ref().is_some_and(|counts| counts.contains_key(&key.prefix))
     }
@@ -141,15 +158,18 @@ impl Machine {
             .chain(view.secrets)
             .filter(|key| self.in_use(key) && !view.state.loaded.contains(key));
         let missing = distinct(expected.iter().chain(lost).filter(|key| !plan.keys.contains(key)));
+
         let mut unstored = missing.iter().chain(&plan.keys).filter(|key| !view.secrets.contains(key));
         if let Some(key) = unstored.find(|key| view.derivable().any(|other| other == *key)) {
             return Some(Step::Derive(key.clone()));
         }
+
         let resources = match view.role {
             Role::Active => view.scope().to_vec(),
             Role::Standby => standby::expected_resources(view),
         };
-        (!missing.is_empty() || (plan.generation != 0 && view.lacks_resources(&resources))).then(|| {
+        let needs_resources = plan.generation != 0 && view.lacks_resources(&resources);
+        (!missing.is_empty() || needs_resources).then(|| {
             view.save(Event::Added(missing.clone()), |state| {
                 state.add_for_reading(&missing, &resources);
                 state.highest = missing.iter().filter_map(KeyId::revision).fold(state.highest, u64::max);
@@ -163,13 +183,16 @@ fn change_role(view: &View<'_>) -> Option<Step> {
         view.save(Event::RoleChanged(view.role), |state| {
             state.failed_over_at = (state.role == Some(Role::Standby)).then_some(view.now);
             state.role = Some(view.role);
-            (state.target, state.unconfirmed, state.preparation_millis) = (None, None, None);
+            state.target = None;
+            state.unconfirmed = None;
+            state.preparation_millis = None;
             state.unmigrated = state.plan.write.is_some();
             state.withdrawn.clear();
         })
     })
 }
 
+/// Replaces recorded times that are in the future with the present.
 /// A time that was recorded while the clock was ahead would postpone the next rotation by the clock's error.
 fn correct_times(view: &View<'_>) -> Option<Step> {
     let mut corrected = view.state.clone();
@@ -183,23 +206,27 @@ fn correct_times(view: &View<'_>) -> Option<Step> {
         .then(|| view.save(Event::Observed, |state| *state = State { serial: state.serial, ..corrected }))
 }
 
-/// Checks the existing files before the first write, and again when the settings change.
-fn adopt(view: &View<'_>) -> Option<Step> {
-    let (policy, first) = (view.policy, view.state.plan.generation == 0);
-    if first && !view.converged() {
+/// Checks that the existing files can be managed: before the first plan, and again when the settings change.
+/// Returns the wait or the problem if they cannot.
+fn check_adoption(view: &View<'_>) -> Option<Step> {
+    let policy = view.policy;
+    let is_first_plan = view.state.plan.generation == 0;
+    if is_first_plan && !view.converged() {
         return Some(Step::Wait(Wait::Nodes));
     }
     if !view.lacks_resources(&policy.resources) && view.state.lineage == policy.lineage {
         return None;
     }
+
     let node = view.nodes.first()?;
-    if let Some(other) = view.nodes.iter().find(|other| first && other.rules != node.rules) {
+    if let Some(other) = view.nodes.iter().find(|other| is_first_plan && other.rules != node.rules) {
         let message = format!(
             "{} and {} have different encryption configurations; give all nodes one file that has every key",
             node.name, other.name
         );
         return Some(Problem::new("ConfigurationsDiffer", message).into());
     }
+
     let mut writers = managed(&node.rules, &policy.resources).filter_map(|rule| rule.keys.first());
     if let Some(plugin) = writers.find(|key| key.is_kms() && !policy.replace_kms) {
         let message = format!(
@@ -208,6 +235,7 @@ fn adopt(view: &View<'_>) -> Option<Step> {
         );
         return Some(Problem::new("KMSInUse", message).into());
     }
+
     let deterministic = matches!(policy.strategy, Strategy::Deterministic(_));
     let hidden =
         PLAINTEXT_RESOURCES.iter().find(|name| deterministic && manages(&node.rules, view.scope(), name))?;
@@ -216,24 +244,31 @@ fn adopt(view: &View<'_>) -> Option<Step> {
     Some(Problem::new("BundlesEncrypted", message).into())
 }
 
-/// Reports are trusted only when all are current: an older one may list a key that a later plan removed.
+/// Records the keys and resources that every server has loaded.
+/// It waits until all reports are current, because an older one may list a key that a later plan removed.
 fn record_loaded(view: &View<'_>) -> Option<Step> {
     let first = view.nodes.first().filter(|_| view.converged())?;
     let mut loaded = distinct(first.rules.iter().flat_map(|rule| &rule.keys));
     let held = view.held();
     loaded.retain(|key| {
-        let everywhere = match key.is_identity() || (held.contains(key) && !key.is_kms()) {
-            true => view.managed_rules().all(|rule| rule.keys.contains(key)),
-            false => view.nodes.iter().all(|node| node.rules.iter().any(|rule| rule.keys.contains(key))),
+        let is_everywhere = if key.is_identity() || (held.contains(key) && !key.is_kms()) {
+            view.managed_rules().all(|rule| rule.keys.contains(key))
+        } else {
+            view.is_in_every_file(key)
         };
-        everywhere && !view.state.withdrawn.contains(key)
+        is_everywhere && !view.state.withdrawn.contains(key)
     });
+
     let resources = distinct(managed(&first.rules, view.scope()).flat_map(|rule| &rule.resources));
     (loaded != view.state.loaded || resources != view.state.loaded_resources).then(|| {
-        view.save(Event::Observed, |state| (state.loaded, state.loaded_resources) = (loaded, resources))
+        view.save(Event::Observed, |state| {
+            state.loaded = loaded;
+            state.loaded_resources = resources;
+        })
     })
 }
 
+/// Deletes the Secret of a pruned key once no node's file has the key.
 fn delete_pruned(view: &View<'_>) -> Option<Step> {
     let key =
         view.state.plan.remove.iter().find(|key| view.secrets.contains(key) && !view.held().contains(key))?;
@@ -241,11 +276,14 @@ fn delete_pruned(view: &View<'_>) -> Option<Step> {
 }
 
 /// The request that has not been accepted or rejected yet.
-fn pending<'a>(view: &View<'a>) -> Option<(&'a str, Request)> {
+fn pending_request<'a>(view: &View<'a>) -> Option<(&'a str, Request)> {
     view.request.filter(|(id, _)| *id != view.state.request)
 }
 
-/// Closes a request without starting anything.
+/// Marks a request as handled without starting a rotation, because it is rejected or joins the current one.
 fn acknowledge(view: &View<'_>, id: &str, rejection: Option<String>) -> Step {
-    view.save(Event::Observed, |state| (state.request, state.rejection) = (id.to_owned(), rejection))
+    view.save(Event::Observed, |state| {
+        state.request = id.to_owned();
+        state.rejection = rejection;
+    })
 }

@@ -37,13 +37,13 @@ pub struct State {
     pub loaded: Vec<KeyId>,
     /// The resources for which those keys are loaded.
     pub loaded_resources: Vec<String>,
-    /// The keys that are removed if one more audit finds them unused.
+    /// The expired keys that are no longer published as loaded, and are removed if one more audit finds them unused.
     pub withdrawn: Vec<KeyId>,
     /// The newest derived key and the time of its publication, until the Standby confirms it.
     pub unconfirmed: Option<(KeyId, Timestamp)>,
-    /// T_prep: the time from publishing a key to the Standby's confirmation, as last measured.
+    /// The time from publishing a key to the Standby's confirmation, as last measured.
     pub preparation_millis: Option<u64>,
-    /// The last request that was accepted or rejected.
+    /// The ID of the last request that was accepted or rejected.
     pub request: String,
     /// The reason for rejecting that request.
     pub rejection: Option<String>,
@@ -62,7 +62,8 @@ impl State {
         keys.into_iter().map(publish).collect()
     }
 
-    /// The prefix of the write key. After a restore, the nodes keep a later one than the plan has.
+    /// The prefix of the write key that the other site is told about.
+    /// After a restore, that is the later key that the nodes have kept, and not the plan's.
     pub fn published_writer(&self, nodes: &[Node]) -> String {
         let Some(planned) = &self.plan.write else { return String::new() };
         let rules = nodes.iter().flat_map(|node| managed(&node.rules, &self.plan.resources));
@@ -98,14 +99,14 @@ impl State {
         }
     }
 
-    /// The wall times from which the machine measures.
+    /// The recorded wall times on which the machine's schedule and measurements depend.
     pub(super) fn times_mut(&mut self) -> impl Iterator<Item = &mut Timestamp> {
         let added = self.target.as_mut().and_then(|target| target.added_at.as_mut());
         let published = self.unconfirmed.as_mut().map(|(_, at)| at);
         [self.rotated_at.as_mut(), self.failed_over_at.as_mut(), added, published].into_iter().flatten()
     }
 
-    /// Starts the next generation of the plan.
+    /// Starts the next generation of the plan, which cancels any pending removal, and returns the plan for editing.
     pub(super) fn revise(&mut self) -> &mut Plan {
         self.plan.generation += 1;
         self.plan.remove.clear();
@@ -113,6 +114,7 @@ impl State {
         &mut self.plan
     }
 
+    /// Revises the plan so that every node can decrypt `resources` with `keys`.
     pub(super) fn add_for_reading(&mut self, keys: &[KeyId], resources: &[String]) {
         let plan = self.revise();
         plan.keys = distinct(plan.keys.iter().chain(keys));
@@ -124,6 +126,7 @@ impl State {
         }
     }
 
+    /// Revises the plan so that `key` writes, and marks the stored objects for migration.
     pub(super) fn promote(&mut self, key: &KeyId) {
         self.revise().write = Some(key.clone());
         self.revision = key.revision().unwrap_or(0);
@@ -177,13 +180,13 @@ pub enum Event {
     Observed,
     /// The site has a new role.
     RoleChanged(Role),
-    /// The rotation to a revision began, for this reason.
+    /// The rotation to this revision began, with this cause.
     Started(u64, &'static str),
     /// Keys entered the plan for reading.
     Added(Vec<KeyId>),
     /// Every server has loaded the key.
     Prepared(KeyId),
-    /// The key was approved, in this way.
+    /// The key was approved. The string says how, such as `by a user`.
     Approved(KeyId, &'static str),
     /// The key became the write key.
     Promoted(KeyId),
@@ -206,21 +209,21 @@ pub enum Wait {
     Approval,
     /// Writes under a withdrawn key may still be in flight.
     PruneDelay,
-    /// A person must act.
+    /// A problem prevents the next step.
     Blocked(Problem),
 }
 
 /// A problem, as a condition reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// A CamelCase identifier.
+    /// A CamelCase identifier of the cause.
     pub reason: &'static str,
     /// The details, and what to do.
     pub message: String,
 }
 
 impl Problem {
-    /// Builds a problem.
+    /// Creates a problem from the reason and the message of its condition.
     pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }

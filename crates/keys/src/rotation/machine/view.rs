@@ -16,11 +16,11 @@ pub type Counts = BTreeMap<String, u64>;
 /// The origin of new write keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
-    /// Random bytes.
+    /// Each key is generated from random bytes.
     Random,
-    /// Derivation from the root and a seed bundle.
+    /// Each key is derived from the root and a seed bundle, and writes only after this approval.
     Deterministic(Approval),
-    /// None: objects are stored in plaintext.
+    /// There are no new keys, and objects are stored in plaintext.
     Plaintext,
 }
 
@@ -50,20 +50,20 @@ pub struct Policy {
 pub struct Node {
     /// The node's name.
     pub name: String,
-    /// The plan generation of its file, if the server has provably loaded that file.
+    /// The plan generation of the node's file, if the server has provably loaded that file.
     pub loaded: Option<u64>,
-    /// The content of its file.
+    /// The rules of the node's file.
     pub rules: Vec<Rule>,
 }
 
 /// A seed bundle of this site's group and dimension.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
-    /// Its revision.
+    /// The revision of the key that the bundle describes.
     pub revision: u64,
-    /// The key that it yields with this site's root.
+    /// The key that the bundle yields with this site's root, or the reason for which it yields none.
     pub key: Result<KeyId, Problem>,
-    /// Whether a person has approved it.
+    /// Whether a user has approved the key.
     pub approved: bool,
 }
 
@@ -104,7 +104,7 @@ pub struct View<'a> {
     pub nodes: &'a [Node],
     /// The keys that have a Secret.
     pub secrets: &'a [KeyId],
-    /// The derived keys among them whose bundle is gone.
+    /// The derived keys that have a Secret, but whose bundle has been deleted.
     pub orphans: &'a [KeyId],
     /// The bundles, in ascending order of revision.
     pub bundles: &'a [Bundle],
@@ -129,7 +129,7 @@ impl View<'_> {
             && self.nodes.iter().all(|node| node.loaded == Some(self.state.plan.generation))
     }
 
-    /// The resources that select the managed rules.
+    /// The resources that select the managed rules: those of the plan or, before the first plan, of the settings.
     pub fn scope(&self) -> &[String] {
         if self.state.plan.generation == 0 { &self.policy.resources } else { &self.state.plan.resources }
     }
@@ -143,7 +143,12 @@ impl View<'_> {
         distinct(self.managed_rules().flat_map(|rule| &rule.keys))
     }
 
-    /// An Active must not write while a replicator treats it as the Standby.
+    /// Whether every node's file has the key in some rule.
+    pub(super) fn is_in_every_file(&self, key: &KeyId) -> bool {
+        self.nodes.iter().all(|node| node.rules.iter().any(|rule| rule.keys.contains(key)))
+    }
+
+    /// Reports an Active that a replicator still treats as the Standby. Such a site must not write.
     pub(crate) fn ambiguous_role(&self) -> Option<Problem> {
         let message = "the marker kube-public/etcd-sync is absent, but a replicator holds its Lease; \
                        stop the replicator to fail over, or restore the marker";
@@ -155,6 +160,7 @@ impl View<'_> {
         self.bundles.iter().rev().filter_map(|bundle| bundle.key.as_ref().ok())
     }
 
+    /// Whether the other site's keyring has this key, with the same check value.
     pub(super) fn peer_lists(&self, key: &KeyId) -> bool {
         let mut listed = self.peer.iter().flat_map(|peer| &peer.keys);
         listed.any(|other| other.prefix == key.prefix && other.check_value == key.check_value)
@@ -166,6 +172,7 @@ impl View<'_> {
         own.all(|name| peer.resources.iter().any(|pattern| covers(pattern, name)))
     }
 
+    /// Whether some resource of `wanted` is not in the plan yet.
     pub(super) fn lacks_resources(&self, wanted: &[String]) -> bool {
         wanted.iter().any(|name| !self.state.plan.resources.contains(name))
     }
@@ -175,6 +182,7 @@ impl View<'_> {
         self.now.duration_since(then).try_into().unwrap_or_default()
     }
 
+    /// Returns the step that stores the state with `change` applied, under the next serial.
     pub(super) fn save(&self, event: Event, change: impl FnOnce(&mut State)) -> Step {
         let mut next = Box::new(self.state.clone());
         next.serial += 1;

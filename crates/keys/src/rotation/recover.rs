@@ -3,8 +3,8 @@
 //! The backup is read three times: for its bundles and state, to find the key of each value, and to read each
 //! value with the finished file as an API server would.
 
+mod key_search;
 mod rules;
-mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,11 +25,11 @@ use super::layout::{KeyId, distinct, names, prefix_of};
 use super::machine::State;
 use super::material::derive_bundle;
 use crate::key_file::offline_transformers;
-use trial::{Trial, is_object};
+use key_search::{KeySearch, is_object};
 
-const NAME: &str = "the recovered configuration";
+const CONFIGURATION_NAME: &str = "the recovered configuration";
 /// The number of unreadable values whose etcd keys are listed.
-const LISTED: usize = 100;
+const MOST_LISTED_VALUES: usize = 100;
 
 /// Calls its argument with the key and value of every live record of a backup.
 pub type Scan<'a> = &'a mut dyn FnMut(&mut dyn FnMut(&[u8], &[u8])) -> Result<(), String>;
@@ -49,22 +49,23 @@ pub struct Sources {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Recovered {
-    /// The configuration.
+    /// The recovered EncryptionConfiguration, as YAML.
     #[serde(skip)]
     pub content: SecretBytes,
-    /// Its keys, the write key of the first rule first.
+    /// The names of the configuration's keys, beginning with the write key of the first rule.
     pub keys: Vec<String>,
-    /// Its resources.
+    /// The resources that the configuration's rules name.
     pub resources: Vec<String>,
-    /// The number of values that it decrypts to an object, by key name.
+    /// The number of values that the configuration decrypts to an object, by key name.
     pub decrypted: BTreeMap<String, u64>,
-    /// The number of other encrypted values, by key name.
+    /// The number of encrypted values that it does not decrypt, by key name.
     pub undecryptable: BTreeMap<String, u64>,
     /// The reasons for which bundles yielded no key.
     pub skipped_bundles: Vec<String>,
     /// The etcd keys of the first 100 undecryptable values, without those of [`Self::plugins`].
     pub unreadable: Vec<String>,
-    /// The number of undecryptable values whose key is in the file, behind an aescbc key that accepts them.
+    /// The number of undecryptable values whose key is available. An earlier aescbc key of the same name hides it,
+    /// by decrypting them to garbage with valid padding.
     pub shadowed: u64,
     /// The write key that was generated because no known key was safe to write with.
     pub generated_key: Option<String>,
@@ -78,7 +79,7 @@ pub struct Recovered {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Plugin {
-    /// `kms/NAME`.
+    /// The plugin's name, in the form `kms/NAME`.
     pub name: String,
     /// The socket at which the API server expects it.
     pub endpoint: String,
@@ -114,6 +115,7 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
     if inventory.prefixes.is_empty() {
         return Err(Error::Rejected(format!("the backup has no encrypted value under {root}")));
     }
+
     let skipped_bundles = sources.derive(&inventory.bundles);
     if !sources.keys.keys().any(|key| inventory.prefixes.contains(&key.prefix)) {
         let cause = skipped_bundles
@@ -124,11 +126,14 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
             "none of the backup's keys was recovered: it needs {needed}; {cause}"
         )));
     }
-    let mut trial = Trial::new(&sources.keys, &inventory.prefixes, &random);
-    each_object(scan, &root, &mut |resource, key, value| trial.add(resource, key, value))?;
-    let (rules, generated) = rules::choose(&mut sources.keys, &inventory, &trial.usage, &*random)?;
-    let content = sources.keys.render(NAME, &rules, "Recovered by coffer keys recover.")?;
-    let transformers = offline_transformers(NAME, &content, random)?;
+
+    let mut search = KeySearch::new(&sources.keys, &inventory.prefixes, &random);
+    each_object(scan, &root, &mut |resource, key, value| search.add(resource, key, value))?;
+
+    let (rules, generated) = rules::choose(&mut sources.keys, &inventory, &search.usage, &*random)?;
+    let content = sources.keys.render(CONFIGURATION_NAME, &rules, "Recovered by coffer keys recover.")?;
+    let transformers = offline_transformers(CONFIGURATION_NAME, &content, random)?;
+
     let keys = distinct(rules.iter().flat_map(|rule| &rule.keys));
     let plugin = |key: &KeyId| {
         Some(Plugin { name: key.to_string(), endpoint: sources.keys.plugin(key)?.endpoint.clone() })
@@ -146,26 +151,30 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
         plugins: keys.iter().filter_map(plugin).collect(),
         missing_plugins: missing_plugins(&sources.keys, &inventory),
     };
-    each_object(scan, &root, &mut |of, key, value| {
+
+    each_object(scan, &root, &mut |resource, key, value| {
         if !value.starts_with(ENCRYPTED_PREFIX) {
             return;
         }
+
         let name = KeyId { prefix: prefix_of(value, &known), ..KeyId::default() }.to_string();
-        let plain = transformers.transformer_for(of.group, of.resource).from_storage(value, key);
+        let plain = transformers.transformer_for(resource.group, resource.resource).from_storage(value, key);
         if plain.is_ok_and(|plain| is_object(plain.bytes.expose())) {
             *recovered.decrypted.entry(name).or_default() += 1;
             return;
         }
+
         let needs_plugin = recovered.has_plugin(&name);
         *recovered.undecryptable.entry(name).or_default() += 1;
-        recovered.shadowed += u64::from(trial.can_read(key, value));
-        if !needs_plugin && recovered.unreadable.len() < LISTED {
+        recovered.shadowed += u64::from(search.can_read(key, value));
+        if !needs_plugin && recovered.unreadable.len() < MOST_LISTED_VALUES {
             recovered.unreadable.push(String::from_utf8_lossy(key).into_owned());
         }
     })?;
     Ok(recovered)
 }
 
+/// Names the KMS plugins that a stored value or a known rule uses, and that no source defines.
 fn missing_plugins(keys: &KeyFile, inventory: &Inventory) -> Vec<String> {
     let used = inventory.keys();
     let named = used.iter().chain(keys.layouts().flatten().flat_map(|rule| &rule.keys));
@@ -174,6 +183,7 @@ fn missing_plugins(keys: &KeyFile, inventory: &Inventory) -> Vec<String> {
 
 type Visit<'a> = &'a mut dyn FnMut(StoredResource<'_>, &[u8], &[u8]);
 
+/// Reads the backup once, and calls `visit` with the resource, etcd key and value of each object below `root`.
 fn each_object(scan: Scan<'_>, root: &str, visit: Visit<'_>) -> Result<(), Error> {
     let mut record = |key: &[u8], value: &[u8]| {
         if let Some((resource, _)) = stored_resource(root, &String::from_utf8_lossy(key)) {
@@ -184,7 +194,7 @@ fn each_object(scan: Scan<'_>, root: &str, visit: Visit<'_>) -> Result<(), Error
 }
 
 impl Sources {
-    /// Adds the bundles' keys. Returns a message for each bundle that no root fits.
+    /// Derives each bundle's key with every root that fits. Returns a message for each bundle that no root fits.
     fn derive(&mut self, bundles: &[Json]) -> Vec<String> {
         let mut skipped = Vec::new();
         for bundle in bundles {
@@ -206,14 +216,15 @@ impl Inventory {
         self.prefixes.iter().map(|prefix| KeyId { prefix: prefix.clone(), ..KeyId::default() }).collect()
     }
 
-    fn add(&mut self, of: StoredResource<'_>, value: &[u8], known: &[KeyId]) {
+    fn add(&mut self, stored: StoredResource<'_>, value: &[u8], known: &[KeyId]) {
         if value.starts_with(ENCRYPTED_PREFIX) {
             self.prefixes.insert(prefix_of(value, known));
         }
+
         let object = || decode_untyped(value).ok().map(|object| to_json(&object));
-        if of.group == GROUP && of.resource == BUNDLES.plural {
+        if stored.group == GROUP && stored.resource == BUNDLES.plural {
             self.bundles.extend(object());
-        } else if of.group == GROUP && of.resource == CONFIGS.plural {
+        } else if stored.group == GROUP && stored.resource == CONFIGS.plural {
             let config = object().unwrap_or_default();
             self.state = serde::Deserialize::deserialize(&config["status"]["rotation"]).unwrap_or_default();
         }

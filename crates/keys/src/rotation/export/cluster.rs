@@ -1,4 +1,5 @@
-//! The cluster's part of an export: its keys and roots, the keys that its status names, and the record.
+//! The cluster's part of an export: it adds the cluster's keys and roots, finds the keys that are still missing,
+//! and records the export in an annotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::rotation::layout::KeyId;
 use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
 use crate::rotation::report::EXPORTED;
 
-/// Each report of an agent can make an update of the annotation conflict.
+/// The most attempts to update the annotation. Each report of an agent can make one conflict.
 const ATTEMPTS: usize = 20;
 
 /// The comparison of a collection with the keys that the cluster knows.
@@ -33,9 +34,9 @@ pub struct Coverage {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Missing {
-    /// `key_3`, `aescbc/key1` or `root`.
+    /// The key's name, such as `key_3` or `aescbc/key1`, or `root` for the root.
     pub name: String,
-    /// Without it, the cluster knows only the key's name.
+    /// The key's check value, or `None` if the cluster knows only its name.
     pub check_value: Option<String>,
     /// The nodes that have the key. If only its name is known, the nodes whose histories may have it.
     pub nodes: Vec<String>,
@@ -56,37 +57,47 @@ impl Collection {
                 None
             }
         };
-        for key in coverage.read("the key Secrets", KeySecret::list(api).await) {
+
+        for key in coverage.or_record_unknown("the key Secrets", KeySecret::list(api).await) {
             self.keys.add_revision(key.revision, &key.secret);
         }
+
         let configured = config.as_ref().map(|config| config.spec.deterministic.root_secret());
         for name in BTreeSet::from([ROOT_SECRET, configured.unwrap_or(ROOT_SECRET)]) {
-            let root = coverage.read("a root Secret", read_root(api, name).await.map(Result::ok));
+            let root =
+                coverage.or_record_unknown("a root Secret", read_root(api, name).await.map(Result::ok));
             root.into_iter().for_each(|root| self.add_root(root));
         }
+
         let bundles = match kinds::list(api, &BUNDLES, "").await {
             Err(error) if error.is_not_found() => Vec::new(),
-            result => coverage.read("the seed bundles", result),
+            result => coverage.or_record_unknown("the seed bundles", result),
         };
-        let underived = self.derive(bundles);
+        let underived = self.add_derived_keys(bundles);
         if !underived.is_empty() {
-            let roots = coverage.read("the earlier roots", roots_of(api, &underived).await);
+            let roots = coverage.or_record_unknown("the earlier roots", roots_of(api, &underived).await);
             roots.into_iter().for_each(|root| self.add_root(root));
         }
-        let underived = self.derive(underived);
+
+        let underived = self.add_derived_keys(underived);
         coverage.missing = self.missing(config.as_ref(), &underived);
         coverage
     }
 
     /// Adds the bundles' keys, and returns the bundles that no root fits.
-    fn derive(&mut self, mut bundles: Vec<Json>) -> Vec<Json> {
+    fn add_derived_keys(&mut self, mut bundles: Vec<Json>) -> Vec<Json> {
         bundles.retain(|bundle| {
-            let keys = self.roots.iter().filter_map(|root| derive_bundle(bundle, root).ok());
-            keys.map(|key| self.keys.add_revision(key.revision, &key.secret)).count() == 0
+            let mut is_derived = false;
+            for key in self.roots.iter().filter_map(|root| derive_bundle(bundle, root).ok()) {
+                self.keys.add_revision(key.revision, &key.secret);
+                is_derived = true;
+            }
+            !is_derived
         });
         bundles
     }
 
+    /// The keys that the cluster knows and this collection lacks. `underived` are the bundles that no root fits.
     fn missing(&self, config: Option<&Config>, underived: &[Json]) -> Vec<Missing> {
         let reports = config.map(Config::nodes).unwrap_or_default();
         let mut holders: BTreeMap<&KeyId, BTreeSet<&String>> = BTreeMap::new();
@@ -100,6 +111,7 @@ impl Collection {
         for key in config.iter().flat_map(|config| &config.status.rotation.plan.keys) {
             holders.entry(key).or_default();
         }
+
         holders.retain(|key, _| !key.check_value.is_empty() && !self.keys.has(key));
         let identified = holders.iter().map(|(key, nodes)| Missing {
             name: key.to_string(),
@@ -107,25 +119,30 @@ impl Collection {
             nodes: nodes.iter().copied().cloned().collect(),
         });
 
-        // Of a key that no report lists, only the name is left.
+        // A key that no report lists is known only by its name, from a revision or from the history.
         let revisions = reports.iter().map(|(_, report)| report.highest_revision);
         let revisions = revisions.chain(underived.iter().map(|bundle| Seed::of(bundle).revision));
         let mut names: BTreeSet<String> =
             revisions.filter(|revision| 0 < *revision).map(|revision| format!("key_{revision}")).collect();
-        let steps = config.iter().flat_map(|config| &config.status.history);
-        let steps = steps.filter(|step| matches!(step.event.as_str(), "Promoted" | "Pruned"));
-        names.extend(steps.flat_map(|step| step.keys.split(", ")).map(str::to_owned));
+        let entries = config.iter().flat_map(|config| &config.status.history);
+        let entries = entries.filter(|entry| matches!(entry.event.as_str(), "Promoted" | "Pruned"));
+        names.extend(entries.flat_map(|entry| entry.keys.split(", ")).map(str::to_owned));
         names.retain(|name| !matches!(name.as_str(), "" | "identity") && !name.starts_with("kms/"));
         for name in self.keys.keys().chain(holders.keys().copied()).map(KeyId::to_string) {
-            name.split(", ").for_each(|part| _ = names.remove(part));
+            for part in name.split(", ") {
+                names.remove(part);
+            }
         }
+
         let nodes: Vec<String> = reports.iter().map(|(node, _)| node.clone()).collect();
         let named = names.into_iter().map(|name| Missing { name, check_value: None, nodes: nodes.clone() });
         identified.chain(named).chain(config.and_then(|config| self.missing_root(config))).collect()
     }
 
+    /// Reports the cluster's root as missing, if keys are derived and no root of the collection is that root.
     fn missing_root(&self, config: &Config) -> Option<Missing> {
-        let (group, published) = (&config.spec.derivation()?.group, &config.status.keyring.root_check_value);
+        let group = &config.spec.derivation()?.group;
+        let published = &config.status.keyring.root_check_value;
         let check_value = (!published.is_empty()).then(|| published.clone());
         let fits = |root: &SecretBytes| {
             check_value.is_none() || root_check_value(root.expose(), group) == check_value
@@ -144,12 +161,14 @@ impl Coverage {
         Self { missing: Vec::new(), unknown: vec![cause] }
     }
 
-    fn read<T: Default>(&mut self, what: &str, result: Result<T, ApiError>) -> T {
+    /// Returns what was read. After a failure, it records that more keys may be missing, and returns the default.
+    fn or_record_unknown<T: Default>(&mut self, what: &str, result: Result<T, ApiError>) -> T {
         result.map_err(|error| self.unknown.push(format!("cannot read {what}: {error}"))).unwrap_or_default()
     }
 }
 
-/// The roots of earlier dimensions. They have no label, so each must prove itself on a bundle.
+/// Finds the roots of earlier dimensions among the Secrets.
+/// They have no label, so a root is accepted only if it matches the check value of one of `bundles`.
 async fn roots_of(api: &Api, bundles: &[Json]) -> Result<Vec<SecretBytes>, ApiError> {
     let mut roots = Vec::new();
     for secret in kinds::list(api, &SECRETS, "").await? {
@@ -157,9 +176,10 @@ async fn roots_of(api: &Api, bundles: &[Json]) -> Result<Vec<SecretBytes>, ApiEr
             roots.extend(read_root(api, text(&secret, "/metadata/name")).await?);
         }
     }
-    let checked =
+
+    let with_check_value =
         bundles.iter().filter(|bundle| !annotation(bundle, "coffer.dev/root-check-value").is_empty());
-    roots.retain(|root| checked.clone().any(|bundle| derive_bundle(bundle, root).is_ok()));
+    roots.retain(|root| with_check_value.clone().any(|bundle| derive_bundle(bundle, root).is_ok()));
     Ok(roots)
 }
 
@@ -187,10 +207,12 @@ async fn try_record(api: &Api, written: &Written) -> Result<(), Error> {
             ))
         })?,
     };
+
     let after: BTreeSet<&String> = before.iter().chain(&written.check_values).collect();
     if after.len() == before.len() {
         return Ok(());
     }
+
     let version = &config.object["metadata"]["resourceVersion"];
     let annotations = json!({EXPORTED: json!(after).to_string()});
     let body = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});

@@ -14,10 +14,11 @@ use coffer_types::schema;
 use crate::rotation::file::KeyFile;
 use crate::rotation::layout::KeyId;
 
-pub(super) struct Trial {
+/// Records which keys decrypt the values of each resource.
+pub(super) struct KeySearch {
     /// The keys whose names occur in the backup. A KMS plugin has no transformer.
     candidates: Vec<(KeyId, Option<Arc<dyn Transformer>>)>,
-    /// By resource, for those that have encrypted values.
+    /// The keys in use, for each resource that has encrypted values.
     pub(super) usage: BTreeMap<String, Usage>,
 }
 
@@ -25,29 +26,33 @@ pub(super) struct Trial {
 #[derive(Default)]
 pub(super) struct Usage {
     pub(super) keys: BTreeSet<KeyId>,
-    /// The number of values of the second key that the first one turns into garbage with valid padding.
+    /// For a wrong key and the right key: the number of values that the wrong one turns into garbage with valid padding.
     /// A server takes the first result without an error, so the order of these keys matters.
     pub(super) garbled: BTreeMap<(KeyId, KeyId), u64>,
 }
 
-impl Trial {
+impl KeySearch {
     pub(super) fn new(keys: &KeyFile, prefixes: &BTreeSet<String>, random: &Arc<dyn Random>) -> Self {
-        let named = |key: &&KeyId| prefixes.iter().any(|prefix| prefix.starts_with(&key.prefix));
-        let candidates = keys.keys().filter(|key| !key.is_identity()).filter(named).map(|key| {
+        let is_named = |key: &&KeyId| prefixes.iter().any(|prefix| prefix.starts_with(&key.prefix));
+        let candidates = keys.keys().filter(|key| !key.is_identity()).filter(is_named).map(|key| {
             (key.clone(), if key.is_kms() { None } else { keys.transformer(key, random.clone()) })
         });
         Self { candidates: candidates.collect(), usage: BTreeMap::new() }
     }
 
-    pub(super) fn add(&mut self, of: StoredResource<'_>, etcd_key: &[u8], value: &[u8]) {
+    /// Tries each key that has the value's name, and records which one decrypts it.
+    pub(super) fn add(&mut self, resource: StoredResource<'_>, etcd_key: &[u8], value: &[u8]) {
         if !value.starts_with(ENCRYPTED_PREFIX) {
             return;
         }
-        let (mut right, mut wrong) = (None, Vec::new());
+
+        let mut right = None;
+        let mut wrong = Vec::new();
         for (key, transformer) in &self.candidates {
             if !value.starts_with(key.prefix.as_bytes()) {
                 continue;
             }
+            // AES-CBC does not authenticate, so a wrong key can succeed. Its result must also decode as an object.
             let authenticates = !key.prefix.starts_with(Provider::AesCbc.prefix());
             match transformer.as_ref().map(|transformer| transformer.from_storage(value, etcd_key)) {
                 None if key.is_kms() => right = Some(key),
@@ -56,7 +61,8 @@ impl Trial {
                 None | Some(Err(_)) => {}
             }
         }
-        let usage = self.usage.entry(of.to_string()).or_default();
+
+        let usage = self.usage.entry(resource.to_string()).or_default();
         let Some(right) = right else { return };
         usage.keys.insert(right.clone());
         for key in wrong {
@@ -73,7 +79,7 @@ impl Trial {
     }
 }
 
-/// Whether decrypted bytes are an object. Of a protobuf kind that has no tables, only the envelope is decoded.
+/// Whether decrypted bytes are an object. For a protobuf kind whose schema is unknown, a valid envelope is enough.
 pub(super) fn is_object(plain: &[u8]) -> bool {
     decode_untyped(plain).is_ok()
         || proto::open(plain).is_ok_and(|envelope| {

@@ -11,10 +11,10 @@ use kube::core::DynamicObject;
 
 use super::kinds::{CONFIG_CRD, CONFIG_NAME, CONFIGS, DEFINITIONS};
 
-/// A new CRD is served a moment after it is created.
+/// The first pause after a failed list. It is short, because a new CRD is served a moment after its creation.
 const FIRST_RETRY: Duration = Duration::from_millis(25);
 
-/// A watch that only shortens the pauses of a polling loop, so its errors do not matter.
+/// Watches one object to end the pauses of a polling loop early. The loop still polls, so errors are ignored.
 pub(super) struct Changes<'a> {
     events: BoxStream<'a, Event<DynamicObject>>,
     clock: &'a dyn Clock,
@@ -39,7 +39,7 @@ impl<'a> Changes<'a> {
         Self { events: events.boxed(), clock }
     }
 
-    /// Returns after a change, or after `limit`.
+    /// Returns after the object has changed, or after `limit`. Changes that are already queued count as one.
     pub(super) async fn wait(&mut self, limit: Duration) {
         tokio::select! {
             _ = self.events.next() => while self.events.next().now_or_never().flatten().is_some() {},

@@ -30,6 +30,7 @@ pub async fn preview(api: &Api, changes: &Json) -> Result<Json, Error> {
     });
     let mut spec = existing.map_or_else(Spec::required, |object| object["spec"].clone());
     merge(&mut spec, changes);
+
     let parsed = Spec::deserialize(&spec).map_err(Error::rejected)?;
     parsed.policy(false).map_err(Error::Rejected)?;
     if parsed.follows_kms() && has_plan {
@@ -40,6 +41,7 @@ pub async fn preview(api: &Api, changes: &Json) -> Result<Json, Error> {
             "approval, the dimension and the root apply only to derived keys; set a group",
         ));
     }
+
     Ok(
         json!({"apiVersion": CONFIGS.api_version(), "kind": CONFIGS.kind, "metadata": {"name": CONFIG_NAME}, "spec": spec}),
     )
@@ -58,7 +60,7 @@ pub async fn configure(api: &Api, clock: &dyn Clock, changes: &Json) -> Result<J
     Ok(config)
 }
 
-/// The names that are no stored resource of the server. An EncryptionConfiguration ignores them silently.
+/// Returns the names in `resources` that the server does not store. An EncryptionConfiguration ignores them silently.
 pub async fn unserved(api: &Api, resources: &[String]) -> Result<Vec<String>, Error> {
     let named = resources.iter().filter(|name| !name.starts_with('*'));
     let mut names: Vec<String> = named.map(|name| name.trim_end_matches('.').to_owned()).collect();
@@ -67,6 +69,7 @@ pub async fn unserved(api: &Api, resources: &[String]) -> Result<Vec<String>, Er
     Ok(names)
 }
 
+/// Merges `changes` into `target`: objects field by field, and any other value by replacing it.
 fn merge(target: &mut Json, changes: &Json) {
     match changes {
         Json::Object(fields) if target.is_object() => {
@@ -76,28 +79,25 @@ fn merge(target: &mut Json, changes: &Json) {
     }
 }
 
+/// Creates or updates the CRDs, and waits until the server serves them.
 async fn install_crds(api: &Api, clock: &dyn Clock) -> Result<(), Error> {
     let crds: Result<Vec<Json>, _> =
         yaml::documents(CRDS.as_bytes()).map(|crd| crd.map(|crd| kinds::to_json(&crd.object))).collect();
     for crd in crds.map_err(Error::rejected)? {
         match kinds::create(api, &DEFINITIONS, crd.clone()).await {
             Err(error) if error.is_already_exists() => {
-                kinds::patch(
-                    api,
-                    &DEFINITIONS,
-                    text(&crd, "/metadata/name"),
-                    "",
-                    &json!({"spec": crd["spec"]}),
-                )
-                .await?;
+                let name = text(&crd, "/metadata/name");
+                kinds::patch(api, &DEFINITIONS, name, "", &json!({"spec": crd["spec"]})).await?;
             }
             result => result?,
         }
     }
+
     let deadline = clock.monotonic() + SERVING_TIMEOUT;
     for resource in [BUNDLES, STATES, CONFIGS] {
         while let Err(error) = kinds::list(api, &resource, "").await {
-            if !matches!(error.code, 404 | 429 | 503) || deadline < clock.monotonic() {
+            let may_recover = matches!(error.code, 404 | 429 | 503);
+            if !may_recover || deadline < clock.monotonic() {
                 return Err(error.into());
             }
             clock.sleep(Duration::from_millis(50)).await;
@@ -106,7 +106,7 @@ async fn install_crds(api: &Api, clock: &dyn Clock) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the role from the marker. It needs no manager.
+/// Reads the site's role from the marker ConfigMap. This works without a running manager.
 pub async fn read_role(api: &Api) -> Result<Role, Error> {
     Ok(role::read(api).await?.0)
 }
@@ -142,13 +142,14 @@ pub async fn set_paused(api: &Api, paused: bool) -> Result<(), Error> {
     annotate(api, PAUSE, paused.then_some("true")).await
 }
 
-/// Approves a derived key.
+/// Approves the derived key of this revision, so that it may become the write key.
 pub async fn approve(api: &Api, revision: u64) -> Result<(), Error> {
     let mut states = kinds::list(api, &STATES, "").await?;
     states.retain(|state| state["spec"]["revision"] == revision);
     if states.is_empty() {
         return Err(Error::Rejected(format!("key_{revision} has not been derived yet")));
     }
+
     for state in &states {
         kinds::patch(api, &STATES, text(state, "/metadata/name"), "", &json!({"spec": {"approved": true}}))
             .await?;
@@ -157,9 +158,8 @@ pub async fn approve(api: &Api, revision: u64) -> Result<(), Error> {
 }
 
 async fn annotate(api: &Api, name: &str, value: Option<&str>) -> Result<(), Error> {
-    match kinds::patch(api, &CONFIGS, CONFIG_NAME, "", &json!({"metadata": {"annotations": {name: value}}}))
-        .await
-    {
+    let patch = json!({"metadata": {"annotations": {name: value}}});
+    match kinds::patch(api, &CONFIGS, CONFIG_NAME, "", &patch).await {
         Err(error) if error.is_not_found() => Err(Error::NotConfigured),
         result => Ok(result?),
     }

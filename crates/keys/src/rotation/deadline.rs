@@ -9,11 +9,11 @@ use coffer_runtime::api::ApiError;
 use coffer_types::time::Clock;
 
 /// The deadline for reading the key Secrets and bundles. A repair takes several passes that each wait this long.
-pub(super) const KEY_LIST: Duration = Duration::from_secs(10);
-/// The deadline for any other group of a few requests.
-pub(super) const REQUESTS: Duration = Duration::from_secs(30);
+pub(super) const KEY_LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The deadline for one request, or a few, other than the list of keys.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The status code of a missed deadline, as a gateway would report it.
-pub(super) const MISSED: u16 = 504;
+pub(super) const TIMEOUT_CODE: u16 = 504;
 
 const SHORTEST_SCAN: Duration = Duration::from_secs(60);
 const LONGEST_SCAN: Duration = Duration::from_secs(16 * 60);
@@ -29,14 +29,14 @@ pub(super) async fn within<T, E: From<ApiError>>(
         result = work => result,
         () = clock.sleep(limit) => {
             let message = format!("no result within {}s; the server is slow or throttles requests", limit.as_secs());
-            Err(ApiError { code: MISSED, reason: "Timeout".to_owned(), message }.into())
+            Err(ApiError { code: TIMEOUT_CODE, reason: "Timeout".to_owned(), message }.into())
         }
     }
 }
 
 /// The deadline of work whose duration depends on the cluster: an audit, or one page of a migration.
 ///
-/// Each attempt gets twice the time that the previous one took, so a large store is audited in the end.
+/// Each attempt gets twice the time that the previous one took, so that the audit of a large store eventually finishes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ScanDeadline {
     previous: Duration,

@@ -17,7 +17,8 @@ use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 
 /// One sentence for each effect of applying the EtcdEncryptionConfig `wanted`.
 ///
-/// `file` has the rules of a node. The agents report theirs only with an escrow, or once rotation is set up.
+/// `file` has the rules of a node's configuration, if the user gave one. Otherwise the rules come from an agent's
+/// report or escrow, if there is one.
 pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<Vec<String>, Error> {
     let current = match Config::get(api).await {
         Err(Error::NotConfigured) => None,
@@ -25,11 +26,13 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     };
     let spec = Spec::deserialize(&wanted["spec"]).map_err(Error::rejected)?;
     let policy = spec.policy(false).map_err(Error::Rejected)?;
+
     let mut lines = vec!["Install or update the 3 CRDs of cluster.alauda.io.".to_owned()];
     match &current {
-        Some(config) => differences("spec", &config.object["spec"], &wanted["spec"], &mut lines),
+        Some(config) => describe_changes("spec", &config.object["spec"], &wanted["spec"], &mut lines),
         None => lines.push("Create the EtcdEncryptionConfig default.".to_owned()),
     }
+
     if spec.follows_kms() {
         lines.push(format!(
             "Rewrite the objects that the KMS plugin encrypts, {} a second, whenever some are not under its current key ID.",
@@ -39,32 +42,39 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
         return Ok(lines);
     }
 
-    let rotates = current.as_ref().and_then(|config| config.spec.policy(false).ok()).is_none_or(|old| {
+    let old_policy = current.as_ref().and_then(|config| config.spec.policy(false).ok());
+    let starts_rotation = old_policy.is_none_or(|old| {
         old.lineage != policy.lineage || policy.resources.iter().any(|name| !old.resources.contains(name))
     });
-    if rotates && policy.strategy != Strategy::Plaintext {
-        let reports = current.as_ref().map(Config::nodes).unwrap_or_default();
-        // The description is only less exact for a user who may not list Leases.
-        let mut escrows = NodeEscrow::list(api).await.unwrap_or_default();
-        let now = SystemClock::new().now();
-        escrows.retain(|escrow| escrow.is_confirmed_within(STALE_AFTER, now));
-        let reported = reports.first().map(|(_, report)| &report.rules[..]);
-        let rules = file.or(reported).or(escrows.first().map(|escrow| &escrow.record.rules[..]));
-        // An escrow may be older than the file, so only the server shows that there is no plugin.
-        let names_plugin = rules.into_iter().flatten().flat_map(|rule| &rule.keys).any(KeyId::is_kms);
-        let is_known = file.or(reported).is_some() || names_plugin;
-        if !is_known && !policy.replace_kms && uses_kms(api).await {
-            lines.push("Wait until spec.replaceKMS is set, if the server's KMS plugin encrypts one of the resources.".to_owned());
-        }
-        lines.extend(rotation(&spec, &policy, rules));
+    if !starts_rotation || policy.strategy == Strategy::Plaintext {
+        return Ok(lines);
+    }
 
-        let has_escrow = match &current {
-            Some(config) => !escrow_recipients(config).is_empty(),
-            None => !escrows.is_empty(),
-        };
-        if policy.strategy == Strategy::Random && !has_escrow {
-            lines.push("Make new backups depend on keys that only the nodes have, unless the agents have an --escrow-recipient.".to_owned());
-        }
+    let reports = current.as_ref().map(Config::nodes).unwrap_or_default();
+    // A user who may not list Leases gets a less exact description instead of an error.
+    let mut escrows = NodeEscrow::list(api).await.unwrap_or_default();
+    let now = SystemClock::new().now();
+    escrows.retain(|escrow| escrow.is_confirmed_within(STALE_AFTER, now));
+    let reported = reports.first().map(|(_, report)| &report.rules[..]);
+    let rules = file.or(reported).or(escrows.first().map(|escrow| &escrow.record.rules[..]));
+
+    // An escrow may be older than the file, so one that names no plugin does not prove that there is none.
+    let names_plugin = rules.into_iter().flatten().flat_map(|rule| &rule.keys).any(KeyId::is_kms);
+    let is_kms_use_known = file.or(reported).is_some() || names_plugin;
+    if !is_kms_use_known && !policy.replace_kms && uses_kms(api).await {
+        lines.push(
+            "Wait until spec.replaceKMS is set, if the server's KMS plugin encrypts one of the resources."
+                .to_owned(),
+        );
+    }
+    lines.extend(describe_rotation(&spec, &policy, rules));
+
+    let has_escrow = match &current {
+        Some(config) => !escrow_recipients(config).is_empty(),
+        None => !escrows.is_empty(),
+    };
+    if policy.strategy == Strategy::Random && !has_escrow {
+        lines.push("Make new backups depend on keys that only the nodes have, unless the agents have an --escrow-recipient.".to_owned());
     }
     Ok(lines)
 }
@@ -74,11 +84,12 @@ async fn uses_kms(api: &Api) -> bool {
     api.client().request_text(request).await.is_ok_and(|metrics| shows_kms(&metrics))
 }
 
-fn differences(path: &str, old: &Json, new: &Json, lines: &mut Vec<String>) {
+/// Appends a sentence to `lines` for each field below `path` that `new` sets or changes.
+fn describe_changes(path: &str, old: &Json, new: &Json, lines: &mut Vec<String>) {
     match new {
         Json::Object(fields) => {
             for (name, value) in fields {
-                differences(&format!("{path}.{name}"), &old[name], value, lines);
+                describe_changes(&format!("{path}.{name}"), &old[name], value, lines);
             }
         }
         _ if old == new => {}
@@ -87,7 +98,7 @@ fn differences(path: &str, old: &Json, new: &Json, lines: &mut Vec<String>) {
     }
 }
 
-fn rotation(spec: &Spec, policy: &Policy, rules: Option<&[Rule]>) -> Vec<String> {
+fn describe_rotation(spec: &Spec, policy: &Policy, rules: Option<&[Rule]>) -> Vec<String> {
     let interval = format_millis(policy.interval.as_secs().saturating_mul(1000));
     let mut lines = vec![
         "Rewrite each node's encryption file without its comments, and keep its keys and earlier versions next to it.".to_owned(),
@@ -96,16 +107,18 @@ fn rotation(spec: &Spec, policy: &Policy, rules: Option<&[Rule]>) -> Vec<String>
             _ => format!("Derive an aesgcm key now and every {interval}, in a Secret of kube-system; a Standby follows its Active."),
         },
     ];
+
     match rules {
         Some(rules) => {
             let rules = Plan { resources: policy.resources.clone(), ..Plan::default() }.apply(rules);
-            lines.extend(managed(&rules, &policy.resources).map(|rule| rule_change(rule, policy)));
+            lines.extend(managed(&rules, &policy.resources).map(|rule| describe_rule_change(rule, policy)));
         }
         None => lines.push(format!(
             "Encrypt {} and the other resources of their rules with it, in place of plaintext or today's cipher.",
             policy.resources.join(", ")
         )),
     }
+
     lines.push(format!("Rewrite every object of these resources, {} a second.", spec.rate()));
     lines.push(format!(
         "Remove identity from these rules, so that they no longer read plaintext, and unused keys beyond the newest {}.",
@@ -114,7 +127,7 @@ fn rotation(spec: &Spec, policy: &Policy, rules: Option<&[Rule]>) -> Vec<String>
     lines
 }
 
-fn rule_change(Rule { resources, keys }: &Rule, policy: &Policy) -> String {
+fn describe_rule_change(Rule { resources, keys }: &Rule, policy: &Policy) -> String {
     let resources = resources.join(", ");
     match keys.first().filter(|key| !key.is_identity()) {
         None => format!("Begin to encrypt {resources}, which are written in plaintext today."),

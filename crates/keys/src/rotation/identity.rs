@@ -1,7 +1,7 @@
 //! The identity Leases by which the manager finds API servers that no Node and no agent reveals.
 //!
-//! kube-apiserver keeps its own. That of `coffer apiserver` is named after the start time in the server's metrics,
-//! which is how an agent's report identifies the process.
+//! kube-apiserver maintains its own Lease. The Lease of `coffer apiserver` is named after the start time in the
+//! server's metrics, which is also how an agent's report identifies the process.
 
 use std::time::Duration;
 
@@ -15,22 +15,23 @@ use super::status::is_recent;
 
 const LABEL: &str = "apiserver.kubernetes.io/identity";
 const COFFER: &str = "coffer-apiserver";
-/// Both kinds of server renew at this interval.
+/// The interval at which both kube-apiserver and `coffer apiserver` renew their Leases.
 const RENEWAL: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
-/// A server counts for this long after its last renewal.
-const SILENCE: Duration = Duration::from_secs(120);
+/// A server counts as running for this long after it last renewed its Lease.
+const LEASE_DURATION: Duration = Duration::from_secs(120);
 /// A Lease of this age is deleted by the next server that starts.
-const ABANDONED: Duration = Duration::from_secs(3600);
+const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 /// A server with a live Lease.
-pub(super) struct Running {
+pub(super) struct RunningServer {
     pub(super) lease: String,
-    /// Its host, and what distinguishes it there.
+    /// The server's name in messages: its host, with its Lease or its address.
     pub(super) description: String,
 }
 
-pub(super) async fn running(api: &Api, now: Timestamp) -> Result<Vec<Running>, ApiError> {
+/// Lists the API servers whose identity Leases have not expired.
+pub(super) async fn running(api: &Api, now: Timestamp) -> Result<Vec<RunningServer>, ApiError> {
     let leases = list(api, &LEASES, &format!("{LABEL} in (kube-apiserver,{COFFER})")).await?;
     let describe = |lease: &Json| {
         let name = text(lease, "/metadata/name");
@@ -39,12 +40,12 @@ pub(super) async fn running(api: &Api, now: Timestamp) -> Result<Vec<Running>, A
             None if started_micros(name).is_some() => holder(lease).to_owned(),
             None => name.to_owned(),
         };
-        Running { lease: name.to_owned(), description: description.escape_debug().to_string() }
+        RunningServer { lease: name.to_owned(), description: description.escape_debug().to_string() }
     };
-    Ok(leases.iter().filter(|lease| is_renewed(lease, now, SILENCE)).map(describe).collect())
+    Ok(leases.iter().filter(|lease| is_renewed(lease, now, LEASE_DURATION)).map(describe).collect())
 }
 
-/// The start of the process that holds a Lease, if that is a `coffer apiserver`.
+/// Parses the start time of a `coffer apiserver` from the name of its Lease. Returns `None` for any other Lease.
 pub(super) fn started_micros(lease: &str) -> Option<i64> {
     lease.strip_prefix(COFFER)?.strip_prefix('-')?.parse().ok()
 }
@@ -62,10 +63,10 @@ pub struct Identity {
     api: Api,
     key: ObjectKey,
     holder: String,
-    /// Whether the Lease may exist.
+    /// Whether this process has tried to write the Lease, so that it may exist.
     written: bool,
     /// Whether the Leases of earlier processes have been deleted.
-    swept: bool,
+    has_deleted_old_leases: bool,
 }
 
 impl Identity {
@@ -75,7 +76,7 @@ impl Identity {
     /// `holder` names the host and the address, and `started_micros` is that of [`super::agent::Metrics`].
     pub fn new(api: Api, holder: String, started_micros: i64) -> Self {
         let key = ObjectKey::new(NAMESPACE, format!("{COFFER}-{started_micros}"));
-        Self { api, key, holder, written: false, swept: false }
+        Self { api, key, holder, written: false, has_deleted_old_leases: false }
     }
 
     /// Keeps the Lease for as long as an EtcdEncryptionConfig exists. Runs until the future is dropped.
@@ -103,34 +104,38 @@ impl Identity {
     }
 
     async fn reconcile(&mut self, now: Timestamp) -> Result<(), ApiError> {
-        // An error is no evidence that rotation has ended.
+        // After a failed read, an existing Lease is still renewed: the error does not show that rotation has ended.
         match self.api.get::<Json>(&CONFIGS, &ObjectKey::new("", CONFIG_NAME)).await {
             Ok(None) => return self.release().await,
             Err(error) if !self.written => return Err(error),
             _ => self.written = true,
         }
+
         let lease = json!({
             "metadata": {"name": self.key.name, "labels": {LABEL: COFFER}},
             "spec": {
-                "holderIdentity": self.holder, "leaseDurationSeconds": SILENCE.as_secs(), "renewTime": rfc3339_micro(now),
+                "holderIdentity": self.holder, "leaseDurationSeconds": LEASE_DURATION.as_secs(), "renewTime": rfc3339_micro(now),
             },
         });
         match self.api.merge_patch::<Json>(&LEASES, &self.key, "", &lease, FIELD_MANAGER).await {
             Err(error) if error.is_not_found() => create(&self.api, &LEASES, lease).await?,
             result => drop(result?),
         }
-        if !self.swept {
-            self.sweep(now).await?;
-            self.swept = true;
+
+        if !self.has_deleted_old_leases {
+            self.delete_old_leases(now).await?;
+            self.has_deleted_old_leases = true;
         }
         Ok(())
     }
 
-    /// This process has its holder's address, so an earlier one with the same holder has ended.
-    async fn sweep(&self, now: Timestamp) -> Result<(), ApiError> {
+    /// Deletes the Leases of abandoned servers, and those of earlier processes with this one's holder.
+    /// The holder includes the listening address, so such a process must have ended.
+    async fn delete_old_leases(&self, now: Timestamp) -> Result<(), ApiError> {
         for lease in list(&self.api, &LEASES, &format!("{LABEL}={COFFER}")).await? {
             let key = ObjectKey::new(NAMESPACE, text(&lease, "/metadata/name"));
-            if key != self.key && (holder(&lease) == self.holder || !is_renewed(&lease, now, ABANDONED)) {
+            let has_ended = holder(&lease) == self.holder || !is_renewed(&lease, now, ABANDONED_AFTER);
+            if key != self.key && has_ended {
                 self.api.delete(&LEASES, &key, Preconditions::default()).await?;
             }
         }

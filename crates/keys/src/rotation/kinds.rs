@@ -31,7 +31,7 @@ const REVIEWS: Resource =
     Resource::cluster("authorization.k8s.io", "v1", "selfsubjectaccessreviews", "SelfSubjectAccessReview");
 
 pub(super) const CONFIG_CRD: &str = "etcdencryptionconfigs.cluster.alauda.io";
-/// The other site of a pair reads these before it has a key.
+/// The resources that must stay unencrypted with derived keys, because a Standby reads them before it has a key.
 pub(super) const PLAINTEXT_RESOURCES: [&str; 2] = ["etcdkeyseedbundles.cluster.alauda.io", CONFIG_CRD];
 
 pub(super) const CONFIG_NAME: &str = "default";
@@ -43,7 +43,7 @@ pub(super) fn config_key(root: &str) -> String {
     format!("{root}{GROUP}/{}/{CONFIG_NAME}", CONFIGS.plural)
 }
 
-/// The EtcdEncryptionConfig.
+/// The EtcdEncryptionConfig as it was read, with its decoded spec and status.
 pub(super) struct Config {
     pub(super) object: Json,
     pub(super) spec: Spec,
@@ -60,11 +60,12 @@ impl Config {
         Ok(Self { object, spec, status })
     }
 
-    /// The agents' reports. A garbled one proves nothing, but its node still counts.
+    /// The agents' reports, by node name. A malformed report becomes an empty one, so that its node still counts.
     pub(super) fn nodes(&self) -> Vec<(String, NodeStatus)> {
         let reports = self.object["status"]["deployStatus"].as_object().into_iter().flatten();
         let parse = |report| {
             let mut report = NodeStatus::deserialize(report).unwrap_or_default();
+            // An older agent renews its report without these fields, and the merge patch leaves their old values.
             report.evidence.take_if(|evidence| evidence.observed_at != report.observed_at);
             report.escrow.take_if(|escrow| escrow.observed_at != report.observed_at);
             report
@@ -74,7 +75,7 @@ impl Config {
 
     /// The encrypted resources. One that was removed from the spec stays encrypted.
     pub(super) fn resources(&self) -> Vec<String> {
-        // The servers' files alone say what a KMS encrypts.
+        // With a KMS, only the servers' files decide what is encrypted, and the spec does not.
         let selected = if self.spec.follows_kms() { &[][..] } else { &self.spec.resources };
         distinct(selected.iter().chain(&self.status.rotation.loaded_resources))
     }
@@ -91,7 +92,7 @@ impl Config {
         !matches!(annotation(&self.object, PAUSE), "" | "false")
     }
 
-    /// The request annotation.
+    /// The ID and the meaning of the request annotation, if it has a valid value.
     pub(super) fn request(&self) -> Option<(&str, Request)> {
         let id = annotation(&self.object, REQUEST);
         Some((id, Request::parse(id)?))

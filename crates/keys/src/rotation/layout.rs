@@ -10,11 +10,11 @@ pub(super) use crate::key_file::layout::{covers, distinct, keys_for, names, pref
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Plan {
-    /// Increases with each change. At 0, nodes only report their files.
+    /// Increases with each change of the plan. While it is 0, the agents only report their files.
     pub generation: u64,
-    /// Selects the rules to change.
+    /// The resources whose rules are changed.
     pub resources: Vec<String>,
-    /// The keys to hold, newest first.
+    /// The keys that each of those rules must have, newest first.
     pub keys: Vec<KeyId>,
     /// The write key. Without one, each rule keeps its own.
     pub write: Option<KeyId>,
@@ -31,6 +31,7 @@ impl Plan {
             if !is_managed(rule, &rules, &self.resources) {
                 return rule.clone();
             }
+
             let write = self.write.as_ref().or(rule.keys.first());
             let kept = rule.keys.iter().filter(|key| !self.remove.contains(key));
             Rule {
@@ -42,7 +43,7 @@ impl Plan {
     }
 }
 
-/// Gives a rule to each resource without one. Wildcards go last, because they mask later rules.
+/// Adds a plaintext rule for the resources that no rule covers. Wildcards go last, because they mask later rules.
 fn add_plaintext_rules(rules: &mut Vec<Rule>, resources: &[String]) {
     let uncovered = resources.iter().filter(|name| selector(rules, name).is_none());
     let uncovered = distinct(uncovered);
@@ -70,8 +71,9 @@ fn is_managed(rule: &Rule, rules: &[Rule], resources: &[String]) -> bool {
     // A rule that has only identity exempts its resources from a wildcard.
     let encrypts = || !rule.keys.iter().all(KeyId::is_identity);
     resources.iter().any(|wanted| {
-        rule.resources.contains(wanted)
-            || selector(rules, wanted).is_some_and(|name| rule.resources.contains(name))
-            || (rule.resources.iter().any(|name| covers(wanted, name)) && encrypts())
+        let is_named = rule.resources.contains(wanted);
+        let applies_to_wanted = || selector(rules, wanted).is_some_and(|name| rule.resources.contains(name));
+        let is_covered_by_wanted = || rule.resources.iter().any(|name| covers(wanted, name));
+        is_named || applies_to_wanted() || (is_covered_by_wanted() && encrypts())
     })
 }

@@ -78,7 +78,7 @@ impl Seed {
         })
     }
 
-    /// Replication bypasses the schema, so any field may be missing or invalid.
+    /// Reads the spec of a bundle. Replication bypasses the schema, so any field may be missing or invalid.
     pub(super) fn of(bundle: &Json) -> Self {
         let field = |name: &str, default: &str| bundle["spec"][name].as_str().unwrap_or(default).to_owned();
         Self {
@@ -128,7 +128,9 @@ pub(super) fn derive_bundle(bundle: &Json, root: &SecretBytes) -> Result<KeySecr
             if matches!(error, DeriveError::Algorithm(_)) { "AlgorithmUnsupported" } else { "SeedInvalid" };
         Problem::new(reason, format!("seed bundle {name}: {error}"))
     })?;
-    let (theirs, ours) = (annotation(bundle, ROOT_CHECK), &key.root_check_value);
+
+    let theirs = annotation(bundle, ROOT_CHECK);
+    let ours = &key.root_check_value;
     if !theirs.is_empty() && theirs != ours {
         let message =
             format!("seed bundle {name} needs the root with check value {theirs}, but this root has {ours}");
@@ -137,7 +139,7 @@ pub(super) fn derive_bundle(bundle: &Json, root: &SecretBytes) -> Result<KeySecr
     Ok(key)
 }
 
-/// One managed key.
+/// A key that the manager has generated or derived, as its Secret stores it.
 #[derive(Debug, Clone)]
 pub(super) struct KeySecret {
     pub(super) name: String,
@@ -154,11 +156,12 @@ pub(super) struct KeySecret {
 impl KeySecret {
     pub(super) fn new(revision: u64, secret: SecretBytes) -> Self {
         let id = KeyFile::default().add_revision(revision, &secret);
-        let (name, key_check_value) = (format!("etcd-encryption-key-{revision}"), id.check_value.clone());
+        let name = format!("etcd-encryption-key-{revision}");
+        let key_check_value = id.check_value.clone();
         Self { name, revision, id, secret, key_check_value, root_check_value: String::new(), seed: None }
     }
 
-    /// Omits deleted Secrets that a finalizer keeps, since deleting them again has no effect.
+    /// Lists the key Secrets. A deleted one that a finalizer keeps is omitted, since deleting it again has no effect.
     pub(super) async fn list(api: &Api) -> Result<Vec<Self>, ApiError> {
         let objects = kinds::list(api, &SECRETS, REVISION_LABEL).await?;
         let live = objects.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_null());
@@ -178,19 +181,22 @@ impl KeySecret {
         })
     }
 
-    /// Creates the Secret. A random key never takes a second name, so a revision gets only one.
+    /// Creates the key's Secret. If the name is taken, a derived key gets another name, and a random key fails,
+    /// so that a revision never has two random keys.
     pub(super) async fn store(&self, api: &Api) -> Result<(), ApiError> {
         let mut annotations = json!({KEY_CHECK: self.key_check_value});
         if let Some(seed) = &self.seed {
             annotations[SEED] = json!(seed).to_string().into();
             annotations[ROOT_CHECK] = self.root_check_value.as_str().into();
         }
+
         let body = json!({
             "metadata": {"name": self.name, "labels": {REVISION_LABEL: self.revision.to_string()}, "annotations": annotations},
             "immutable": true,
             "data": {"key": STANDARD.encode(self.secret.expose())},
         });
-        self.create(api, &SECRETS, body, self.seed.is_some()).await.map_err(|error| redact(error, &self.name))
+        let may_rename = self.seed.is_some();
+        self.create(api, &SECRETS, body, may_rename).await.map_err(|error| redact(error, &self.name))
     }
 
     /// Creates the seed bundle. With `may_rename`, it can share its revision with another bundle.
@@ -201,6 +207,7 @@ impl KeySecret {
         self.create(api, &BUNDLES, body, may_rename).await
     }
 
+    /// Creates an object. If its name is taken and `may_rename` is set, the key's check value is appended to the name.
     async fn create(
         &self,
         api: &Api,

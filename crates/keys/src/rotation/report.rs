@@ -5,8 +5,8 @@ use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use super::confirm::doubt;
 pub use super::confirm::orphaned_file;
+use super::confirm::verify_conditions;
 use super::kinds::{Config, annotation};
 pub(crate) use super::kms::Writers;
 pub use super::kms::{KeyUse, Kms, KmsKey};
@@ -19,9 +19,9 @@ use super::status::{
 };
 use crate::Health;
 
-/// A JSON array of the check values of the keys that `coffer keys export` has saved.
+/// The annotation with the check values of the keys that `coffer keys export` has saved, as a JSON array.
 pub(super) const EXPORTED: &str = "coffer.dev/exported-keys";
-/// A warning names this many keys.
+/// The most keys that the warning about unsaved keys names.
 const NAMED_KEYS: usize = 5;
 
 /// The manager's current activity.
@@ -101,16 +101,18 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The latest transitions, oldest first.
     pub history: Vec<HistoryEntry>,
-    /// The time at which a manager last wrote the status. It does so at least once a minute.
+    /// The time at which a manager last wrote the status. A running manager writes it about once a minute.
     pub observed_at: Option<Timestamp>,
     /// The ID of the request that the manager has not taken up yet.
     pub pending_request: Option<String>,
-    /// The ID of the last request that it accepted or rejected.
+    /// The ID of the last request that the manager accepted or rejected.
     pub last_request: String,
     /// The reason for rejecting that request.
     pub rejection: Option<String>,
+    /// The revision of a rollback that the manager has accepted and not finished.
     #[serde(skip)]
     rollback: Option<u64>,
+    /// The start times of the server processes that the status describes, if its manager records them.
     #[serde(skip)]
     servers: Option<Vec<i64>>,
 }
@@ -134,7 +136,7 @@ pub struct Pairing {
     pub approval_delay: Option<String>,
     /// The earliest time of the pending timed approval.
     pub approval_at: Option<Timestamp>,
-    /// T_prep: the time that the Standby took to load the last key.
+    /// The time that the Standby took to load the last key, which `coffer keys status` shows as T_prep.
     pub preparation: Option<String>,
 }
 
@@ -145,11 +147,11 @@ pub struct Pairing {
 pub struct Node {
     /// The node's name.
     pub name: String,
-    /// The state of its file.
+    /// The progress of the node in applying the plan to its file.
     pub state: DeployState,
-    /// The revision of the write key in its file.
+    /// The revision of the write key in the node's file.
     pub revision: u64,
-    /// The hash of its file.
+    /// The hash of the node's file.
     pub config_hash: String,
     /// The hash of the file that the server has loaded.
     pub loaded_hash: String,
@@ -157,16 +159,16 @@ pub struct Node {
     pub message: String,
 }
 
-/// One key.
+/// One key of the nodes' files, and its use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Key {
-    /// `key_3`, `aescbc/key1` or `identity`.
+    /// The key's name, such as `key_3`, `aescbc/key1` or `identity`.
     pub name: String,
-    /// Adopted keys have no revision.
+    /// The number in the key's name. Adopted keys have none.
     pub revision: Option<u64>,
-    /// Equal on two sites if the keys are equal. Empty for a derived key without a Secret or bundle.
+    /// A digest for comparing the key between two sites. Empty for a derived key without a Secret or bundle.
     pub key_check_value: String,
     /// Whether it is the write key in some node's file.
     pub writes: bool,
@@ -197,9 +199,9 @@ pub struct Migration {
 pub struct Preview {
     /// The new write key.
     pub key: String,
-    /// The order of keys once it is added for reading.
+    /// The order of the keys after the new key has been added for reading.
     pub prepared: Vec<String>,
-    /// The order of keys once it writes.
+    /// The order of the keys after the new key has become the write key.
     pub promoted: Vec<String>,
     /// The keys that are then removed, if the audit finds them unused.
     pub pruned: Vec<String>,
@@ -221,12 +223,14 @@ pub async fn status(api: &Api) -> Result<Option<Report>, Error> {
         Err(Error::NotConfigured) => return Ok(None),
         config => Report::of(&config?),
     };
+
     // The caller may lack access to the marker. The manager's role is then all that is known.
     if matches!(report.phase, Phase::Idle | Phase::Paused | Phase::Blocked | Phase::AwaitingApproval)
         && let Ok((role, _)) = role::read(api).await
         && report.role.is_some_and(|old| old != role)
     {
-        (report.phase, report.message) = (Phase::Pending, format!("the role is changing to {role:?}"));
+        report.phase = Phase::Pending;
+        report.message = format!("the role is changing to {role:?}");
     }
     Ok(Some(report))
 }
@@ -238,22 +242,27 @@ pub(crate) async fn kms_writers(api: &Api, now: Timestamp) -> Option<Writers> {
 
 impl Report {
     fn of(config: &Config) -> Self {
-        let (spec, status, state) = (&config.spec, &config.status, &config.status.rotation);
+        let Config { spec, status, .. } = config;
+        let state = &status.rotation;
         let policy = spec.policy(config.paused()).ok();
         let pending_request = config.request().map(|(id, _)| id.to_owned()).filter(|id| *id != state.request);
-        let outdated = status.observed_generation != config.generation()
-            || (status.phase == Phase::Idle && (pending_request.is_some() || config.paused()))
-            || (status.phase == Phase::Paused && !config.paused());
+
+        let missed_settings = status.observed_generation != config.generation();
+        let missed_request = status.phase == Phase::Idle && (pending_request.is_some() || config.paused());
+        let missed_resume = status.phase == Phase::Paused && !config.paused();
+        let is_outdated = missed_settings || missed_request || missed_resume;
+
         let scheduled = policy.as_ref().filter(|policy| {
             let creates_keys = policy.strategy != Strategy::Plaintext && !spec.follows_kms();
             state.role == Some(Role::Active) && creates_keys && !policy.paused
         });
         let migration = status.migration.clone().unwrap_or_default();
+
         Self {
             role: state.role,
             strategy: if spec.follows_kms() { "kms".to_owned() } else { spec.key_strategy.clone() },
-            phase: if outdated { Phase::Pending } else { status.phase },
-            message: if outdated { "waiting for the manager".to_owned() } else { status.message.clone() },
+            phase: if is_outdated { Phase::Pending } else { status.phase },
+            message: if is_outdated { "waiting for the manager".to_owned() } else { status.message.clone() },
             paused: config.paused(),
             revision: status.revision,
             target_revision: state.target.as_ref().map(|target| target.revision),
@@ -290,16 +299,20 @@ impl Report {
     /// The server's metrics are large. Unless `always`, they are read only for an idle manager.
     pub async fn confirm(&mut self, api: &Api, now: Timestamp, always: bool) {
         let servers = self.servers.as_deref().filter(|_| always || self.phase == Phase::Idle);
-        if let Some(message) = doubt(api, &mut self.conditions, servers, now).await
+        if let Some(message) = verify_conditions(api, &mut self.conditions, servers, now).await
             && self.phase == Phase::Idle
         {
-            (self.phase, self.message) = (Phase::Pending, message);
+            self.phase = Phase::Pending;
+            self.message = message;
         }
 
-        let is_reconciled = self.conditions.iter().any(|it| it.kind == "Reconciled" && it.status == "True");
+        let is_reconciled = self
+            .conditions
+            .iter()
+            .any(|condition| condition.kind == "Reconciled" && condition.status == "True");
         let is_trusted = is_reconciled && self.phase != Phase::Pending && self.is_current(now);
-        if let Some(kms) = self.kms.as_mut().filter(|_| !is_trusted) {
-            kms.doubt();
+        if !is_trusted && let Some(kms) = &mut self.kms {
+            kms.mark_unneeded_as_unknown();
         }
     }
 
@@ -308,11 +321,13 @@ impl Report {
         self.last_request == request && self.rejection.is_none() && self.phase == Phase::Idle
     }
 
-    /// The ID of the request whose outcome is that of `request`. A later rotation fulfils an earlier one.
+    /// Returns the ID of the request to wait for in place of `request`.
+    /// That is a later rotation if it has replaced this one, and otherwise `request` itself.
     pub fn successor<'a>(&'a self, request: &'a str) -> &'a str {
         let rotates = |id: &str| matches!(Request::parse(id), Some(Request::Rotate | Request::Emergency));
         let latest = self.pending_request.as_deref().unwrap_or(&self.last_request);
-        if request != self.last_request && rotates(request) && rotates(latest) { latest } else { request }
+        let is_replaced = request != self.last_request && rotates(request) && rotates(latest);
+        if is_replaced { latest } else { request }
     }
 
     /// The request that the manager has not taken up yet.
@@ -333,7 +348,7 @@ impl Report {
         is_recent(self.observed_at, now, STALE_AFTER)
     }
 
-    /// The verdict on the conditions, the phase and the age of the status.
+    /// Evaluates the conditions, the phase and the age of the status.
     pub fn health(&self, now: Timestamp) -> Health {
         let has = |status: &str| self.conditions.iter().any(|condition| condition.status == status);
         match self.phase {
@@ -346,13 +361,17 @@ impl Report {
 
     /// Previews the next rotation, or a rollback to a revision.
     pub fn preview(&self, rollback: Option<u64>) -> Preview {
-        let joins = self.rollback.is_none() && self.queued() != Some(Request::Emergency);
-        let revision = rollback.or(self.target_revision.filter(|_| joins)).unwrap_or(self.next_revision);
+        let joins_current_rotation = self.rollback.is_none() && self.queued() != Some(Request::Emergency);
+        let revision = rollback
+            .or(self.target_revision.filter(|_| joins_current_rotation))
+            .unwrap_or(self.next_revision);
         let key = format!("key_{revision}");
+
         let mut prepared: Vec<String> = self.keys.iter().map(|key| key.name.clone()).collect();
         if !prepared.contains(&key) {
             prepared.insert(prepared.len().min(1), key.clone());
         }
+
         let mut others: Vec<&Key> = self.keys.iter().filter(|other| other.name != key).collect();
         let is_local = |key: &Key| key.revision.is_some() || !key.key_check_value.is_empty();
         others.sort_by_key(|other| std::cmp::Reverse((other.revision, is_local(other))));
@@ -360,6 +379,7 @@ impl Report {
             let is_older = other.revision < Some(revision);
             !is_local(other) || self.keep_revisions <= newer + usize::from(is_older)
         });
+
         let objects =
             self.keys.iter().map(|key| key.objects).sum::<Option<u64>>().filter(|_| !self.keys.is_empty());
         let approval = self.deterministic.as_ref().filter(|_| rollback.is_none());
@@ -378,12 +398,14 @@ impl Report {
 }
 
 fn pairing(config: &Config, strategy: Option<Strategy>) -> Option<Pairing> {
-    let (settings, state) = (config.spec.derivation()?, &config.status.rotation);
+    let settings = config.spec.derivation()?;
+    let state = &config.status.rotation;
     let delay = match strategy {
         Some(Strategy::Deterministic(Approval::Timed(delay))) => Some(delay),
         _ => None,
     };
     let unapproved = state.target.as_ref().filter(|target| !target.approved);
+
     Some(Pairing {
         group: settings.group.clone(),
         dimension: settings.dimension.clone(),
@@ -401,23 +423,27 @@ pub(super) fn escrow_recipients(config: &Config) -> Vec<String> {
     distinct(reports.iter().flat_map(|(_, report)| &report.escrow).flat_map(|escrow| &escrow.recipients))
 }
 
-/// The keys that would be lost with the nodes.
+/// The keys that are not escrowed, derived or exported, and so would be lost with the nodes.
 pub(super) fn unsaved<'a>(config: &Config, status: &'a Status) -> Vec<&'a NodeKey> {
     let exported: Vec<String> =
         serde_json::from_str(annotation(&config.object, EXPORTED)).unwrap_or_default();
     status.unescrowed.iter().filter(|held| !exported.contains(&held.key.check_value)).collect()
 }
 
-/// Describes those keys, and the way to save them.
+/// Returns a warning about the [`unsaved`] keys and the way to save them, if there are any.
 pub(super) fn backup_risk(config: &Config) -> Option<(String, String)> {
     let unsaved = unsaved(config, &config.status);
     let node = &unsaved.first()?.node;
+
     let keys: Vec<KeyId> = unsaved.iter().map(|held| held.key.clone()).collect();
     let (named, rest) = keys.split_at(keys.len().min(NAMED_KEYS));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-    let escrow = match config.nodes().iter().all(|(_, report)| report.escrow.is_some()) {
-        true => "let the manager write the escrow to etcd",
-        false => "give each agent, or coffer up, an --escrow-recipient",
+
+    let all_agents_escrow = config.nodes().iter().all(|(_, report)| report.escrow.is_some());
+    let escrow = if all_agents_escrow {
+        "let the manager write the escrow to etcd"
+    } else {
+        "give each agent, or coffer up, an --escrow-recipient"
     };
     Some((
         format!("only the nodes have {}{more}, which backups may need", names(named)),
@@ -429,9 +455,9 @@ fn nodes(config: &Config) -> Vec<Node> {
     let absent = NodeStatus { message: "no agent has reported".to_owned(), ..NodeStatus::default() };
     let missing = config.status.missing_nodes.iter().map(|name| (name.clone(), absent.clone()));
     let describe = |(name, report): (String, NodeStatus)| {
-        let behind = report.loaded_generation != Some(config.status.rotation.plan.generation);
+        let is_behind = report.loaded_generation != Some(config.status.rotation.plan.generation);
         let NodeStatus { state, revision, config_hash, loaded_hash, message, .. } = report;
-        let state = if behind && state == DeployState::Success { DeployState::Processing } else { state };
+        let state = if is_behind && state == DeployState::Success { DeployState::Processing } else { state };
         Node { name, state, revision, config_hash, loaded_hash, message }
     };
     config.nodes().into_iter().chain(missing).map(describe).collect()

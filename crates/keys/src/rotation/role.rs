@@ -28,13 +28,14 @@ pub enum Role {
 pub struct Monitor {
     role: Role,
     delay: Duration,
+    /// The time for which the other role has been observed since the original role was last seen.
     flipped_for: Duration,
     /// The time of the previous observation, if it showed the other role.
     previous: Option<Duration>,
 }
 
 impl Monitor {
-    /// For a process that started with `role`.
+    /// Creates a monitor for a process that started with `role`. Another role counts once it has lasted for `delay`.
     pub fn new(role: Role, delay: Duration) -> Self {
         Self { role, delay, flipped_for: Duration::ZERO, previous: None }
     }
@@ -52,7 +53,8 @@ impl Monitor {
     }
 }
 
-/// Reads the role and the marker. A missing marker counts only if its namespace is readable.
+/// Reads the role and the marker, which is null on an Active.
+/// A missing marker means Active only if its namespace exists.
 pub(super) async fn read(api: &Api) -> Result<(Role, Json), ApiError> {
     if let Some(marker) = api.get(&CONFIG_MAPS, &ObjectKey::new(NAMESPACE, MARKER)).await? {
         return Ok((Role::Standby, marker));

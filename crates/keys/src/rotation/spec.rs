@@ -19,6 +19,7 @@ const DEFAULT_RATE: u32 = 20;
 pub(super) const LOCAL_KEYS_MANAGED: &str = "spec.type: cannot become kms while Coffer manages the files; run \
     kubectl delete eec default, make the plugin the first provider, and then run coffer keys init --follow-kms";
 
+/// The spec of the EtcdEncryptionConfig, before validation by [`Spec::policy`].
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Spec {
@@ -53,6 +54,7 @@ impl Default for Spec {
     }
 }
 
+/// The settings of derived keys, from `spec.deterministic`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Deterministic {
@@ -95,23 +97,24 @@ impl Spec {
         self.provider == "kms"
     }
 
-    /// Rewrites per second.
+    /// The most objects that a migration rewrites in a second.
     pub(super) fn rate(&self) -> NonZeroU32 {
         let rate =
             self.migration["qps"].as_u64().map_or(DEFAULT_RATE, |qps| qps.try_into().unwrap_or(u32::MAX));
         NonZeroU32::new(rate).unwrap_or(NonZeroU32::MIN)
     }
 
-    /// Validates the spec. The error names the field and the rule.
+    /// Validates the spec and converts it for the state machine. The error names the field and the broken rule.
     pub(super) fn policy(&self, paused: bool) -> Result<Policy, String> {
-        let interval = parse("rotationInterval", &self.rotation_interval)?;
+        let interval = parse_duration("rotationInterval", &self.rotation_interval)?;
         require(SHORTEST_INTERVAL <= interval, "rotationInterval: must be at least 1h")?;
         require(1 <= self.keep_revisions, "keepRevisions: must be at least 1")?;
         self.check_resources()?;
+
         let (strategy, lineage) = match (self.provider.as_str(), self.derivation()) {
             ("identity", None) => (Strategy::Plaintext, "identity".to_owned()),
             ("aesgcm", None) => (Strategy::Random, "random".to_owned()),
-            // The follower reads only the pause and the prune delay.
+            // The KMS follower ignores the strategy. It reads only the pause and the prune delay.
             ("kms", None) => (Strategy::Random, "kms".to_owned()),
             ("aesgcm", Some(settings)) => (
                 Strategy::Deterministic(settings.approval(interval)?),
@@ -123,13 +126,14 @@ impl Spec {
                 );
             }
         };
+
         Ok(Policy {
             strategy,
             lineage,
             resources: self.resources.clone(),
             interval,
             keep: self.keep_revisions,
-            prune_delay: parse("pruneDelay", &self.prune_delay)?,
+            prune_delay: parse_duration("pruneDelay", &self.prune_delay)?,
             replace_kms: self.replace_kms,
             paused,
         })
@@ -144,6 +148,7 @@ impl Spec {
             self.resources.iter().all(is_name),
             "resources: must be names such as secrets or deployments.apps",
         )?;
+
         let includes = |name: &str| self.resources.iter().any(|pattern| covers(pattern, name));
         require(
             includes("secrets"),
@@ -153,6 +158,8 @@ impl Spec {
             self.derivation().is_none() || !PLAINTEXT_RESOURCES.into_iter().any(includes),
             "resources: must not include the kinds of cluster.alauda.io, which a Standby reads before it has a key",
         )?;
+
+        // Rendering the rules runs the API server's own validation of the names.
         let rules = Plan { resources: self.resources.clone(), ..Plan::default() }.apply(&[]);
         KeyFile::default()
             .render("spec.resources", &rules, "")
@@ -166,20 +173,23 @@ impl Deterministic {
         self.root_secret_ref["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(ROOT_SECRET)
     }
 
+    /// Validates the settings, and returns the activation policy. `interval` is the time between rotations.
     fn approval(&self, interval: Duration) -> Result<Approval, String> {
         for (field, value, longest) in
             [("replicationGroupID", &self.group, 253), ("dimension", &self.dimension, 63)]
         {
+            let is_valid = (1..=longest).contains(&value.len())
+                && value.trim() == value
+                && !value.contains(char::is_control);
             require(
-                (1..=longest).contains(&value.len())
-                    && value.trim() == value
-                    && !value.contains(char::is_control),
+                is_valid,
                 &format!(
                     "deterministic.{field}: must be 1 to {longest} printable bytes without surrounding spaces"
                 ),
             )?;
         }
-        let delay = parse("deterministic.approvalDelay", &self.approval_delay)?;
+
+        let delay = parse_duration("deterministic.approvalDelay", &self.approval_delay)?;
         match self.activation_policy.as_str() {
             "timed-approval" => {
                 require(delay < interval, "deterministic.approvalDelay: must be below rotationInterval")
@@ -193,7 +203,7 @@ impl Deterministic {
     }
 }
 
-fn parse(field: &str, value: &str) -> Result<Duration, String> {
+fn parse_duration(field: &str, value: &str) -> Result<Duration, String> {
     let nanoseconds = duration::parse(value)
         .map_err(|error| format!("spec.{field}: {error}; the largest unit is h, as in 168h"))?;
     nanoseconds
@@ -206,7 +216,7 @@ fn require(holds: bool, rule: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(format!("spec.{rule}")) }
 }
 
-/// A duration as Go prints it.
+/// Formats a number of milliseconds as Go prints a duration, such as `1m30s`.
 pub(super) fn format_millis(millis: u64) -> String {
     duration::format(i64::try_from(millis).unwrap_or(i64::MAX).saturating_mul(1_000_000))
 }

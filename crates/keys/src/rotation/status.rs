@@ -24,7 +24,7 @@ pub(super) fn is_recent(time: Option<Timestamp>, now: Timestamp, limit: Duration
     time.is_some_and(|time| now.duration_since(time).unsigned_abs() < limit)
 }
 
-/// The manager's part. Only `rotation` and the progress of migrations affect decisions.
+/// The part of the status that the manager writes. Only `rotation` and the progress of migrations affect decisions.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Status {
@@ -34,14 +34,15 @@ pub(super) struct Status {
     pub(super) message: String,
     pub(super) observed_generation: u64,
     pub(super) observed_at: Option<Timestamp>,
-    /// The starts of the server processes that the agents had reported, in Unix microseconds.
+    /// The start times of the server processes that the agents had reported, in Unix microseconds.
     pub(super) server_starts: Vec<i64>,
-    /// The `observed_at` that was written with them. A manager of the first release renews only that.
+    /// The `observed_at` that was written together with `server_starts`.
+    /// A manager of the first release renews only `observed_at`, so a difference shows that the starts are outdated.
     pub(super) server_starts_at: Option<Timestamp>,
     pub(super) rotation: State,
     /// The token that agents repeat after they have checked their servers again.
     pub(super) challenge: String,
-    /// Earlier releases read and write their warning under this name.
+    /// The keys that are in no escrow and cannot be derived. The stored name is the one that earlier releases use.
     #[serde(rename = "soleKeys")]
     pub(super) unescrowed: Vec<NodeKey>,
     pub(super) keyring: Keyring,
@@ -109,7 +110,7 @@ impl Migration {
         self.failure = None;
     }
 
-    /// Records the problem that blocks the manager, if it is the result of a pass.
+    /// Marks the migration as failed, if `problem` is the result of one of its passes. Other problems are ignored.
     pub(super) fn record(&mut self, problem: &Problem) {
         if !matches!(problem.reason, "MigrationFailed" | "MigrationIncomplete") {
             return;
@@ -127,14 +128,14 @@ impl Migration {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Condition {
-    /// The aspect.
+    /// The name of the condition, such as `Reconciled`.
     #[serde(rename = "type")]
     pub kind: String,
     /// `True`, `False` or `Unknown`.
     pub status: String,
     /// A CamelCase identifier of the cause.
     pub reason: String,
-    /// The details.
+    /// A description of the cause for people.
     pub message: String,
     /// The time of the last change of `status`.
     pub last_transition_time: Timestamp,
@@ -145,13 +146,13 @@ pub struct Condition {
 #[serde(default)]
 #[non_exhaustive]
 pub struct HistoryEntry {
-    /// Its time.
+    /// The time of the transition.
     pub time: Timestamp,
     /// `RoleChanged`, `Started`, `Added`, `Prepared`, `Approved`, `Promoted`, `Migrated` or `Pruned`.
     pub event: String,
     /// The names of the keys concerned.
     pub keys: String,
-    /// The cause, if there is more than one possibility.
+    /// The cause or manner of the transition, such as `scheduled`. Empty for events that have only one.
     pub detail: String,
 }
 
@@ -171,7 +172,7 @@ pub enum DeployState {
     RestartFailed,
 }
 
-/// An agent's part: one entry of `deployStatus`.
+/// An agent's report on its node, which is one entry of `status.deployStatus`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeStatus {
@@ -180,6 +181,7 @@ pub struct NodeStatus {
     pub(super) message: String,
     pub(super) config_hash: String,
     pub(super) loaded_hash: String,
+    /// The plan generation of the file, if the server has provably loaded that file.
     pub(super) loaded_generation: Option<u64>,
     /// The `apiserver_id_hash` label of the server's metrics.
     pub(super) server: String,
@@ -187,7 +189,7 @@ pub struct NodeStatus {
     pub(super) highest_revision: u64,
     pub(super) rules: Vec<Rule>,
     pub(super) observed_at: Option<Timestamp>,
-    /// Absent in the reports of agents whose proofs do not expire.
+    /// What the agent has observed of its server. Older agents, whose proofs of a load do not expire, omit it.
     pub(super) evidence: Option<Evidence>,
     pub(super) escrow: Option<Escrow>,
 }
@@ -196,31 +198,33 @@ pub struct NodeStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Escrow {
-    /// As in [`Evidence`].
+    /// The time of the report that carried this escrow. It differs if an older agent has reported since.
     pub(super) observed_at: Option<Timestamp>,
     pub(super) recipients: Vec<String>,
-    /// The file whose rules it has.
+    /// The hash of the file whose rules the export contains.
     pub(super) config_hash: String,
     pub(super) check_values: Vec<String>,
-    /// An export, in base64.
+    /// The encrypted export, in base64.
     pub(super) data: String,
 }
 
-/// The source and the age of a report's proof.
+/// What an agent has observed of its file and its server, from which the manager evaluates the proof of a load.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Evidence {
     /// Differs from the report's time if an older agent has written since and left this field behind.
     pub(super) observed_at: Option<Timestamp>,
-    /// The manager's token that preceded the last response of the server.
+    /// The challenge token that the agent had read before it last received the server's metrics.
     pub(super) challenge: String,
     /// Whether the last request for the server's metrics succeeded.
     pub(super) responds: bool,
+    /// Whether the server's metrics have the hash of its file, as they do since Kubernetes 1.34.
     pub(super) publishes_hash: bool,
     /// The start of the server's process; 0 if it publishes none.
     pub(super) started_micros: i64,
-    /// The server's last load and the file's last change, in Unix seconds.
+    /// The time at which the server last loaded a configuration, in Unix seconds.
     pub(super) loaded_at: Option<i64>,
+    /// The time at which the file last changed, in Unix seconds.
     pub(super) changed_at: i64,
     /// Counts the server's restarts, and changes of the file that the agent did not make.
     pub(super) disturbances: u64,
@@ -247,7 +251,7 @@ impl NodeStatus {
         self.escrow.as_ref().map(|escrow| escrow.data.as_str())
     }
 
-    /// The keys of the file and of its history that have a secret, with repeats.
+    /// The local keys of the file and of its history, possibly with repeats. Identity and KMS plugins are omitted.
     pub(super) fn local_keys(&self) -> impl Iterator<Item = &KeyId> {
         let keys = self.known().iter().chain(self.rules.iter().flat_map(|rule| &rule.keys));
         keys.filter(|key| !key.check_value.is_empty())
@@ -258,11 +262,13 @@ impl NodeStatus {
         self.rules.iter().filter_map(|rule| rule.keys.first())
     }
 
-    /// The name and start of the server's process, while it responds.
+    /// The server's name and start time, which identify its process. `None` while the server does not respond.
     pub(super) fn process(&self) -> Option<(&str, i64)> {
-        self.evidence.as_ref().filter(|of| of.responds).map(|of| (self.server.as_str(), of.started_micros))
+        let evidence = self.evidence.as_ref().filter(|evidence| evidence.responds)?;
+        Some((self.server.as_str(), evidence.started_micros))
     }
 
+    /// The rules with which the server runs, if they are known. They can differ from those of the file.
     pub(super) fn served(&self) -> Option<&[Rule]> {
         self.evidence.as_ref()?.served.as_deref()
     }

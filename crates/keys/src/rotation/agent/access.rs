@@ -1,4 +1,4 @@
-//! Who may read a node's file. Only Linux can keep that when the file is replaced.
+//! Preserves the owner and the permissions of a node's file when it is replaced. This is supported only on Linux.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -11,22 +11,25 @@ pub(super) fn changed_at(file: &Metadata) -> i64 {
     #[cfg(windows)]
     file.modified()
         .ok()
-        .and_then(|it| coffer_types::time::Timestamp::try_from(it).ok())
-        .map_or(0, |it| it.as_second())
+        .and_then(|time| coffer_types::time::Timestamp::try_from(time).ok())
+        .map_or(0, |time| time.as_second())
 }
 
-/// Gives `file` the owner of `old`, and also its mode and attributes if it takes the place of that file at `replaced`.
+/// Gives `file` the owner of `old`. If `file` will replace the file at `replaced`, it also gets that file's mode
+/// and extended attributes. Otherwise it is a backup, and gets mode 0600.
 #[cfg(target_os = "linux")]
 pub(super) fn copy(old: &Metadata, replaced: Option<&Path>, file: &File) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 
     let mode = if replaced.is_some() { old.mode() } else { 0o600 };
+
     // The API server may read the file as its owner or through its group. A group that the mode does not
     // distinguish from others need not be kept, and an unprivileged owner may be unable to keep it.
     let created = file.metadata()?;
     if created.uid() != old.uid() || created.gid() != old.gid() {
         let result = fchown(file, Some(old.uid()), Some(old.gid()));
-        if created.uid() != old.uid() || (mode >> 3) & 0o7 != mode & 0o7 {
+        let group_has_own_access = (mode >> 3) & 0o7 != mode & 0o7;
+        if created.uid() != old.uid() || group_has_own_access {
             result.map_err(|error| {
                 let message = format!(
                     "cannot keep its owner {} and group {}: {error}; run the agent as that user and group, \
@@ -38,7 +41,8 @@ pub(super) fn copy(old: &Metadata, replaced: Option<&Path>, file: &File) -> io::
             })?;
         }
     }
-    // Before the mode, whose group bits are the mask if the file has an access control list.
+
+    // The attributes come before the mode, because with an access control list the group bits set its mask.
     if let Some(path) = replaced {
         super::attributes::copy(path, file)?;
     }

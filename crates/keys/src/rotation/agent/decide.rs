@@ -5,18 +5,18 @@ use crate::rotation::Error;
 use crate::rotation::layout::{KeyId, Plan, Rule, distinct};
 use crate::rotation::status::{Escrow, Evidence, NodeStatus};
 
-/// A report lists this many keys of the file and its history: adopted ones, then the newest.
+/// The most keys of the file and its history that a report lists. Adopted keys have priority, then the newest.
 const MOST_KNOWN_KEYS: usize = 200;
 
 /// A node's file without its secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Layout {
-    /// The hash of its content.
+    /// The hash of the file's content.
     pub hash: String,
-    /// The time of its last change, in Unix seconds.
+    /// The time of the file's last change, in Unix seconds.
     pub changed_at: i64,
-    /// Its rules.
+    /// The file's rules.
     pub rules: Vec<Rule>,
     /// The keys of the file and of its history.
     pub known: Vec<KeyId>,
@@ -28,9 +28,9 @@ pub struct Layout {
 pub enum Scrape {
     /// The server is down or overloaded.
     Unreachable,
-    /// The server responded without its metrics.
+    /// The server rejected the request, for example because the agent may not read its metrics.
     Denied,
-    /// The server responded.
+    /// The server returned its metrics.
     Read(Metrics),
 }
 
@@ -38,7 +38,7 @@ pub enum Scrape {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Orders {
-    /// The plan.
+    /// The changes that the manager wants in the file.
     pub plan: Plan,
     /// The names of the keys whose promotion the stored history records.
     pub promoted: Vec<String>,
@@ -55,11 +55,14 @@ impl NodeStatus {
         if (&self.config_hash, evidence.changed_at) != (&file.hash, file.changed_at) {
             evidence.disturbances += 1;
         }
+
         match scrape {
             None => {}
             Some(Scrape::Unreachable) => evidence.responds = false,
             Some(Scrape::Denied) => {
-                (evidence.responds, evidence.served, evidence.loaded_at) = (false, None, None);
+                evidence.responds = false;
+                evidence.served = None;
+                evidence.loaded_at = None;
                 self.loaded_hash.clear();
             }
             Some(Scrape::Read(metrics)) => {
@@ -67,41 +70,54 @@ impl NodeStatus {
                 self.read_metrics(file, metrics);
             }
         }
+
         self.describe(file);
     }
 
+    /// Works out from the server's metrics which file it runs with, and records its process.
     fn read_metrics(&mut self, file: &Layout, metrics: &Metrics) {
         let evidence = self.evidence.get_or_insert_default();
-        let restarted = evidence.started_micros != metrics.started_micros;
-        let same_load = match &metrics.hash {
+        let has_restarted = evidence.started_micros != metrics.started_micros;
+        let is_same_load = match &metrics.hash {
             Some(hash) => *hash == self.loaded_hash,
-            None => !restarted && evidence.loaded_at == metrics.loaded_at,
+            None => !has_restarted && evidence.loaded_at == metrics.loaded_at,
         };
         // A load that was seen before cannot prove another file, even if the clock has been set back since.
-        let is_spent = metrics.hash.is_none()
+        let is_load_of_other_file = metrics.hash.is_none()
             && evidence.loaded_at == metrics.loaded_at
             && self.loaded_hash != file.hash;
-        if !is_spent && metrics.proves(&file.hash, file.changed_at) {
-            (self.loaded_hash, evidence.served) = (file.hash.clone(), Some(file.rules.clone()));
-        } else if !metrics.encrypts() {
-            (self.loaded_hash, evidence.served) = (String::new(), Some(Vec::new()));
+
+        if !is_load_of_other_file && metrics.proves(&file.hash, file.changed_at) {
+            self.loaded_hash = file.hash.clone();
+            evidence.served = Some(file.rules.clone());
+        } else if !metrics.has_configuration() {
+            self.loaded_hash = String::new();
+            evidence.served = Some(Vec::new());
         } else if metrics.hash.as_ref() == Some(&self.config_hash) {
-            (self.loaded_hash, evidence.served) = (self.config_hash.clone(), Some(self.rules.clone()));
-        } else if !same_load {
-            (self.loaded_hash, evidence.served) = (metrics.hash.clone().unwrap_or_default(), None);
+            // The server runs with the file as the previous report described it.
+            self.loaded_hash = self.config_hash.clone();
+            evidence.served = Some(self.rules.clone());
+        } else if !is_same_load {
+            self.loaded_hash = metrics.hash.clone().unwrap_or_default();
+            evidence.served = None;
         }
-        evidence.disturbances += u64::from(restarted);
-        (evidence.responds, evidence.publishes_hash) = (true, metrics.hash.is_some());
-        (evidence.started_micros, evidence.loaded_at) = (metrics.started_micros, metrics.loaded_at);
+
+        evidence.disturbances += u64::from(has_restarted);
+        evidence.responds = true;
+        evidence.publishes_hash = metrics.hash.is_some();
+        evidence.started_micros = metrics.started_micros;
+        evidence.loaded_at = metrics.loaded_at;
         evidence.plugin_keys.clone_from(&metrics.plugin_keys);
         self.server.clone_from(&metrics.server);
     }
 
     /// Records the file after the agent has written it.
     pub fn describe(&mut self, file: &Layout) {
-        (self.config_hash, self.rules) = (file.hash.clone(), file.rules.clone());
+        self.config_hash = file.hash.clone();
+        self.rules = file.rules.clone();
         self.revision = self.writers().filter_map(KeyId::revision).max().unwrap_or(0);
         self.highest_revision = file.known.iter().filter_map(KeyId::revision).max().unwrap_or(0);
+
         let evidence = self.evidence.get_or_insert_default();
         evidence.changed_at = file.changed_at;
         evidence.known = distinct(file.known.iter().filter(|key| key.is_local()));
@@ -119,6 +135,7 @@ impl NodeStatus {
             self.escrow = None;
             return Ok(());
         }
+
         let keys = distinct(self.local_keys());
         let wanted = Escrow {
             recipients: recipients.to_vec(),
@@ -132,7 +149,8 @@ impl NodeStatus {
         Ok(())
     }
 
-    /// The stored report as a new process takes it over. It cannot verify the escrow, so it will replace that.
+    /// Prepares the stored report for a new agent process.
+    /// That process cannot decrypt the escrow to verify it, so the escrow is marked as outdated and will be replaced.
     pub(super) fn resumed(mut self) -> Self {
         if let Some(escrow) = &mut self.escrow {
             escrow.config_hash.clear();
@@ -140,7 +158,8 @@ impl NodeStatus {
         self
     }
 
-    /// Records the generation that the file has, or `None` if it could not be written.
+    /// Records that the server has loaded the plan `generation`, if it has loaded the current file.
+    /// The caller passes `None` if the file could not be written.
     pub fn conclude(&mut self, generation: Option<u64>) {
         self.loaded_generation = generation.filter(|_| self.loaded_hash == self.config_hash);
     }
@@ -150,7 +169,9 @@ impl NodeStatus {
         let mut plan = orders.plan.clone();
         let audited = AuditedFile::check(self, orders);
         plan.remove = audited.map(|file| file.removable(orders)).unwrap_or_default();
-        // A rollback replaces a key whose promotion is on record. A restored etcd has no such record.
+
+        // A write key that is later than the plan's is replaced only in a rollback, in which case the history
+        // records its promotion. If it does not, etcd was restored, and the file keeps its write key.
         let planned = plan.write.as_ref().and_then(KeyId::revision).unwrap_or(u64::MAX);
         let is_ahead =
             |key: &KeyId| Some(planned) < key.revision() && !orders.promoted.contains(&key.to_string());
@@ -165,7 +186,7 @@ impl NodeStatus {
         self.served().is_some_and(<[Rule]>::is_empty)
     }
 
-    /// What to do about a server that does not load `file`.
+    /// Tells the user what to do about a server that does not load `file`.
     pub fn advice(&self, file: &str) -> String {
         let is_saved = |key: &KeyId| !key.is_local() || self.knows(key);
         match self.served() {
@@ -190,17 +211,22 @@ impl NodeStatus {
 struct AuditedFile(());
 
 impl AuditedFile {
+    /// Returns the proof if neither the file nor the server has changed since the stored report.
+    ///
     /// Reports and plans are written by compare-and-swap, so a stored report of the previous generation is the
     /// one on which the plan was decided.
     fn check(current: &NodeStatus, Orders { plan, stored, .. }: &Orders) -> Option<Self> {
-        let source = |evidence: &Evidence| (evidence.disturbances, evidence.started_micros);
         current.process()?;
-        (stored.loaded_generation? + 1 == plan.generation
-            && [&current.config_hash, &current.loaded_hash] == [&stored.config_hash; 2]
-            && source(stored.evidence.as_ref()?) == source(current.evidence.as_ref()?))
-        .then_some(Self(()))
+
+        let source = |evidence: &Evidence| (evidence.disturbances, evidence.started_micros);
+        let precedes_plan = stored.loaded_generation? + 1 == plan.generation;
+        let is_same_file =
+            current.config_hash == stored.config_hash && current.loaded_hash == stored.config_hash;
+        let is_undisturbed = source(stored.evidence.as_ref()?) == source(current.evidence.as_ref()?);
+        (precedes_plan && is_same_file && is_undisturbed).then_some(Self(()))
     }
 
+    /// The keys that the plan removes, except those with which another node still writes.
     fn removable(self, orders: &Orders) -> Vec<KeyId> {
         orders.plan.remove.iter().filter(|key| !orders.other_writers.contains(key)).cloned().collect()
     }

@@ -23,10 +23,11 @@ pub struct NodeFile {
     metadata: Metadata,
     /// The file's bytes.
     pub content: SecretBytes,
-    /// Its rules, with the keys of the file and of its history.
+    /// The file's rules, with the keys of the file and of its history.
     pub keys: KeyFile,
     /// The keys that the history has.
     recorded: Vec<KeyId>,
+    /// Whether a crash has left the history's last line incomplete.
     history_is_torn: bool,
 }
 
@@ -37,6 +38,7 @@ impl NodeFile {
         let content = read_bounded(&path).map_err(failed("read", &path))?;
         let metadata = path.metadata().map_err(failed("read", &path))?;
         let mut keys = KeyFile::parse(&path.display().to_string(), content.expose())?;
+
         let history_path = sibling(&path, "history.bak");
         let history = match read_bounded(&history_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => SecretBytes::default(),
@@ -51,7 +53,7 @@ impl NodeFile {
     pub(super) fn layout(&self) -> Layout {
         Layout {
             hash: content_hash(self.content.expose()),
-            // Unlike the modification time, a copy cannot preserve it.
+            // This is the inode's change time. Unlike the modification time, a copy cannot preserve it.
             changed_at: access::changed_at(&self.metadata),
             rules: self.keys.rules.clone(),
             known: self.keys.keys().cloned().collect(),
@@ -72,21 +74,26 @@ impl NodeFile {
 
     /// Replaces the file atomically, after the history has every key and a backup has the old content.
     pub fn write(self, rules: &[Rule], generation: u64, now: Timestamp) -> Result<Self, Error> {
-        // First, so that the file's keys survive even if it is replaced by hand after a failure.
-        let (history, backups) = (sibling(&self.path, "history.bak"), sibling(&self.path, "bak"));
+        // The history is written first, so that the file's keys survive even if a later step fails and someone
+        // then replaces the file by hand.
+        let history = sibling(&self.path, "history.bak");
+        let backups = sibling(&self.path, "bak");
         self.append_history(&history, rules, now).map_err(failed("write", &history))?;
+
         // The generation makes each hash unique, so that an earlier load is never taken for this one.
         let comment = format!("Managed by coffer keys, generation {generation}.");
         let content = self.keys.render(&self.path.display().to_string(), rules, &comment)?;
         if content.expose().trim_ascii_end() == self.content.expose().trim_ascii_end() {
             return Ok(self);
         }
+
         self.back_up(&backups, generation, now).map_err(failed("write to", &backups))?;
         self.replace(&self.path, &content).map_err(failed("replace", &self.path))?;
         tracing::info!(file = %self.path.display(), generation, "wrote the encryption configuration");
         Self::read(&self.path)
     }
 
+    /// Appends each local key of the old and the new rules that the history lacks.
     fn append_history(&self, path: &Path, rules: &[Rule], now: Timestamp) -> io::Result<()> {
         let keys = self.keys.rules.iter().chain(rules).flat_map(|rule| &rule.keys);
         let new =
@@ -94,6 +101,7 @@ impl NodeFile {
         if new.is_empty() {
             return Ok(());
         }
+
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
         if self.history_is_torn {
             file.write_all(b"\n")?;
@@ -107,24 +115,27 @@ impl NodeFile {
 
     fn back_up(&self, directory: &Path, generation: u64, now: Timestamp) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+
         // The name depends on the old file, so that retries of a failing write do not fill the disk.
         let written =
-            self.metadata.modified().ok().and_then(|it| Timestamp::try_from(it).ok()).unwrap_or(now);
+            self.metadata.modified().ok().and_then(|time| Timestamp::try_from(time).ok()).unwrap_or(now);
         let mut name = self.path.file_name().unwrap_or_default().to_owned();
         name.push(format!(".{}.{}", generation.saturating_sub(1), written.strftime("%Y%m%dT%H%M%SZ")));
         self.replace(&directory.join(name), &self.content)
     }
 
+    /// Writes `content` to a temporary file with the node file's owner, and renames that to `path`.
     fn replace(&self, path: &Path, content: &SecretBytes) -> io::Result<()> {
         let temporary = sibling(path, "coffer.tmp");
-        // A crash or a failing disk can leave one behind.
+        // A crash or a failing disk can leave an earlier temporary file behind.
         match std::fs::remove_file(&temporary) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
 
         let file = create_private(&temporary, content)?;
-        access::copy(&self.metadata, Some(path).filter(|it| *it == self.path), &file)?;
+        let replaced = (path == self.path).then_some(path);
+        access::copy(&self.metadata, replaced, &file)?;
         file.sync_all()?;
         std::fs::rename(&temporary, path)?;
         sync_parent(path)
@@ -143,13 +154,13 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
 }
 
+/// Returns a function that turns an I/O error into `cannot VERB PATH: …`.
 fn failed(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error + use<> {
     let action = format!("cannot {verb} {}", path.display());
     move |error| {
-        let mounted = error.kind() == io::ErrorKind::ResourceBusy;
-        Error::Rejected(format!(
-            "{action}: {error}{}",
-            if mounted { "; mount its directory, not the file" } else { "" }
-        ))
+        // A file that is a mount point cannot be replaced.
+        let is_mount_point = error.kind() == io::ErrorKind::ResourceBusy;
+        let advice = if is_mount_point { "; mount its directory, not the file" } else { "" };
+        Error::Rejected(format!("{action}: {error}{advice}"))
     }
 }

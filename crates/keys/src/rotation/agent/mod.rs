@@ -30,15 +30,17 @@ pub use crate::key_file::disk::read_bounded;
 
 use super::Error;
 use super::changes::Changes;
-use super::deadline::{KEY_LIST, MISSED, REQUESTS, within};
+use super::deadline::{KEY_LIST_TIMEOUT, REQUEST_TIMEOUT, TIMEOUT_CODE, within};
 use super::export::Recipients;
 use super::kinds::{Config, get_request};
+use super::layout::KeyId;
 use super::manager::Readiness;
 use super::material::KeySecret;
 use super::status::{DeployState, HEARTBEAT, is_recent};
 
 /// The first pause between two checks for a reload. Coffer's server reloads within milliseconds.
 const FIRST_CHECK: Duration = Duration::from_millis(20);
+/// The time after which the agent pads a file whose load is unproven, to force a reload.
 /// kube-apiserver reads its file once a minute. One that publishes no hash may have had the content all along.
 const PAD_AFTER: Duration = Duration::from_secs(90);
 
@@ -46,7 +48,7 @@ const PAD_AFTER: Duration = Duration::from_secs(90);
 pub struct Agent {
     /// Any API server of the cluster.
     pub api: Api,
-    /// The API server that reads `file`. Never a load balancer.
+    /// The API server that reads `file`. This must not be a load balancer.
     pub server: kube::Client,
     /// The name or an address of the node.
     pub node: String,
@@ -56,7 +58,7 @@ pub struct Agent {
     pub poll_interval: Duration,
     /// The time after which an unloaded file is reported as `RestartFailed`.
     pub reload_timeout: Duration,
-    /// The clock.
+    /// The source of time and of pauses.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -89,12 +91,15 @@ impl Agent {
             "1 if this node's API server has loaded the current plan.",
             &[],
         );
-        let (mut changes, mut memory) =
-            (Changes::of_config(&self.api, &*self.clock), Memory { recipients, ..Memory::default() });
+        let mut changes = Changes::of_config(&self.api, &*self.clock);
+        let mut memory = Memory { recipients, ..Memory::default() };
+
         loop {
             let result = self.reconcile(&mut memory).await;
             gauge.set(&[], f64::from(u8::from(result == Ok(true))));
             readiness.record(result.as_ref().err());
+
+            // While a reload is pending, the pause doubles from `FIRST_CHECK` up to the poll interval.
             let pause = match &memory.unloaded {
                 Some((_, since)) => self.clock.monotonic().saturating_sub(*since).max(FIRST_CHECK),
                 None => self.poll_interval,
@@ -103,28 +108,31 @@ impl Agent {
         }
     }
 
-    /// Returns whether the server has loaded the plan.
+    /// Applies the plan, and stores the report if it has changed. Returns whether the server has loaded the plan.
     async fn reconcile(&self, memory: &mut Memory) -> Result<bool, Error> {
-        let config = within(&*self.clock, REQUESTS, Config::get(&self.api)).await?;
+        let config = within(&*self.clock, REQUEST_TIMEOUT, Config::get(&self.api)).await?;
         let orders = self.orders(&config);
-        let due = !is_recent(orders.stored.observed_at, self.clock.now(), HEARTBEAT);
+        let is_heartbeat_due = !is_recent(orders.stored.observed_at, self.clock.now(), HEARTBEAT);
         let mut report = memory.report.take().unwrap_or_else(|| orders.stored.clone().resumed());
-        let result = self.update(&config, &orders, &mut report, due, memory).await;
+
+        let result = self.update(&config, &orders, &mut report, is_heartbeat_due, memory).await;
         report.conclude(result.is_ok().then_some(orders.plan.generation));
         (report.state, report.message) = match result {
             Ok(failure) => self.classify(&config, &report, failure, memory),
             Err(error) => (DeployState::UpdateFailed, error.to_string()),
         };
+
+        // The stored time is used for the comparison, so that the time alone does not count as a change.
         report.stamp(orders.stored.observed_at.unwrap_or_default());
-        let changed = due || report != orders.stored;
+        let must_store = is_heartbeat_due || report != orders.stored;
         let report = memory.report.insert(report);
-        if changed {
+        if must_store {
             if matches!(report.state, DeployState::UpdateFailed | DeployState::RestartFailed) {
                 tracing::warn!(state = ?report.state, "{}", report.message);
             }
             report.stamp(self.clock.now());
             let patch = json!({"deployStatus": {&self.node: report}});
-            within(&*self.clock, REQUESTS, config.patch_status(&self.api, patch)).await?;
+            within(&*self.clock, REQUEST_TIMEOUT, config.patch_status(&self.api, patch)).await?;
         }
         Ok(report.loaded_generation.is_some())
     }
@@ -141,77 +149,78 @@ impl Agent {
         }
     }
 
-    /// Checks the file and the server, then applies the plan. Returns the failure to read the server's metrics.
+    /// Checks the file and the server, then applies the plan.
+    /// If only the request for the server's metrics fails, that error is returned inside `Ok`.
     async fn update(
         &self,
         config: &Config,
         orders: &Orders,
         report: &mut NodeStatus,
-        due: bool,
+        is_heartbeat_due: bool,
         memory: &Memory,
     ) -> Result<Option<ApiError>, Error> {
-        let (mut file, challenge) = (NodeFile::read(&self.file)?, &config.status.challenge);
-        let (layout, generation) = (file.layout(), orders.plan.generation);
-        // A server that the manager cannot place may be this one, after a restart.
-        let is_settled = config.status.missing_nodes.is_empty()
-            && (report.loaded_generation, &report.loaded_hash) == (Some(generation), &layout.hash)
-            && report.evidence.as_ref().is_some_and(|evidence| {
-                evidence.responds
-                    && evidence.challenge == *challenge
-                    && evidence.changed_at == layout.changed_at
-            });
-        let (scrape, failure) = if is_settled && !due { (None, None) } else { self.scrape().await };
-        report.observe(&layout, scrape.as_ref(), challenge);
+        let mut file = NodeFile::read(&self.file)?;
+        let layout = file.layout();
+        let generation = orders.plan.generation;
+
+        let needs_scrape = is_heartbeat_due || !is_proof_current(config, report, &layout, generation);
+        let (scrape, failure) = if needs_scrape { self.scrape().await } else { (None, None) };
+        report.observe(&layout, scrape.as_ref(), &config.status.challenge);
+
         let now = self.clock.now();
         // The file belongs to the administrator while the manager follows a KMS.
-        let may_pad = !config.spec.follows_kms();
-        let pad = may_pad
-            && matches!(&scrape, Some(Scrape::Read(metrics)) if report.loaded_hash != layout.hash && {
-                let overdue = memory.unloaded.as_ref().is_some_and(|(hash, since)| {
+        let may_pad = !config.spec.follows_kms() && report.loaded_hash != layout.hash;
+        let must_pad = match &scrape {
+            Some(Scrape::Read(metrics)) if may_pad => {
+                let is_overdue = memory.unloaded.as_ref().is_some_and(|(hash, since)| {
                     *hash == layout.hash && *since + PAD_AFTER <= self.clock.monotonic()
                 });
+                let proves_only_by_reload = metrics.hash.is_none() && metrics.has_configuration();
                 metrics.is_ambiguous(layout.changed_at, now.as_second())
-                    || (overdue && metrics.hash.is_none() && metrics.encrypts() && !file.is_padded())
-            });
-        let mut unlisted = None;
-        if !orders.plan.keys.iter().all(|key| file.keys.has(key)) {
-            let secrets = within(&*self.clock, KEY_LIST, KeySecret::list(&self.api))
-                .await
-                .map_err(|error| unlisted = Some(error));
-            for key in secrets.iter().flatten().filter(|key| orders.plan.keys.contains(&key.id)) {
-                file.keys.add_revision(key.revision, &key.secret);
+                    || (is_overdue && proves_only_by_reload && !file.is_padded())
             }
-        }
+            _ => false,
+        };
+
+        let list_error = self.fetch_missing_keys(&mut file, &orders.plan.keys).await.err();
         let rules = report.next_rules(orders);
         let write = move || {
             let file = if generation == 0 { file } else { file.write(&rules, generation, now)? };
-            if pad { file.pad() } else { Ok(file) }
+            if must_pad { file.pad() } else { Ok(file) }
         };
         let written = tokio::task::spawn_blocking(write).await.map_err(Error::rejected)?;
-        let file = written.map_err(|error| match unlisted {
-            Some(cause) if matches!(cause.code, 429 | 500 | MISSED) => Error::Rejected(format!(
-                "cannot list the key Secrets: {cause}; {error}. If this node's API server cannot decrypt them, \
-                 append another node's history file to this node's, or restart the agent with another server's \
-                 address in its kubeconfig and this node's server as --apiserver-url"
-            )),
-            Some(cause) => Error::Rejected(format!("cannot list the key Secrets: {cause}; {error}")),
-            None => error,
-        })?;
+        let file = written.map_err(|error| explain_failed_write(error, list_error))?;
+
         report.describe(&file.layout());
         let recipients = &memory.recipients;
         report.update_escrow(recipients.names(), |keys| recipients.encrypt(&file.keys, keys, now))?;
         Ok(failure)
     }
 
+    /// Adds the `planned` keys to `file` from their Secrets, unless the file and its history have them all.
+    async fn fetch_missing_keys(&self, file: &mut NodeFile, planned: &[KeyId]) -> Result<(), ApiError> {
+        if planned.iter().all(|key| file.keys.has(key)) {
+            return Ok(());
+        }
+
+        let secrets = within(&*self.clock, KEY_LIST_TIMEOUT, KeySecret::list(&self.api)).await?;
+        for key in secrets.iter().filter(|key| planned.contains(&key.id)) {
+            file.keys.add_revision(key.revision, &key.secret);
+        }
+        Ok(())
+    }
+
+    /// Requests the metrics of this node's server. Returns the outcome, and the error if the request failed.
     async fn scrape(&self) -> (Option<Scrape>, Option<ApiError>) {
         let text = async { Ok::<_, ApiError>(self.server.request_text(get_request("/metrics")?).await?) };
-        match within(&*self.clock, REQUESTS, text).await {
+        match within(&*self.clock, REQUEST_TIMEOUT, text).await {
             Ok(text) => (Some(Scrape::Read(Metrics::parse(&text))), None),
             Err(error) if matches!(error.code, 0 | 429 | 500..) => (Some(Scrape::Unreachable), Some(error)),
             Err(error) => (Some(Scrape::Denied), Some(error)),
         }
     }
 
+    /// Chooses the state and the message of a report whose file is up to date, and times a pending reload.
     fn classify(
         &self,
         config: &Config,
@@ -222,23 +231,52 @@ impl Agent {
         let failure = failure.map(|error| format!("cannot read the API server's metrics: {error}"));
         if report.loaded_generation.is_some() {
             memory.unloaded = None;
-            let mut conditions = config.status.conditions.iter();
-            return match conditions
-                .find(|condition| condition.kind == "Derived" && condition.status == "False")
-            {
+            let failed_derivation = config
+                .status
+                .conditions
+                .iter()
+                .find(|condition| condition.kind == "Derived" && condition.status == "False");
+            return match failed_derivation {
                 Some(condition) => (DeployState::UpdateFailed, condition.message.clone()),
                 None => (DeployState::Success, failure.unwrap_or_default()),
             };
         }
+
         let now = self.clock.monotonic();
         memory.unloaded.take_if(|(hash, _)| *hash != report.config_hash);
         let (_, since) = memory.unloaded.get_or_insert_with(|| (report.config_hash.clone(), now));
-        let late = *since + self.reload_timeout <= now || report.is_unconfigured();
+        let is_late = *since + self.reload_timeout <= now || report.is_unconfigured();
         let message = match failure {
             Some(message) => message,
-            None if late => report.advice(&self.file.display().to_string()),
+            None if is_late => report.advice(&self.file.display().to_string()),
             None => "waiting for the API server to load the file".to_owned(),
         };
-        (if late { DeployState::RestartFailed } else { DeployState::Updated }, message)
+        (if is_late { DeployState::RestartFailed } else { DeployState::Updated }, message)
+    }
+}
+
+/// Whether the report already proves that the server has loaded this file, under the manager's current challenge.
+fn is_proof_current(config: &Config, report: &NodeStatus, layout: &Layout, generation: u64) -> bool {
+    // A server for which the manager has no report may be this one, after a restart.
+    let knows_all_servers = config.status.missing_nodes.is_empty();
+    let has_loaded_file = report.loaded_generation == Some(generation) && report.loaded_hash == layout.hash;
+    let is_evidence_current = report.evidence.as_ref().is_some_and(|evidence| {
+        evidence.responds
+            && evidence.challenge == config.status.challenge
+            && evidence.changed_at == layout.changed_at
+    });
+    knows_all_servers && has_loaded_file && is_evidence_current
+}
+
+/// Adds to the error of a write that the key Secrets could not be listed, which is then its likely cause.
+fn explain_failed_write(error: Error, list_error: Option<ApiError>) -> Error {
+    match list_error {
+        Some(cause) if matches!(cause.code, 429 | 500 | TIMEOUT_CODE) => Error::Rejected(format!(
+            "cannot list the key Secrets: {cause}; {error}. If this node's API server cannot decrypt them, \
+             append another node's history file to this node's, or restart the agent with another server's \
+             address in its kubeconfig and this node's server as --apiserver-url"
+        )),
+        Some(cause) => Error::Rejected(format!("cannot list the key Secrets: {cause}; {error}")),
+        None => error,
     }
 }

@@ -10,8 +10,9 @@ const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total
 const KEY_ID_IN_STATUS: &str = "apiserver_envelope_encryption_key_id_hash_status_last_timestamp_seconds";
 const KEY_ID_IN_USE: &str = "apiserver_envelope_encryption_key_id_hash_last_timestamp_seconds";
 const STARTED: &str = "process_start_time_seconds";
-/// A server records a reload after it has read the file. In whole seconds, this leaves at least one between them.
-const MARGIN: i64 = 2;
+/// The seconds by which a load must follow a change of the file to prove that it read the new content.
+/// Both times are rounded down to whole seconds, so a difference of two leaves at least one between them.
+const MARGIN_SECONDS: i64 = 2;
 
 /// The evidence in one response of `/metrics`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,6 +59,7 @@ impl Metrics {
         let reloads = samples(metrics, LAST_RELOAD).filter(|sample| label(sample, "status") == "success");
         // A server that was started without a configuration counts no transformations.
         let first_load = started.filter(|_| samples(metrics, TRANSFORMATIONS).next().is_some());
+
         Self {
             server: named.map(|sample| label(sample, "apiserver_id_hash")).unwrap_or_default().to_owned(),
             started_micros: started.map_or(0, |seconds| (seconds * 1e6) as i64),
@@ -67,23 +69,28 @@ impl Metrics {
         }
     }
 
-    pub(super) fn encrypts(&self) -> bool {
+    /// Whether the server shows that it has loaded any encryption configuration.
+    pub(super) fn has_configuration(&self) -> bool {
         self.hash.is_some() || self.loaded_at.is_some()
     }
 
+    /// Whether the server has loaded the file that has had `hash` since the Unix time `changed_at`.
     pub(super) fn proves(&self, hash: &str, changed_at: i64) -> bool {
         match &self.hash {
             Some(loaded) => loaded == hash,
-            None => self.loaded_at.is_some_and(|at| changed_at + MARGIN <= at),
+            None => self.loaded_at.is_some_and(|at| changed_at + MARGIN_SECONDS <= at),
         }
     }
 
-    /// Whether a load was too close to the file's change to show which came first, and a change `now` is not.
+    /// Whether the last load was too close to the file's change to show which came first, and enough time has
+    /// passed for a change at `now` to be clearly later.
     ///
     /// The server may have the file already. It then reloads, and so proves it, only if the bytes change.
     pub fn is_ambiguous(&self, changed_at: i64, now: i64) -> bool {
-        let is_close =
-            |at: i64| (changed_at - MARGIN..changed_at + MARGIN).contains(&at) && at + MARGIN < now;
+        let is_close = |at: i64| {
+            (changed_at - MARGIN_SECONDS..changed_at + MARGIN_SECONDS).contains(&at)
+                && at + MARGIN_SECONDS < now
+        };
         self.hash.is_none() && self.loaded_at.is_some_and(is_close)
     }
 }
@@ -94,7 +101,7 @@ pub(in crate::rotation) fn shows_kms(metrics: &str) -> bool {
         .any(|sample| label(sample, "transformer_prefix").starts_with("k8s:enc:kms:"))
 }
 
-/// The key ID that each plugin has named last, unless the server has written with another one since.
+/// The key ID with which the server writes through each plugin: that of the latest status or write.
 ///
 /// A server keeps the series of earlier key IDs, and keeps writing with the old key if it cannot use the new one.
 fn plugin_keys(metrics: &str) -> Vec<PluginKey> {

@@ -1,7 +1,7 @@
 //! Evaluates the escrow of a cluster without rotation.
 
 use super::{Finding, Site, known, warning};
-use crate::escrow::lease::STALE_AFTER;
+use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 use crate::rotation::layout::{distinct, names};
 
 pub(super) fn check(site: &Site) -> Finding {
@@ -22,7 +22,8 @@ pub(super) fn check(site: &Site) -> Finding {
         ));
     }
 
-    // The Lease of a node that has left stays, because it may have former keys.
+    // The Lease of a node that has left is kept for its former keys, so a stale escrow is no problem as long as
+    // there is a current one for each running server.
     let covers_servers = site.running_servers.as_ref().is_ok_and(|count| (1..=current.len()).contains(count));
     if !stale.is_empty() && !covers_servers {
         let nodes: Vec<&str> = stale.iter().map(|escrow| escrow.node.as_str()).collect();
@@ -50,11 +51,16 @@ pub(super) fn check(site: &Site) -> Finding {
         ));
     }
 
+    Ok(describe(&current, site))
+}
+
+/// The message of a check that has passed: the nodes, their recipients, and the KMS plugins that backups also need.
+fn describe(current: &[&NodeEscrow], site: &Site) -> String {
     let recipients = distinct(current.iter().flat_map(|escrow| &escrow.record.current.recipients)).join(", ");
     let nodes: Vec<&str> = current.iter().map(|escrow| escrow.node.as_str()).collect();
     let mut message = format!("the keys of {} are escrowed to {recipients}", nodes.join(", "));
     if let Some(oldest) = current.iter().filter_map(|escrow| escrow.confirmed_at).min() {
-        // An agent that has stopped since then is noticed only after `STALE_AFTER`.
+        // The age is shown, because an agent that has stopped since then is noticed only after `STALE_AFTER`.
         message += &format!(", as of {}s ago", site.now.duration_since(oldest).as_secs().max(0));
     }
 
@@ -63,5 +69,5 @@ pub(super) fn check(site: &Site) -> Finding {
     if !plugins.is_empty() {
         message += &format!("; backups also need {}", names(&plugins));
     }
-    Ok(message.replace(char::is_control, " "))
+    message.replace(char::is_control, " ")
 }

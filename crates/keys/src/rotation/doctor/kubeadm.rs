@@ -9,10 +9,10 @@ use super::servers::{CONFIG_FLAG, RELOAD_FLAG, flag};
 use super::{Concern, warning};
 use crate::rotation::kinds::{text, to_json};
 
-/// kubeadm mounts these without an entry in `extraVolumes`, and the `certificatesDir` too.
+/// The directories that kubeadm mounts without an entry in `extraVolumes`, besides the `certificatesDir`.
 const MOUNTED: [&str; 2] = ["/etc/kubernetes/pki", "/etc/ssl/certs"];
 
-/// `config_map` is `kube-system/kubeadm-config`.
+/// Warns if an API server's Pod has a setting that `config_map`, which is `kube-system/kubeadm-config`, lacks.
 pub(super) fn check(config_map: &Json, pods: &[Json]) -> Option<Concern> {
     let document = yaml::documents(text(config_map, "/data/ClusterConfiguration").as_bytes()).next()?.ok()?;
     let config = to_json(&document.object);
@@ -41,7 +41,7 @@ fn missing_setting(config: &Json, pod: &Json) -> Option<String> {
     (!is_mounted).then(|| format!("a volume for {}", file.display()))
 }
 
-/// The arguments are a map in v1beta3, and a list in v1beta4.
+/// Whether `extraArgs` has a flag. The arguments are a map in kubeadm's v1beta3, and a list in v1beta4.
 fn has_argument(arguments: &Json, flag: &str) -> bool {
     let name = flag.trim_start_matches('-');
     match arguments {

@@ -91,9 +91,9 @@ pub struct Check {
     pub site: Option<Role>,
     /// The precondition.
     pub subject: Subject,
-    /// The result.
+    /// Whether the precondition holds.
     pub outcome: Outcome,
-    /// The evidence.
+    /// What the check found.
     pub message: String,
     /// The next step, unless the check passed.
     pub fix: Option<String>,
@@ -142,7 +142,7 @@ fn checks(site: &Site, role: Option<Role>) -> Vec<Check> {
         (Subject::Reload, servers::reload(site)),
         (Subject::Mount, servers::mount(site)),
     ];
-    // These checks concern only an agent that writes the file.
+    // These checks matter only if the agents write the file, which they do not with a KMS.
     if rotation::follows_kms(site) {
         findings.retain(|(subject, _)| {
             !matches!(subject, Subject::Distribution | Subject::Reload | Subject::Mount)
@@ -155,6 +155,7 @@ fn checks(site: &Site, role: Option<Role>) -> Vec<Check> {
 /// The evidence that a check passed, or the reason for which it did not.
 type Finding = Result<String, Concern>;
 
+/// The result of a check that did not pass.
 #[derive(Debug, Clone)]
 struct Concern {
     outcome: Outcome,
@@ -184,6 +185,7 @@ fn unknown(message: impl Into<String>, fix: impl Into<String>) -> Concern {
 /// A fact, or the unknown result of every check that needs it.
 type Fact<T> = Result<T, Concern>;
 
+/// Borrows a fact. With `?`, a fact that could not be read makes the calling check unknown.
 fn known<T>(fact: &Fact<T>) -> Result<&T, Concern> {
     fact.as_ref().map_err(Concern::clone)
 }

@@ -57,6 +57,7 @@ fn roles(active: &Site, standby: &Site) -> Finding {
             ));
         }
     }
+
     for (site, role) in [(active, Role::Active), (standby, Role::Standby)] {
         let running = known(&site.config)?.as_ref().and_then(|config| config.status.rotation.role);
         if let Some(other) = running.filter(|running| *running != role) {
@@ -86,7 +87,7 @@ fn roots(active: &Site, standby: &Site) -> Finding {
 }
 
 fn group(active: &Site, standby: &Site) -> Finding {
-    let lineage = |site, role: Role| -> Result<String, Concern> {
+    let describe_group = |site, role: Role| -> Result<String, Concern> {
         let settings = config(site)?.spec.derivation().ok_or_else(|| {
             failed(
                 format!("the {role:?} generates random keys"),
@@ -95,7 +96,8 @@ fn group(active: &Site, standby: &Site) -> Finding {
         })?;
         Ok(format!("group {:?} and dimension {:?}", settings.group, settings.dimension))
     };
-    match (lineage(active, Role::Active)?, lineage(standby, Role::Standby)?) {
+
+    match (describe_group(active, Role::Active)?, describe_group(standby, Role::Standby)?) {
         (one, other) if one == other => Ok(format!("both sites have {one}")),
         (one, other) => Err(failed(
             format!("the Active has {one}, the Standby {other}"),
@@ -105,23 +107,25 @@ fn group(active: &Site, standby: &Site) -> Finding {
 }
 
 fn resources(active: &Site, standby: &Site) -> Finding {
-    let one = BTreeSet::from_iter(config(active)?.resources());
-    let other = BTreeSet::from_iter(config(standby)?.resources());
-    if one.is_empty() || other.is_empty() {
+    let on_active = BTreeSet::from_iter(config(active)?.resources());
+    let on_standby = BTreeSet::from_iter(config(standby)?.resources());
+    if on_active.is_empty() || on_standby.is_empty() {
         let fix = "on each site, see: coffer keys status";
         return Err(unknown("a site has not reported what its servers encrypt", fix));
     }
 
     let join = |names: Vec<&String>| names.into_iter().cloned().collect::<Vec<_>>().join(",");
-    if one == other {
-        return Ok(format!("both sites encrypt {}", join(one.iter().collect())));
+    if on_active == on_standby {
+        return Ok(format!("both sites encrypt {}", join(on_active.iter().collect())));
     }
-    let message = format!("only one site encrypts {}", join(one.symmetric_difference(&other).collect()));
+
+    let message =
+        format!("only one site encrypts {}", join(on_active.symmetric_difference(&on_standby).collect()));
     let place =
         if follows_kms(active) { " the servers' encryption files" } else { ": coffer keys init --resources" };
-    let fix = format!("on both sites, list {} in{place}", join(one.union(&other).collect()));
+    let fix = format!("on both sites, list {} in{place}", join(on_active.union(&on_standby).collect()));
     // A Standby that encrypts more can still read everything until the roles change.
-    Err(if one.is_subset(&other) { warning(message, fix) } else { failed(message, fix) })
+    Err(if on_active.is_subset(&on_standby) { warning(message, fix) } else { failed(message, fix) })
 }
 
 fn replicator(active: &Site, standby: &Site) -> Finding {
@@ -137,6 +141,7 @@ fn replicator(active: &Site, standby: &Site) -> Finding {
             "start one with: coffer sync run",
         ));
     }
+
     let inspect = "see the details with: coffer sync check";
     let status: MarkerStatus = serde_json::from_str(payload(&known(&standby.role)?.1))
         .map_err(|_| unknown("the replicator has not written its status to the marker", inspect))?;
@@ -146,6 +151,7 @@ fn replicator(active: &Site, standby: &Site) -> Finding {
     }
 }
 
+/// Whether a replicator holds its Lease on this site, and so writes to it.
 fn is_replicated_to(site: &Site) -> Result<bool, Concern> {
     Ok(known(&site.replicator_lease)?.as_ref().is_some_and(|lease| {
         let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(0));
@@ -157,12 +163,13 @@ fn is_replicated_to(site: &Site) -> Result<bool, Concern> {
 fn standby_report(active: &Site) -> Finding {
     let object = known(&active.standby_report)?.as_ref();
     let report = object.and_then(|object| serde_json::from_str::<StandbyReport>(payload(object)).ok());
-    let current =
+    let is_current =
         report.is_some_and(|report| is_recent(report.observed_at.parse().ok(), active.now, STALE_AFTER));
     let policy = &config(active)?.spec.deterministic.activation_policy;
-    let (absent, fix) =
-        ("the Active has no current report of the Standby", "add --source-kubeconfig to coffer sync run");
-    match (current, policy.as_str()) {
+
+    let absent = "the Active has no current report of the Standby";
+    let fix = "add --source-kubeconfig to coffer sync run";
+    match (is_current, policy.as_str()) {
         (false, _) if follows_kms(active) => {
             Err(failed(format!("{absent}, which must read a new key ID first"), fix))
         }

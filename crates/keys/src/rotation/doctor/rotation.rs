@@ -20,19 +20,22 @@ pub(super) fn access(site: &Site, paired: bool) -> Finding {
     if paired {
         denied.extend_from_slice(known(&site.denied_for_pair)?);
     }
-    match denied.is_empty() {
-        true => Ok("the user may set up rotation".to_owned()),
-        false => Err(failed(
+
+    if !denied.is_empty() {
+        return Err(failed(
             format!("the user may not {}", denied.join(", ")),
             "use the kubeconfig of an administrator",
-        )),
+        ));
     }
+    Ok("the user may set up rotation".to_owned())
 }
 
+/// The checks of the rotation's setup. A cluster without rotation gets only those of its settings and its escrow.
 pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
     if matches!(site.config, Ok(None)) {
         return vec![(Subject::Settings, settings(site)), (Subject::Backups, escrow::check(site))];
     }
+
     let mut findings = vec![(Subject::Crds, crds(site)), (Subject::Settings, settings(site))];
     if config(site).is_ok_and(|config| config.spec.derivation().is_some()) {
         findings.push((Subject::Root, root(site)));
@@ -47,6 +50,7 @@ pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
     findings
 }
 
+/// The site's EtcdEncryptionConfig. Without one, the calling check is unknown.
 pub(super) fn config(site: &Site) -> Result<&Config, Concern> {
     let config = known(&site.config)?.as_ref();
     config.ok_or_else(|| unknown("nothing reports before rotation is set up", INIT))
@@ -74,6 +78,7 @@ fn settings(site: &Site) -> Finding {
             None => warning("key rotation is not set up; coffer keys plan shows what it would change", INIT),
         });
     };
+
     config.spec.policy(false).map_err(|rule| failed(rule, "correct it with: kubectl edit eec default"))?;
     if config.paused() {
         return Err(warning("rotation is paused", "continue with: coffer keys resume"));
@@ -93,10 +98,12 @@ fn root(site: &Site) -> Finding {
     }
 }
 
+/// Checks that every server has an agent with a recent report, and returns the worst concern about any report.
 fn agents(site: &Site) -> Finding {
     let config = config(site)?;
     let mut reports = config.nodes();
     reports.retain(|(_, report)| is_recent(report.observed_at, site.now, STALE_AFTER));
+
     let expected: Vec<Vec<&str>> = match config.spec.nodes.as_slice() {
         [] => known(&site.platform.control_plane)?.iter().map(aliases).collect(),
         named => named.iter().map(|name| vec![name.as_str()]).collect(),
@@ -110,6 +117,7 @@ fn agents(site: &Site) -> Finding {
     if !silent.is_empty() {
         return Err(failed(format!("no agent reports for {}", silent.join(", ")), START_AGENTS));
     }
+
     let servers = (*known(&site.running_servers)?).max(1);
     if reports.len() < servers {
         return Err(failed(
@@ -117,13 +125,14 @@ fn agents(site: &Site) -> Finding {
             START_AGENTS,
         ));
     }
+
     let findings = reports.iter().filter_map(|(name, report)| agent(name, report, &reports).err());
     let names: Vec<&str> = reports.iter().map(|(name, _)| name.as_str()).collect();
     let worst = findings.min_by_key(|concern| std::cmp::Reverse(concern.outcome));
     worst.map_or_else(|| Ok(format!("the file is loaded on {}", names.join(", "))), Err)
 }
 
-/// Judges one report as the manager does before it promotes or prunes a key.
+/// Evaluates one report as the manager does before it promotes or prunes a key.
 fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Result<(), Concern> {
     let shares = |other: &NodeStatus| report.process().is_some() && other.process() == report.process();
     if let Some((twin, _)) = all.iter().find(|(twin, other)| twin != name && shares(other)) {
@@ -132,8 +141,9 @@ fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Resul
             "give each agent its own --apiserver-url",
         ));
     }
+
     match report.state {
-        // With a loaded file, the agent only repeats the condition Derived.
+        // If the server has loaded the file, this state only repeats the condition `Derived`, which has its own check.
         DeployState::UpdateFailed if report.loaded_generation.is_some() => {}
         DeployState::UpdateFailed | DeployState::RestartFailed => {
             return Err(failed(
@@ -149,6 +159,7 @@ fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Resul
         }
         DeployState::Success => {}
     }
+
     if report.evidence.is_none() {
         return Err(failed(
             format!("the agent of {name} is outdated, so no key is promoted or pruned"),
@@ -163,7 +174,7 @@ fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Resul
     })
 }
 
-/// A Node's name, then its addresses.
+/// The names under which a Node's agent may report: the Node's name first, then its addresses.
 fn aliases(node: &Json) -> Vec<&str> {
     let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
     [text(node, "/metadata/name")].into_iter().chain(addresses.map(|entry| text(entry, "/address"))).collect()
@@ -204,10 +215,12 @@ fn backups(site: &Site) -> Finding {
     if let Some((risk, fix)) = backup_risk(config) {
         return Err(warning(risk, fix));
     }
+
     let reports = config.nodes();
     if reports.is_empty() {
         return Err(unknown("no agent has reported its keys", START_AGENTS));
     }
+
     let keys = reports.iter().flat_map(|(_, report)| &report.rules).flat_map(|rule| &rule.keys);
     let plugins = names(&distinct(keys.filter(|key| key.is_kms())));
     let except = if plugins.is_empty() { plugins } else { format!("; backups also need {plugins}") };
@@ -228,6 +241,7 @@ fn conditions(site: &Site) -> Vec<Finding> {
     if findings.is_empty() { vec![Ok("the manager reports no other problem".to_owned())] } else { findings }
 }
 
+/// Converts a condition that is not `True` into a concern.
 fn unhealthy(condition: &Condition) -> Option<Concern> {
     let Condition { kind, status, reason, message, .. } = condition;
     let message = format!("{kind} is {status} ({reason}): {message}");

@@ -24,7 +24,7 @@ const HASH_SINCE: u32 = 34;
 
 pub(super) fn version(site: &Site) -> Finding {
     let version = known(&site.platform.version)?;
-    match minor(site) {
+    match minor_version(site) {
         None => {
             Err(unknown(format!("cannot parse the version {version:?}"), "check it with: kubectl version"))
         }
@@ -51,12 +51,14 @@ pub(super) fn encryption(site: &Site) -> Finding {
     if pods_show_all(site) {
         return Ok(format!("every static Pod has {CONFIG_FLAG}"));
     }
+
     let metrics = known(&site.metrics)?;
     let encrypts = samples(metrics, TRANSFORMATIONS).any(|sample| sample.contains("\"k8s:enc:"));
     if samples(metrics, CONFIG_INFO).next().is_some() || encrypts {
         return only_server(site, "has loaded an encryption file", CONFIG_FLAG);
     }
-    Err(match minor(site) {
+
+    Err(match minor_version(site) {
         Some(HASH_SINCE..) => failed("the server has loaded no encryption file", fix),
         _ => unknown("the server's metrics show no encryption file", fix),
     })
@@ -64,43 +66,47 @@ pub(super) fn encryption(site: &Site) -> Finding {
 
 pub(super) fn reload(site: &Site) -> Finding {
     let fix = format!("add {RELOAD_FLAG}, or restart each server whenever its state is Updated");
-    let enabled =
+    let is_enabled =
         |pod: &Json| matches!(flag(pod, RELOAD_FLAG), Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE"));
-    if let Some(names) = pods_where(site, |pod| !enabled(pod)) {
+    if let Some(names) = pods_where(site, |pod| !is_enabled(pod)) {
         return Err(warning(format!("automatic reload is off in {names}"), fix));
     }
     if pods_show_all(site) {
         return Ok(format!("every static Pod has {RELOAD_FLAG}"));
     }
+
     if has_reloaded(site) || known(&site.health_checks)?.contains(RELOAD_HOOK) {
         return only_server(site, "reloads its file", RELOAD_FLAG);
     }
-    Err(match known(&site.health_checks)?.contains("poststarthook/") {
-        true => warning("the server does not reload its file", fix),
-        false => unknown("the server does not show whether it reloads its file", fix),
-    })
+    if known(&site.health_checks)?.contains("poststarthook/") {
+        Err(warning("the server does not reload its file", fix))
+    } else {
+        Err(unknown("the server does not show whether it reloads its file", fix))
+    }
 }
 
 pub(super) fn mount(site: &Site) -> Finding {
     let fix = "mount the file's directory into the API server's container, not the file";
-    let is_file = |pod: &Json| mounts(pod).is_some_and(|(file, mounts)| mounts.contains(&file));
-    if let Some(names) = pods_where(site, is_file) {
+    let mounts_only_file = |pod: &Json| mounts(pod).is_some_and(|(file, mounts)| mounts.contains(&file));
+    if let Some(names) = pods_where(site, mounts_only_file) {
         return Err(failed(
             format!("only the file is mounted in {names}, so a new file stays invisible"),
             fix,
         ));
     }
-    let is_absent = |pod: &Json| {
+
+    let lacks_volume = |pod: &Json| {
         mounts(pod).is_some_and(|(file, mounts)| !mounts.iter().any(|mount| file.starts_with(mount)))
     };
-    if let Some(names) = pods_where(site, is_absent) {
+    if let Some(names) = pods_where(site, lacks_volume) {
         return Err(failed(format!("no volume contains the file in {names}"), fix));
     }
-    let is_shared = |pod: &Json| {
+
+    let is_next_to_credentials = |pod: &Json| {
         let directory = mounts(pod).and_then(|(file, _)| file.parent());
         SHARED_DIRECTORIES.iter().any(|shared| directory == Some(Path::new(shared)))
     };
-    if let Some(names) = pods_where(site, is_shared) {
+    if let Some(names) = pods_where(site, is_next_to_credentials) {
         return Err(warning(
             format!(
                 "the file of {names} is next to the cluster's credentials, which an agent's Pod would mount too"
@@ -109,20 +115,25 @@ pub(super) fn mount(site: &Site) -> Finding {
              keep its name, and move any NAME-history.bak, NAME-recipients.txt and NAME-bak with it",
         ));
     }
+
     if pods_show_all(site) && pods_where(site, |pod| mounts(pod).is_none()).is_none() {
         return Ok("every static Pod mounts the file's directory".to_owned());
     }
-    // An edit in place reaches a mounted file too, so only a file that an agent replaced counts.
-    let loaded = |config: &Config| {
-        let (reports, generation) = (config.nodes(), config.status.rotation.plan.generation);
+
+    // An edit in place also reaches a file that is mounted alone, so only the reload of a replaced file is proof.
+    let has_loaded_plan = |config: &Config| {
+        let reports = config.nodes();
+        let generation = config.status.rotation.plan.generation;
         0 < generation
             && !reports.is_empty()
             && reports.iter().all(|(_, report)| report.loaded_generation == Some(generation))
     };
-    if has_reloaded(site) && known(&site.config)?.as_ref().is_some_and(loaded) {
+    if has_reloaded(site) && known(&site.config)?.as_ref().is_some_and(has_loaded_plan) {
         return only_server(site, "has reloaded a file that its agent replaced", "the mount");
     }
-    // Only the first rotation can show it, and it promotes no key until it has.
+
+    // Before rotation is set up, this is only a warning: the first rotation shows whether the mount works, and it
+    // promotes no key until it does.
     let concern = if matches!(site.config, Ok(None)) { warning } else { unknown };
     Err(concern(
         "neither a static Pod nor a reload shows that each server sees a replaced file",
@@ -133,7 +144,7 @@ pub(super) fn mount(site: &Site) -> Finding {
 /// The value of a flag of the API server in `pod`; empty for a switch. The last occurrence counts.
 pub(super) fn flag<'a>(pod: &'a Json, name: &str) -> Option<&'a str> {
     let lists = ["command", "args"].into_iter().filter_map(|field| container(pod)[field].as_array());
-    // A command may be a shell's script.
+    // The command may be a shell script in one string, so each element is split into words.
     let words: Vec<&str> = lists.flatten().filter_map(Json::as_str).flat_map(str::split_whitespace).collect();
     (0..words.len()).rev().find_map(|index| match words[index].strip_prefix(name)? {
         "" if name == CONFIG_FLAG => words.get(index + 1).copied(),
@@ -142,6 +153,7 @@ pub(super) fn flag<'a>(pod: &'a Json, name: &str) -> Option<&'a str> {
     })
 }
 
+/// The API server's container in a static Pod.
 fn container(pod: &Json) -> &Json {
     let mut containers = pod["spec"]["containers"].as_array().into_iter().flatten();
     containers
@@ -149,35 +161,40 @@ fn container(pod: &Json) -> &Json {
         .unwrap_or(&pod["spec"]["containers"][0])
 }
 
-/// The encryption file, and the container's mount points.
+/// The path of the encryption file, and the container's mount points. Returns `None` without an absolute path.
 fn mounts(pod: &Json) -> Option<(&Path, Vec<&Path>)> {
     let file = Path::new(flag(pod, CONFIG_FLAG)?.trim_matches(['"', '\'']));
     let mounts = container(pod)["volumeMounts"].as_array().into_iter().flatten();
     file.is_absolute().then(|| (file, mounts.map(|mount| Path::new(text(mount, "/mountPath"))).collect()))
 }
 
-/// The names of the matching Pods, if there is one.
+/// The names of the API servers' Pods that match, joined for a message. Returns `None` if no Pod matches.
 fn pods_where(site: &Site, matches: impl Fn(&Json) -> bool) -> Option<String> {
     let pods = site.platform.pods.iter().flatten().filter(|pod| matches(pod));
     let names: Vec<&str> = pods.map(|pod| text(pod, "/metadata/name")).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
 
+/// Whether every API server has a static Pod, so that the Pods are evidence about all servers.
 fn pods_show_all(site: &Site) -> bool {
-    site.platform.pods.as_ref().is_ok_and(|pods| count(site).is_ok_and(|servers| servers <= pods.len()))
+    site.platform
+        .pods
+        .as_ref()
+        .is_ok_and(|pods| server_count(site).is_ok_and(|servers| servers <= pods.len()))
 }
 
 /// The number of API servers, by the source that shows the most.
-fn count(site: &Site) -> Result<usize, Concern> {
+fn server_count(site: &Site) -> Result<usize, Concern> {
     let config = known(&site.config)?.as_ref();
     let configured = config.map_or(0, |config| config.spec.nodes.len().max(config.nodes().len()));
     let seen = known(&site.platform.control_plane)?.len().max(*known(&site.running_servers)?);
     Ok(seen.max(configured).max(1))
 }
 
-/// Passes on the evidence of the responding server only if there is no other server.
+/// Passes a check on the evidence of the one server that responded, if it is the only server.
+/// Otherwise the check is unknown.
 fn only_server(site: &Site, evidence: &str, to_check: &str) -> Finding {
-    match count(site)? {
+    match server_count(site)? {
         1 => Ok(format!("the server {evidence}")),
         servers => Err(unknown(
             format!("one of {servers} servers {evidence}; no static Pod shows the others"),
@@ -195,6 +212,6 @@ fn samples<'a>(metrics: &'a str, name: &'a str) -> impl Iterator<Item = &'a str>
     metrics.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('{'))
 }
 
-fn minor(site: &Site) -> Option<u32> {
+fn minor_version(site: &Site) -> Option<u32> {
     site.platform.version.as_ref().ok()?.strip_prefix("v1.")?.split('.').next()?.parse().ok()
 }

@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 
 use super::{Fact, unknown};
 use crate::escrow::lease::NodeEscrow;
-use crate::rotation::confirm::{doubt, orphaned_file};
+use crate::rotation::confirm::{orphaned_file, verify_conditions};
 use crate::rotation::kinds::{
     BUNDLES, CONFIGS, Config, DEFINITIONS, NAMESPACE, ROOT_SECRET, STATES, get_request, is_allowed, list,
     text,
@@ -25,6 +25,7 @@ use crate::sync::pair;
 
 /// The time that the server has for each fact.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// The name of the admission policy binding that keeps a Standby from running replicated Jobs.
 pub(super) const FENCE: &str = "coffer-standby";
 
 const NODES: Resource = Resource::cluster("", "v1", "nodes", "Node");
@@ -35,7 +36,7 @@ const BINDINGS: Resource = Resource::cluster(
     "ValidatingAdmissionPolicyBinding",
 );
 
-/// The requests of `keys init` and `root create`.
+/// The requests that `keys init` and `root create` make, as verb, resource and namespace.
 const ROTATION_NEEDS: [(&str, Resource, &str); 6] = [
     ("create", DEFINITIONS, ""),
     ("patch", DEFINITIONS, ""),
@@ -55,21 +56,21 @@ pub struct Site {
     /// The requests that the user may not make.
     pub(super) denied_for_rotation: Fact<Vec<String>>,
     pub(super) denied_for_pair: Fact<Vec<String>>,
-    /// Of the one server that responded.
+    /// The metrics of the one server that responded.
     pub(super) metrics: Fact<String>,
     pub(super) health_checks: Fact<String>,
     /// The number of live identity Leases.
     pub(super) running_servers: Fact<usize>,
     pub(super) missing_crds: Fact<Vec<String>>,
     pub(super) config: Fact<Option<Config>>,
-    /// Without a config: the failure to read stored values, and its remedy.
+    /// In a cluster without rotation: the failure to read stored values that a restore may have caused, and its remedy.
     pub(super) unreadable: Option<(String, String)>,
     /// The escrows in the nodes' Leases.
     pub(super) escrows: Fact<Vec<NodeEscrow>>,
     pub(super) root: Fact<Result<SecretBytes, Problem>>,
     /// The UID of `kube-system`.
     pub(super) uid: Fact<String>,
-    /// With the marker.
+    /// The site's role, and its marker ConfigMap.
     pub(super) role: Fact<(Role, Json)>,
     pub(super) replicator_lease: Fact<Option<Json>>,
     pub(super) standby_report: Fact<Option<Json>>,
@@ -82,7 +83,7 @@ pub(super) struct Platform {
     pub(super) version: Fact<String>,
     pub(super) groups: Fact<Json>,
     pub(super) control_plane: Fact<Vec<Json>>,
-    /// Null if there is no Node.
+    /// One Node of the cluster, or null if there is none.
     pub(super) any_node: Fact<Json>,
     /// The API servers' Pods.
     pub(super) pods: Fact<Vec<Json>>,
@@ -96,7 +97,8 @@ impl Site {
         let get = async |what, resource: &Resource, namespace, name| {
             fact(clock, what, api.get::<Json>(resource, &ObjectKey::new(namespace, name))).await
         };
-        let page = async |path| fact(clock, path, async { page(api, path).await }).await;
+        let get_text = async |path| fact(clock, path, async { read_text(api, path).await }).await;
+
         let settings = async {
             let config = fact(clock, "the EtcdEncryptionConfig", config(api, clock)).await;
             let root = match &config {
@@ -108,15 +110,17 @@ impl Site {
             };
             (config, root)
         };
+
         let (platform, (config, root), metrics, health_checks, running_servers, missing_crds, escrows) = tokio::join!(
             Platform::read(api, clock),
             settings,
-            page("/metrics"),
-            page("/livez?verbose"),
+            get_text("/metrics"),
+            get_text("/livez?verbose"),
             fact(clock, "the servers' Leases", running_servers(api, clock)),
             fact(clock, "the CRDs", missing_crds(api)),
             fact(clock, "the escrow", NodeEscrow::list(api)),
         );
+
         let (denied_for_rotation, denied_for_pair, system, role, replicator_lease, standby_report, fence) = tokio::join!(
             fact(clock, "the permissions", denied(api, &ROTATION_NEEDS)),
             fact(clock, "the permissions", denied(api, &PAIR_NEEDS)),
@@ -126,10 +130,12 @@ impl Site {
             get("the Standby's report", &CONFIG_MAPS, pair::NAMESPACE, pair::REPORT),
             get("the admission policy bindings", &BINDINGS, "", FENCE),
         );
+
         let unreadable = match config {
             Ok(None) => fact(clock, "", async { Ok(orphaned_file(api).await) }).await.ok().flatten(),
             _ => None,
         };
+
         Self {
             now: clock.now(),
             unreadable,
@@ -164,6 +170,7 @@ impl Platform {
             fact(clock, "the API servers' Pods", list(api, &PODS, "component=kube-apiserver")),
             fact(clock, "the ConfigMap kubeadm-config", api.get::<Json>(&CONFIG_MAPS, &kubeadm)),
         );
+
         Self {
             version: version.map(|version| text(&version, "/gitVersion").to_owned()),
             groups,
@@ -175,6 +182,7 @@ impl Platform {
     }
 }
 
+/// Runs `read` with a timeout, and turns its failure into an unknown result that names `what`.
 async fn fact<T>(clock: &dyn Clock, what: &str, read: impl Future<Output = Result<T, ApiError>>) -> Fact<T> {
     let result = tokio::select! {
         biased;
@@ -190,15 +198,16 @@ async fn fact<T>(clock: &dyn Clock, what: &str, read: impl Future<Output = Resul
     })
 }
 
-async fn page(api: &Api, path: &str) -> Result<String, ApiError> {
+async fn read_text(api: &Api, path: &str) -> Result<String, ApiError> {
     Ok(api.client().request_text(get_request(path)?).await?)
 }
 
+/// Reads the EtcdEncryptionConfig, with its conditions checked against the API server.
 async fn config(api: &Api, clock: &dyn Clock) -> Result<Option<Config>, ApiError> {
     match Config::get(api).await {
         Ok(mut config) => {
             let servers = config.status.servers().map(<[i64]>::to_vec);
-            doubt(api, &mut config.status.conditions, servers.as_deref(), clock.now()).await;
+            verify_conditions(api, &mut config.status.conditions, servers.as_deref(), clock.now()).await;
             Ok(Some(config))
         }
         Err(Error::NotConfigured) => Ok(None),
@@ -223,6 +232,7 @@ async fn missing_crds(api: &Api) -> Result<Vec<String>, ApiError> {
     Ok(missing)
 }
 
+/// Describes each of `needs` that the user may not request.
 async fn denied(api: &Api, needs: &[(&str, Resource, &str)]) -> Result<Vec<String>, ApiError> {
     let reviews = needs.iter().map(async |(verb, resource, namespace)| {
         let allowed = is_allowed(api, verb, resource.group, resource.plural, namespace).await?;

@@ -1,6 +1,6 @@
 //! Has the agents check their servers again while a migration runs.
 //!
-//! A report can be a minute old. A server that has just learnt a new key ID writes values that look stale, and a
+//! A report can be a minute old. A server that has just learned a new key ID writes values that look stale, and a
 //! migration through that server would move every value to a key that no other server or site has confirmed.
 
 use std::time::Duration;
@@ -12,6 +12,7 @@ const VALIDITY: Duration = Duration::from_secs(15);
 /// An agent that takes longer to respond is reported, and receives a new token.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The state of the challenge with which a running migration checks the agents' reports.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Confirmation {
     /// The token that the agents must repeat, and the time of its creation.
@@ -32,7 +33,7 @@ impl Confirmation {
         self.challenge.as_ref().map(|(token, _)| token.as_str())
     }
 
-    /// Succeeds if all agents have read their servers just now. Otherwise it challenges them.
+    /// Succeeds if all agents have confirmed their reports within [`VALIDITY`]. Otherwise it challenges them.
     pub(super) fn check(&mut self, facts: &Facts<'_>) -> Result<(), Unconfirmed> {
         let now = facts.monotonic;
         if self.confirmed_at.is_some_and(|at| now < at + VALIDITY) {

@@ -6,7 +6,7 @@
 //! | the servers do not all write with one key ID | wait |
 //! | Secrets cannot be listed, or the manager is paused | wait |
 //! | the Standby has no probe under that key ID, or a migration has ended | write the probe |
-//! | no value is left to rewrite | conclude the migration, or rest |
+//! | no value is left to rewrite | conclude the migration, or become idle |
 //! | the last pass has left values behind | report them, and repeat it later |
 //! | the Standby has not read the probe | wait |
 //! | the agents have not just confirmed their reports | challenge them; see `confirmation.rs` |
@@ -17,13 +17,14 @@ use std::time::Duration;
 use coffer_types::time::Timestamp;
 
 use super::confirmation::{Confirmation, Unconfirmed};
-use super::servers::{Disagreement, Target, agree};
+use super::servers::{Disagreement, Target, common_target};
 use super::{Census, IF_GONE, Standby};
 use crate::rotation::machine::{LONGEST_RETRY, Members, Problem};
 use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
 
-/// Servers poll their plugins, and agents their servers, once a minute. A wait beyond this is a problem.
+/// The time after which a wait for the servers or the Standby is reported as a problem.
+/// Servers poll their plugins, and agents their servers, once a minute, so a normal wait is much shorter.
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
 /// One observation of the cluster.
@@ -38,7 +39,7 @@ pub(in crate::rotation) struct Facts<'a> {
     /// The longest time that a write can be in flight.
     pub(in crate::rotation) prune_delay: Duration,
     /// Whether the status has a migration that has not succeeded.
-    pub(in crate::rotation) migration_is_open: bool,
+    pub(in crate::rotation) has_unfinished_migration: bool,
     /// The hash of the key ID of the last successful migration.
     pub(in crate::rotation) migrated_to: &'a str,
     pub(in crate::rotation) now: Timestamp,
@@ -76,7 +77,7 @@ pub(in crate::rotation) struct Follower {
     audit: Option<Audit>,
     pass: Pass,
     confirmation: Confirmation,
-    /// The time of the last probe since then, and since the last migration.
+    /// The time of the last probe since `changed_at` and since the end of the last migration.
     probed_at: Option<Duration>,
 }
 
@@ -101,13 +102,14 @@ enum Pass {
 }
 
 impl Follower {
-    /// A follower that cannot audit migrates once for each key ID, and calls none unneeded.
+    /// Creates a follower. One that cannot audit migrates once for each key ID, and never reports one as unneeded.
     pub(in crate::rotation) fn new(can_audit: bool, retry: Duration) -> Self {
         Self { can_audit, retry, ..Self::default() }
     }
 
+    /// Decides the next action. See the table at the top of this file.
     pub(in crate::rotation) fn step(&mut self, facts: &Facts<'_>) -> Action {
-        let agreement = agree(facts.members, facts.now);
+        let agreement = common_target(facts.members, facts.now);
         self.observe(facts, agreement.as_ref().ok());
         if self.is_audit_due(facts) {
             return Action::Audit;
@@ -133,7 +135,7 @@ impl Follower {
         if self.needs_migration(facts, &target) {
             self.migrate(facts, target)
         } else {
-            self.rest(facts, target)
+            self.conclude_or_idle(facts, target)
         }
     }
 
@@ -163,7 +165,7 @@ impl Follower {
         self.target.as_ref()
     }
 
-    /// The result of the last audit, unless something has outdated it.
+    /// The result of the last audit, unless the servers have changed or a migration has started since.
     pub(in crate::rotation) fn census(&self) -> Option<&Census> {
         self.audit().map(|audit| &audit.census)
     }
@@ -178,11 +180,13 @@ impl Follower {
         self.target.is_some() && self.audit().is_some_and(|audit| settled_at <= audit.started_at)
     }
 
-    /// Starts afresh after any change of the servers. A restart may also mean that etcd was restored.
+    /// Discards all timers and results after any change of the servers, since a restart may follow a restore of etcd.
     fn observe(&mut self, facts: &Facts<'_>, target: Option<&Target>) {
-        let evidence = facts.members.reports.iter().map(|(_, report)| report.evidence.as_ref());
-        let processes: Vec<_> =
-            evidence.map(|of| of.map(|of| (of.started_micros, of.disturbances))).collect();
+        let processes = facts.members.reports.iter().map(|(_, report)| {
+            report.evidence.as_ref().map(|evidence| (evidence.started_micros, evidence.disturbances))
+        });
+        let processes: Vec<_> = processes.collect();
+
         if self.target.as_ref() != target || self.processes != processes || self.processes.is_empty() {
             *self = Self {
                 target: target.cloned(),
@@ -194,7 +198,7 @@ impl Follower {
     }
 
     fn is_audit_due(&self, facts: &Facts<'_>) -> bool {
-        // The agents' files say which resources to count.
+        // Without an agent's report, the resources to count are unknown.
         if !self.can_audit || self.processes.is_empty() || self.pass == Pass::Running {
             return false;
         }
@@ -211,7 +215,7 @@ impl Follower {
             && self.probed_at.is_none_or(|at| !has_arrived && self.is_due_again(facts, at))
     }
 
-    /// The pause doubles for as long as the servers do not change.
+    /// Whether work that was done at `last` is due again. The pause doubles for as long as the servers do not change.
     fn is_due_again(&self, facts: &Facts<'_>, last: Duration) -> bool {
         let pause = last.saturating_sub(self.changed_at).min(LONGEST_RETRY).max(self.retry);
         last + pause <= facts.monotonic
@@ -233,7 +237,7 @@ impl Follower {
         {
             return Action::Blocked(match result {
                 Err(message) => Problem::new("MigrationFailed", message),
-                Ok(()) => self.incomplete(),
+                Ok(()) => self.incomplete_migration(),
             });
         }
         if let Some(wait) = self.wait_for_standby(facts, &target) {
@@ -260,7 +264,7 @@ impl Follower {
         }
     }
 
-    fn incomplete(&self) -> Problem {
+    fn incomplete_migration(&self) -> Problem {
         let census = self.census().cloned().unwrap_or_default();
         let message = format!(
             "stored values that do not use the current key ID: {}, including {}",
@@ -270,6 +274,7 @@ impl Follower {
         Problem::new("MigrationIncomplete", message)
     }
 
+    /// Returns the wait or the problem until a Standby has read the probe under the target's key ID.
     fn wait_for_standby(&self, facts: &Facts<'_>, target: &Target) -> Option<Action> {
         if !facts.standby.has_reported() {
             return None;
@@ -295,8 +300,8 @@ impl Follower {
         }
     }
 
-    fn rest(&mut self, facts: &Facts<'_>, target: Target) -> Action {
-        if facts.migration_is_open {
+    fn conclude_or_idle(&mut self, facts: &Facts<'_>, target: Target) -> Action {
+        if facts.has_unfinished_migration {
             return Action::Conclude(target);
         }
         self.pass = Pass::None;

@@ -5,8 +5,8 @@
 //!
 //! 1. A migration writes only while every agent has just confirmed that its server has the same key ID.
 //! 2. Once a Standby has reported, the Active migrates only after it has read a value under that key ID.
-//! 3. A key ID is called unneeded only if no server of either site writes with it, and neither site stores a live
-//!    value under it.
+//! 3. A key ID is reported as unneeded only if no server of either site writes with it, and neither site stores a
+//!    live value under it.
 
 mod confirmation;
 mod follower;
@@ -28,7 +28,7 @@ pub use usage::{KeyUse, Kms, KmsKey};
 
 use super::machine::Counts;
 
-/// The one way to tell an Active that it has no other site.
+/// The advice for a Standby that does not report. Deleting its report is the only way to declare it gone.
 pub(super) const IF_GONE: &str =
     "if the other site is gone for good, delete the ConfigMap kube-public/etcd-encryption-standby-status";
 
@@ -52,7 +52,7 @@ pub(super) struct Census {
     pub(super) unattributed: u64,
     /// The number of values that this site has to rewrite.
     pub(super) stale: u64,
-    /// The etcd keys of the first stale values.
+    /// The first stale values, as `RESOURCE/NAMESPACE/NAME`.
     pub(super) stale_names: Vec<String>,
 }
 
@@ -72,7 +72,7 @@ pub(super) enum Standby {
     Probed(Probe),
 }
 
-/// The Standby's account of the last probe that it has received.
+/// What the Standby reports about the last probe that it has received.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Probe {
     /// The key ID under which the probe is stored.
@@ -91,7 +91,7 @@ impl Standby {
         !matches!(self, Self::Absent | Self::Unreported)
     }
 
-    /// The Standby's account of a probe under the key ID with which the Active writes now.
+    /// The Standby's report on the probe, if that is under the key ID with which the Active writes now.
     pub(super) fn probe_under(&self, target: &Target) -> Option<&Probe> {
         match self {
             Self::Probed(probe) if key_id_hash(&probe.key_id) == target.key_id_hash => Some(probe),

@@ -27,11 +27,12 @@ pub(super) enum Disagreement {
     Unproven(String),
     /// The servers differ, as they do for a minute or two after each rotation in the KMS.
     Transient(Problem),
-    /// Only a person can end it.
+    /// The servers' files do not use a KMS v2 plugin, which only a user can change.
     Lasting(Problem),
 }
 
-pub(super) fn agree(members: &Members, now: Timestamp) -> Result<Target, Disagreement> {
+/// Returns the plugin and the key ID with which every server writes, or the reason for which there is none.
+pub(super) fn common_target(members: &Members, now: Timestamp) -> Result<Target, Disagreement> {
     if let Some(Concern::Failed(problem) | Concern::Unknown(problem)) = members.concern(now) {
         return Err(Disagreement::Unproven(problem.message));
     }
@@ -67,6 +68,7 @@ pub(super) fn agree(members: &Members, now: Timestamp) -> Result<Target, Disagre
     }
 }
 
+/// The plugin and the key ID with which one server writes Secrets.
 fn target_of(node: &str, report: &NodeStatus) -> Result<Target, Disagreement> {
     let plugin = keys_for(&report.rules, "secrets").first().cloned().unwrap_or_default();
     if !plugin.prefix.starts_with(Provider::KmsV2.prefix()) {
@@ -89,6 +91,7 @@ fn target_of(node: &str, report: &NodeStatus) -> Result<Target, Disagreement> {
     Ok(Target { key_id_hash: key_id_hash.to_owned(), plugin, resources })
 }
 
+/// The hash of the key ID with which a report's server writes through `plugin`.
 fn reported_hash<'a>(report: &'a NodeStatus, plugin: &KeyId) -> Option<&'a str> {
     let provider = plugin.prefix.strip_prefix(Provider::KmsV2.prefix())?.strip_suffix(':')?;
     let key = report.evidence.as_ref()?.plugin_keys.iter().find(|key| key.provider == provider)?;

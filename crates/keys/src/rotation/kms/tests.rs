@@ -16,6 +16,7 @@ use crate::rotation::status::NodeStatus;
 const PLUGIN: &str = "k8s:enc:kms:v2:bao:";
 const PRUNE_DELAY: u64 = 60;
 
+/// The model of a site. It has a value for everything that the follower observes or changes.
 struct Site {
     role: Role,
     follower: Follower,
@@ -30,12 +31,12 @@ struct Site {
     agents_lag: bool,
     /// The key ID of each stored value.
     store: Vec<String>,
-    /// A value that a policy does not let anybody write.
+    /// The index of a value whose rewrite an admission policy denies.
     denied: Option<usize>,
     unattributed: u64,
     standby: Standby,
     paused: bool,
-    migration_is_open: bool,
+    has_unfinished_migration: bool,
     migrated_to: String,
     kms: Kms,
     seconds: u64,
@@ -44,7 +45,7 @@ struct Site {
 }
 
 impl Site {
-    /// A site at rest, with three values under `v1`.
+    /// An idle site with three values under the key ID `v1`.
     fn new(can_audit: bool) -> Self {
         let mut site = Self {
             role: Role::Active,
@@ -59,7 +60,7 @@ impl Site {
             unattributed: 0,
             standby: Standby::Absent,
             paused: false,
-            migration_is_open: false,
+            has_unfinished_migration: false,
             migrated_to: String::new(),
             kms: Kms::default(),
             seconds: 0,
@@ -124,7 +125,7 @@ impl Site {
             unlisted: None,
             paused: self.paused,
             prune_delay: Duration::from_secs(PRUNE_DELAY),
-            migration_is_open: self.migration_is_open,
+            has_unfinished_migration: self.has_unfinished_migration,
             migrated_to: &migrated_to,
             now,
             monotonic: Duration::from_secs(self.seconds),
@@ -139,7 +140,7 @@ impl Site {
             }
             Action::Migrate(_) => self.migrate_page(&facts),
             Action::Conclude(target) => {
-                self.migration_is_open = false;
+                self.has_unfinished_migration = false;
                 self.migrated_to.clone_from(&target.key_id_hash);
             }
             Action::Wait(..) | Action::Blocked(_) => {}
@@ -149,7 +150,7 @@ impl Site {
     }
 
     fn migrate_page(&mut self, facts: &Facts<'_>) {
-        self.migration_is_open = true;
+        self.has_unfinished_migration = true;
         let is_stale = |index: &usize| self.store[*index] != self.servers[0];
         match (0..self.store.len()).filter(is_stale).find(|index| self.denied != Some(*index)) {
             Some(index) => {
@@ -173,11 +174,13 @@ impl Site {
         waits.last().expect("a wait")
     }
 
+    /// What the follower's last description says about a key ID.
     fn usage(&self, key_id: &str) -> Option<KeyUse> {
         self.kms.keys.iter().find(|key| key.key_id_hash == key_id_hash(key_id)).map(|key| key.usage)
     }
 }
 
+/// A Standby that has tried to read the probe under `key_id`, writes with that ID, and has values under `in_use`.
 fn probed(key_id: &str, failure: Option<&str>, in_use: &[&str]) -> Standby {
     Standby::Probed(Probe {
         key_id: key_id.to_owned(),
@@ -389,8 +392,8 @@ fn random_rotations_crashes_and_slow_writes_never_make_a_used_key_id_unneeded() 
                 !matches!(action, Action::Migrate(_)) || site.servers[0] == site.servers[1],
                 "seed {seed}"
             );
-            for key_id in site.store.iter().chain(&site.servers).chain(in_flight.iter().map(|write| &write.2))
-            {
+            let in_flight_key_ids = in_flight.iter().map(|(_, _, key_id)| key_id);
+            for key_id in site.store.iter().chain(&site.servers).chain(in_flight_key_ids) {
                 assert_ne!(site.usage(key_id), Some(KeyUse::Unneeded), "seed {seed}");
             }
         }

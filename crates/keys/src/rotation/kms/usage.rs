@@ -1,4 +1,4 @@
-//! Says which key IDs the live values still need.
+//! Works out which key IDs the live values still need.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::servers::write_hashes;
 use super::{Facts, Follower, Standby};
 use crate::rotation::role::Role;
 
-/// The status lists this many key IDs, each of at most 1 KiB. Unneeded ones leave it first, the oldest first.
+/// The most key IDs that the status lists, each of at most 1 KiB. The oldest unneeded ones are dropped first.
 pub(super) const MOST_KEY_IDS: usize = 50;
 
 /// The keys of the KMS that the manager follows.
@@ -60,7 +60,7 @@ pub enum KeyUse {
 
 impl Kms {
     /// Withdraws each statement that a key is unneeded, because the status may no longer describe the present.
-    pub(in crate::rotation) fn doubt(&mut self) {
+    pub(in crate::rotation) fn mark_unneeded_as_unknown(&mut self) {
         for key in self.keys.iter_mut().filter(|key| key.usage == KeyUse::Unneeded) {
             key.usage = KeyUse::Unknown;
         }
@@ -68,12 +68,13 @@ impl Kms {
 }
 
 impl Follower {
-    /// Describes the key IDs. `earlier` is the stored description, which alone has those that no value names any more.
+    /// Describes the use of each key ID.
+    /// `earlier` is the stored description, which is the only record of key IDs that no value names any more.
     pub(in crate::rotation) fn describe(&self, facts: &Facts<'_>, earlier: Option<&Kms>) -> Kms {
         let census = self.census();
         let probe = self.target().and_then(|target| facts.standby.probe_under(target));
         let on_standby =
-            probe.filter(|probe| probe.failure.is_none()).and_then(|of| of.key_ids_in_use.as_ref());
+            probe.filter(|probe| probe.failure.is_none()).and_then(|probe| probe.key_ids_in_use.as_ref());
         let standby_writes = probe.and_then(|probe| probe.write_hashes.as_ref());
         let mut writing = write_hashes(facts.members);
         writing.extend(standby_writes.into_iter().flatten().map(String::as_str));
@@ -81,15 +82,15 @@ impl Follower {
         let mut keys = earlier.map(|kms| kms.keys.clone()).unwrap_or_default();
         let stored = census.iter().flat_map(|census| census.by_key_id.keys());
         for key_id in stored.chain(on_standby.into_iter().flatten()) {
-            entry(&mut keys, &key_id_hash(key_id)).key_id = Some(key_id.clone());
+            find_or_insert(&mut keys, &key_id_hash(key_id)).key_id = Some(key_id.clone());
         }
         for hash in &writing {
-            entry(&mut keys, hash);
+            find_or_insert(&mut keys, hash);
         }
         keys.retain(|key| key.key_id.is_some() || writing.contains(key.key_id_hash.as_str()));
 
         let covers_standby = on_standby.is_some() && standby_writes.is_some();
-        // A Standby cannot know what the Active still has to send.
+        // A Standby never reports a key ID as unneeded, because it cannot know what the Active still has to send.
         let covers_all_sites =
             facts.role == Role::Active && (*facts.standby == Standby::Absent || covers_standby);
         let is_conclusive = covers_all_sites
@@ -108,8 +109,8 @@ impl Follower {
     }
 }
 
-/// The key with this hash. A new one is added in front.
-fn entry<'a>(keys: &'a mut Vec<KmsKey>, hash: &str) -> &'a mut KmsKey {
+/// Returns the key with this hash, after inserting it at the front if it is new.
+fn find_or_insert<'a>(keys: &'a mut Vec<KmsKey>, hash: &str) -> &'a mut KmsKey {
     let index = keys.iter().position(|key| key.key_id_hash == hash).unwrap_or_else(|| {
         keys.insert(0, KmsKey { key_id_hash: hash.to_owned(), ..KmsKey::default() });
         0
@@ -129,6 +130,7 @@ fn usage(key: &KmsKey, writing: &BTreeSet<&str>, is_conclusive: bool) -> KeyUse 
     }
 }
 
+/// Drops keys beyond [`MOST_KEY_IDS`]: the least needed first, and among those the oldest. A write key always stays.
 fn shorten(keys: &mut Vec<KmsKey>) {
     for dispensable in [KeyUse::Unneeded, KeyUse::Unknown, KeyUse::Needed] {
         while MOST_KEY_IDS < keys.len()

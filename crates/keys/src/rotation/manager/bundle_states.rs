@@ -12,14 +12,12 @@ use crate::rotation::status::Status;
 pub(super) async fn update(api: &Api, observed: &Observed, status: &Status) -> Result<(), ApiError> {
     for bundle in &observed.derivation.bundles {
         let wanted = describe(bundle, observed, status);
-        let same = wanted
-            .as_object()
-            .into_iter()
-            .flatten()
-            .all(|(name, value)| bundle.state["status"][name] == *value);
-        if same || role::read(api).await?.0 != observed.role {
+        let mut fields = wanted.as_object().into_iter().flatten();
+        let is_up_to_date = fields.all(|(name, value)| bundle.state["status"][name] == *value);
+        if is_up_to_date || role::read(api).await?.0 != observed.role {
             continue;
         }
+
         if bundle.state.is_null() {
             let spec = json!({"bundleRef": {"name": bundle.name}, "revision": bundle.revision});
             create(api, &STATES, json!({"metadata": {"name": bundle.name}, "spec": spec})).await?;
@@ -29,14 +27,17 @@ pub(super) async fn update(api: &Api, observed: &Observed, status: &Status) -> R
     Ok(())
 }
 
+/// The status that a bundle's EtcdKeySeedBundleState should have.
 fn describe(bundle: &OwnBundle, observed: &Observed, status: &Status) -> Json {
     let key = match &bundle.key {
         Ok(key) => key,
         Err(problem) => return json!({"role": observed.role, "phase": "Failed", "message": problem.message}),
     };
+
     let phase = phase(&key.id, observed);
     let mut described =
         json!({"role": observed.role, "phase": phase, "message": "", "keyCheckValue": key.key_check_value});
+
     let name = key.id.to_string();
     for entry in status.history.iter().filter(|entry| entry.keys == name) {
         let field = match entry.event.as_str() {
@@ -51,18 +52,29 @@ fn describe(bundle: &OwnBundle, observed: &Observed, status: &Status) -> Json {
     described
 }
 
+/// The stage that the rotation to `key` has reached.
 fn phase(key: &KeyId, observed: &Observed) -> &'static str {
     let view = observed.view();
     let state = view.state;
     let target = state.target.as_ref().filter(|target| target.key.as_ref() == Some(key));
-    match state.plan.write.as_ref() == Some(key) {
-        true if !state.unmigrated => "Migrated",
-        true if view.converged() => "Migrating",
-        true => "Active",
-        false if target.is_some_and(|target| target.prepared && target.approved) => "Approved",
-        false if key.revision() < Some(state.revision) => "Retired",
-        false if state.loaded.contains(key) => "Prepared",
-        false if state.plan.keys.contains(key) => "Preparing",
-        false => "Pending",
+
+    if state.plan.write.as_ref() == Some(key) {
+        if !state.unmigrated {
+            "Migrated"
+        } else if view.converged() {
+            "Migrating"
+        } else {
+            "Active"
+        }
+    } else if target.is_some_and(|target| target.prepared && target.approved) {
+        "Approved"
+    } else if key.revision() < Some(state.revision) {
+        "Retired"
+    } else if state.loaded.contains(key) {
+        "Prepared"
+    } else if state.plan.keys.contains(key) {
+        "Preparing"
+    } else {
+        "Pending"
     }
 }

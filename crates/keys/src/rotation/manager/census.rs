@@ -18,7 +18,8 @@ use crate::rotation::kms::{Census, Target};
 use crate::rotation::layout::{KeyId, Rule, keys_for, prefix_of};
 use crate::rotation::role::Role;
 
-/// Without a `target`, no value counts as stale.
+/// Reads the stored values from etcd and counts them.
+/// A value is stale if it should be under the key ID of `target` and is not. Without a `target`, none is.
 pub(super) async fn take(
     api: &Api,
     kv: &dyn Kv,
@@ -38,7 +39,9 @@ pub(super) async fn take(
         while let Some((items, _)) = pages.next(kv).await.map_err(Error::rejected)? {
             for item in items {
                 let key = String::from_utf8_lossy(&item.key);
-                if let Some((resource, name)) = stored_resource(&root, &key).filter(|(of, _)| of.has_api()) {
+                if let Some((resource, name)) =
+                    stored_resource(&root, &key).filter(|(resource, _)| resource.has_api())
+                {
                     let resource = resource.to_string();
                     counter.add(&resource, name, &item.value);
                     seen.insert(resource);
@@ -62,7 +65,7 @@ struct Counter<'a> {
 }
 
 impl Counter<'_> {
-    /// `name` is `NAMESPACE/NAME`, or `NAME` without a namespace.
+    /// Counts one stored value. `name` is `NAMESPACE/NAME`, or `NAME` without a namespace.
     fn add(&mut self, resource: &str, name: &str, value: &[u8]) {
         let stored_with = KeyId { prefix: prefix_of(value, &self.held), ..KeyId::default() };
         let key_id = envelope(value, stored_under(value, None).as_ref())
@@ -82,7 +85,7 @@ impl Counter<'_> {
         let Some(target) = self.target.filter(|target| writer == Some(&target.plugin)) else { return };
         let is_current =
             stored_with == target.plugin && key_id.is_some_and(|id| key_id_hash(&id) == target.key_id_hash);
-        if !is_current && self.is_ours(name) {
+        if !is_current && self.must_rewrite(name) {
             self.census.stale += 1;
             if self.census.stale_names.len() < NAMED_FAILURES {
                 self.census.stale_names.push(format!("{resource}/{}", name.escape_debug()));
@@ -90,8 +93,8 @@ impl Counter<'_> {
         }
     }
 
-    /// A Standby's replicated values are the Active's to rewrite.
-    fn is_ours(&self, name: &str) -> bool {
+    /// Whether this site is the one to rewrite an object. The Active rewrites those that are replicated.
+    fn must_rewrite(&self, name: &str) -> bool {
         self.observed.role == Role::Active
             || name
                 .split_once('/')

@@ -13,21 +13,19 @@ use crate::rotation::spec::format_millis;
 use crate::rotation::status::{Condition, STALE_AFTER, Status, is_recent};
 use crate::sync::pair;
 
-/// The manager's own knowledge.
-pub(super) struct Inputs<'a> {
-    pub(super) guard: &'a Guard,
-    pub(super) step: &'a Step,
+/// The content of a condition, without its type and time. A check that finds nothing wrong returns none.
+struct Finding {
+    status: &'static str,
+    reason: String,
+    message: String,
 }
 
-/// The status, reason and message of a condition that is not `True`.
-struct Finding(&'static str, String, String);
-
 fn failed(reason: &str, message: impl Into<String>) -> Finding {
-    Finding("False", reason.to_owned(), message.into())
+    Finding { status: "False", reason: reason.to_owned(), message: message.into() }
 }
 
 fn unknown(reason: &str, message: impl Into<String>) -> Finding {
-    Finding("Unknown", reason.to_owned(), message.into())
+    Finding { status: "Unknown", reason: reason.to_owned(), message: message.into() }
 }
 
 impl From<Problem> for Finding {
@@ -45,31 +43,39 @@ impl From<Concern> for Finding {
     }
 }
 
-pub(super) fn all(
+/// The conditions of a site with local keys, after `step`.
+pub(super) fn of_local_keys(
     observed: &Observed,
     view: &View<'_>,
     status: &Status,
-    inputs: &Inputs<'_>,
+    guard: &Guard,
+    step: &Step,
 ) -> Vec<Condition> {
-    let blocked = match inputs.step {
+    let blocked = match step {
         Step::Wait(Wait::Blocked(problem)) => Some(problem.clone().into()),
         _ => status.migration_failure().map(|failure| failed(&failure.reason, &failure.message)),
     };
     let mut findings = vec![
         ("Reconciled", blocked),
-        ("Deployed", inputs.guard.servers(view, &observed.members).map(Finding::from)),
-        ("Audited", audited(observed, view, status, inputs.guard)),
-        ("KeysIntact", intact(observed, view).or_else(|| restored(observed, view, status, inputs.guard))),
+        ("Deployed", guard.servers(view, &observed.members).map(Finding::from)),
+        ("Audited", audited(observed, view, status, guard)),
+        (
+            "KeysIntact",
+            keys_intact(observed, view).or_else(|| write_key_restored(observed, view, status, guard)),
+        ),
     ];
+
     if observed.derivation.root.is_some() {
         let newest = || observed.derivation.bundles.last()?.key.as_ref().err().cloned();
         findings.push(("Derived", root_problem(observed).or_else(newest).map(Finding::from)));
-        findings.push(("ApprovalDelaySufficient", delay(observed, view)));
+        findings.push(("ApprovalDelaySufficient", approval_delay_sufficient(observed, view)));
     }
+
     let paired = paired(observed, view, status);
     if paired.is_some() || view.peer.is_some() {
         findings.push(("Paired", paired));
     }
+
     findings.into_iter().map(|(kind, finding)| condition(kind, finding, status, view.now)).collect()
 }
 
@@ -83,7 +89,7 @@ pub(super) fn of_kms(
 ) -> Vec<Condition> {
     let blocked = match action {
         Action::Blocked(problem) => Some(problem.clone().into()),
-        // A routine action resolves no problem, except its own failure.
+        // An audit or a probe resolves no earlier problem, except the failure of such a step.
         Action::Audit | Action::Probe => status.conditions.iter().find_map(|old| {
             let remains = old.kind == "Reconciled" && old.status == "False" && old.reason != "StepFailed";
             remains.then(|| failed(&old.reason, &old.message))
@@ -108,20 +114,21 @@ pub(super) fn of_kms(
         ("Audited", audited),
     ];
     if observed.role == Role::Standby || observed.peer.kms != Standby::Absent {
-        findings.push(("Paired", shares_kms(observed, follower)));
+        findings.push(("Paired", paired_through_kms(observed, follower)));
     }
     findings.into_iter().map(|(kind, finding)| condition(kind, finding, status, observed.now)).collect()
 }
 
 /// The reason for which the Standby may be unable to read what the Active writes through its KMS.
-fn shares_kms(observed: &Observed, follower: &Follower) -> Option<Finding> {
+fn paired_through_kms(observed: &Observed, follower: &Follower) -> Option<Finding> {
     if let Some(problem) = &observed.peer.problem {
         return Some(failed(&format!("{:?}", problem.reason), &problem.message));
     }
+
     if observed.role == Role::Standby {
         return replicator_missing(observed);
     }
-    if observed.peer.silent {
+    if observed.peer.is_silent {
         let message = format!("no Standby has reported in the last 5 minutes; {IF_GONE}");
         return Some(unknown("StandbyNotReady", &message));
     }
@@ -158,15 +165,19 @@ pub(super) fn blocked_by(problem: Problem, before: &Status, now: Timestamp) -> V
     [reconciled].into_iter().chain(others).collect()
 }
 
+/// Builds a condition, which is `True` without a finding. It keeps its transition time while its status stays.
 fn condition(kind: &str, finding: Option<Finding>, before: &Status, now: Timestamp) -> Condition {
-    let Finding(status, reason, message) =
-        finding.unwrap_or_else(|| Finding("True", "AsExpected".into(), String::new()));
+    let Finding { status, reason, message } = finding.unwrap_or_else(|| Finding {
+        status: "True",
+        reason: "AsExpected".into(),
+        message: String::new(),
+    });
     let unchanged = before.conditions.iter().find(|old| old.kind == kind && old.status == status);
     let last_transition_time = unchanged.map_or(now, |old| old.last_transition_time);
     Condition { kind: kind.to_owned(), status: status.to_owned(), reason, message, last_transition_time }
 }
 
-/// The reason for which no bundle may be generated. That includes a root that has been replaced.
+/// The reason for which no bundle may be generated: a missing, invalid or replaced root, or an unknown algorithm.
 pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
     if let Err(problem) = observed.derivation.root.as_ref()? {
         return Some(problem.clone());
@@ -174,21 +185,14 @@ pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
     if let Err(error) = observed.config.spec.deterministic.derivation_algorithm.parse::<Algorithm>() {
         return Some(Problem::new("AlgorithmUnsupported", format!("spec.deterministic: {error}")));
     }
-    observed
-        .derivation
-        .bundles
-        .last()?
-        .key
-        .as_ref()
-        .err()
-        .filter(|problem| problem.reason == "KeyCheckMismatch")
-        .map(|Problem { reason, message }| {
-            let advice = "put that root back, or keep this one with: coffer keys init --dimension NEW";
-            Problem::new(reason, format!("{message}; {advice}"))
-        })
+
+    let Problem { reason, message } = observed.derivation.bundles.last()?.key.as_ref().err()?;
+    let advice = "put that root back, or keep this one with: coffer keys init --dimension NEW";
+    (*reason == "KeyCheckMismatch").then(|| Problem::new(reason, format!("{message}; {advice}")))
 }
 
-/// The reason for which no revision may be chosen. A restored etcd has old reports, which lack later revisions.
+/// Reports agents whose reports are too old for a rotation to start.
+/// After a restore of etcd, such a report lacks the later revisions, and one of them would be used again.
 pub(super) fn outdated_reports(observed: &Observed) -> Option<Problem> {
     let silent = observed.members.silent(observed.now).join(", ");
     let message = format!("a rotation is due, but no agent has reported for {silent} in the last 5 minutes");
@@ -202,25 +206,34 @@ fn audited(observed: &Observed, view: &View<'_>, status: &Status, guard: &Guard)
     let counts = guard.machine().counts()?;
     let mut kept = view.expired();
     kept.retain(|key| counts.contains_key(&key.prefix) && key.revision().is_some());
+
     let is_blocked = status.phase == Phase::Blocked || status.migration_failure().is_some();
     (is_blocked && !kept.is_empty()).then(|| {
         failed("RetentionExceeded", format!("kept because stored values use them: {}", names(&kept)))
     })
 }
 
+/// Reports that etcd was restored, until a rotation has replaced the write key.
 /// The restored write key may be one that an emergency rotation had replaced.
-fn restored(observed: &Observed, view: &View<'_>, status: &Status, guard: &Guard) -> Option<Finding> {
+fn write_key_restored(
+    observed: &Observed,
+    view: &View<'_>,
+    status: &Status,
+    guard: &Guard,
+) -> Option<Finding> {
     let started = status.history.iter().rfind(|entry| entry.event == "Started");
-    let replacing = view.state.target.is_some() && started.is_some_and(|entry| entry.detail == RESTORED);
+    let is_replacing = view.state.target.is_some() && started.is_some_and(|entry| entry.detail == RESTORED);
     let message =
         "etcd was restored to a time before the nodes' newest key; a rotation replaces the write key";
-    (replacing || guard.is_restored(view, &observed.members)).then(|| failed("WriteKeyRestored", message))
+    (is_replacing || guard.is_restored(view, &observed.members)).then(|| failed("WriteKeyRestored", message))
 }
 
-fn intact(observed: &Observed, view: &View<'_>) -> Option<Finding> {
+/// Reports a key of the plan that has lost its Secret, or that shares its name with another key.
+fn keys_intact(observed: &Observed, view: &View<'_>) -> Option<Finding> {
     if let Some(problem) = &observed.unlisted {
         return Some(unknown(problem.reason, &problem.message));
     }
+
     let keys = &view.state.plan.keys;
     if let Some(key) = keys.iter().find(|key| key.revision().is_some() && observed.key(key).is_none()) {
         return Some(failed(
@@ -230,15 +243,17 @@ fn intact(observed: &Observed, view: &View<'_>) -> Option<Finding> {
             ),
         ));
     }
-    // The conflict is over once a later key writes.
-    let current = |key: &&KeyId| Some(view.state.revision) <= key.revision();
-    let shared = |key: &&KeyId| keys.iter().any(|other| other.prefix == key.prefix && other != *key);
-    let key = keys.iter().filter(current).find(shared)?;
+
+    // Two keys of one name stop being a problem once a later key writes.
+    let is_current = |key: &&KeyId| Some(view.state.revision) <= key.revision();
+    let shares_name = |key: &&KeyId| keys.iter().any(|other| other.prefix == key.prefix && other != *key);
+    let key = keys.iter().filter(is_current).find(shares_name)?;
     let message = format!("two keys are named {key}, and both are kept for reading; rotate on the Active");
     Some(failed("SeedBundleConflict", message))
 }
 
-fn delay(observed: &Observed, view: &View<'_>) -> Option<Finding> {
+/// Reports a timed approval whose delay is shorter than the Standby took to load the last key.
+fn approval_delay_sufficient(observed: &Observed, view: &View<'_>) -> Option<Finding> {
     let (Role::Active, Strategy::Deterministic(Approval::Timed(delay))) = (view.role, view.policy.strategy)
     else {
         return None;
@@ -252,30 +267,37 @@ fn delay(observed: &Observed, view: &View<'_>) -> Option<Finding> {
     Some(failed("ApprovalDelayTooShort", message))
 }
 
+/// The reason for which the Standby may be unable to read what the Active writes with local keys.
 fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Finding> {
     let mismatch = view.peer.and_then(|peer| match view.role {
         Role::Active => pair::mismatch(&status.keyring, peer),
         Role::Standby => pair::mismatch(peer, &status.keyring),
     });
-    // Every rotation has a period in which the Standby is still loading the key.
+
+    // `KeyNotLoaded` is ignored here, because every rotation has a period in which the Standby is still loading.
     let reported =
         observed.peer.problem.clone().filter(|problem| problem.reason != pair::Reason::KeyNotLoaded);
     if let Some(problem) = mismatch.or(reported) {
         return Some(failed(&format!("{:?}", problem.reason), problem.message));
     }
+
     if let Some(name) = view.peer.and_then(|_| unmanaged_resource(view)) {
         let message =
             format!("the file encrypts {name}; add it to spec.resources so that it can be replicated");
         return Some(failed("ResourceUnmanaged", message));
     }
+
     if view.role == Role::Standby {
-        return following(observed);
+        return standby_receives_keys(observed);
     }
+
     let Some(standby) = view.peer else {
-        let expected =
-            observed.peer.silent || view.policy.strategy == Strategy::Deterministic(Approval::Ready);
-        return expected.then(|| unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
+        let expects_standby =
+            observed.peer.is_silent || view.policy.strategy == Strategy::Deterministic(Approval::Ready);
+        return expects_standby
+            .then(|| unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
     };
+
     let is_missing = |key: &&KeyId| !standby.holds(&key.prefix, &key.check_value);
     if let Some(write) = view.state.plan.write.as_ref().filter(is_missing) {
         return Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")));
@@ -291,7 +313,7 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
 }
 
 /// The reason for which a Standby does not receive the Active's keys.
-fn following(observed: &Observed) -> Option<Finding> {
+fn standby_receives_keys(observed: &Observed) -> Option<Finding> {
     let Some(settings) = observed.config.spec.derivation() else {
         return Some(failed("StrategyMismatch", "a Standby needs spec.keyStrategy: deterministic"));
     };
@@ -300,12 +322,9 @@ fn following(observed: &Observed) -> Option<Finding> {
             format!("the newest seed bundle, of group {:?}, has another group or dimension", foreign.group);
         return Some(failed("GroupMismatch", message));
     }
+    let is_keyring_unknown = observed.peer.keyring.is_none();
     replicator_missing(observed).or_else(|| {
-        observed
-            .peer
-            .keyring
-            .is_none()
-            .then(|| unknown("KeyUnknown", "the Active has not published its keys"))
+        is_keyring_unknown.then(|| unknown("KeyUnknown", "the Active has not published its keys"))
     })
 }
 
@@ -314,6 +333,7 @@ fn replicator_missing(observed: &Observed) -> Option<Finding> {
     (!observed.peer.replicating).then(|| unknown("ReplicatorMissing", message))
 }
 
+/// A resource that the first node's file encrypts in a rule that rotation does not manage.
 fn unmanaged_resource<'a>(view: &View<'a>) -> Option<&'a String> {
     let rules = &view.nodes.first()?.rules;
     let encrypting = rules.iter().filter(|rule| !rule.keys.iter().all(KeyId::is_identity));

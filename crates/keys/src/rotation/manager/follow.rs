@@ -11,7 +11,7 @@ use super::observe::Observed;
 use super::reconcile::Leader;
 use super::{Manager, census, conditions, summary};
 use crate::rotation::Error;
-use crate::rotation::deadline::{REQUESTS, within};
+use crate::rotation::deadline::{REQUEST_TIMEOUT, within};
 use crate::rotation::kinds::{FIELD_MANAGER, NAMESPACE, create};
 use crate::rotation::kms::{Action, Facts, Target};
 use crate::rotation::machine::Problem;
@@ -21,7 +21,7 @@ use crate::rotation::status::{HistoryEntry, Status};
 use crate::sync::pair::KMS_PROBE;
 
 impl Leader<'_> {
-    /// Performs one action. Returns the longest pause before the next.
+    /// Performs one action, and writes the status. Returns the longest pause before the next action.
     pub(super) async fn follow_kms(&mut self, observed: &Observed) -> Result<Duration, Error> {
         let facts = facts(observed, self.migration.as_ref().is_some_and(|last| last.state != "Success"));
         let mut action = self.follower.step(&facts);
@@ -37,7 +37,7 @@ impl Leader<'_> {
         let status = self.kms_status(observed, &facts, &action);
         let migration = status.migration.clone();
         self.write_status(&observed.config, status, &observed.departed).await?;
-        // Only now, so that a conclusion is repeated after a conflict.
+        // The migration is updated only after the write, so that it is concluded again if the write conflicts.
         self.migration = migration;
 
         result.map(|()| match action {
@@ -58,7 +58,7 @@ impl Leader<'_> {
             }
             Action::Probe => {
                 self.confirm_role().await?;
-                within(&**clock, REQUESTS, write_probe(api, facts.now)).await.map_err(|error| {
+                within(&**clock, REQUEST_TIMEOUT, write_probe(api, facts.now)).await.map_err(|error| {
                     Error::Rejected(format!("cannot write the Secret {NAMESPACE}/{KMS_PROBE}: {error}"))
                 })?;
                 self.follower.probed(facts);
@@ -110,7 +110,7 @@ impl Leader<'_> {
     }
 }
 
-fn facts(observed: &Observed, migration_is_open: bool) -> Facts<'_> {
+fn facts(observed: &Observed, has_unfinished_migration: bool) -> Facts<'_> {
     Facts {
         role: observed.role,
         members: &observed.members,
@@ -118,7 +118,7 @@ fn facts(observed: &Observed, migration_is_open: bool) -> Facts<'_> {
         unlisted: observed.unlisted.as_ref(),
         paused: observed.policy.paused,
         prune_delay: observed.policy.prune_delay,
-        migration_is_open,
+        has_unfinished_migration,
         migrated_to: &observed.config.status.migrated_key_id_hash,
         now: observed.now,
         monotonic: observed.view().monotonic,
@@ -133,7 +133,8 @@ fn obstacle(observed: &Observed) -> Option<Problem> {
     observed.view().ambiguous_role()
 }
 
-/// Stores the probe under the current key ID. It holds only the time, so that each write changes it.
+/// Writes the Secret with which the Standby proves that it can read the current key ID.
+/// The Secret holds only the time, so that each write changes it and encrypts it again.
 async fn write_probe(api: &Api, now: Timestamp) -> Result<(), ApiError> {
     let probe = json!({
         "metadata": {"name": KMS_PROBE, "labels": {"coffer.dev/internal": "kms-probe"}},
@@ -165,7 +166,7 @@ fn conclude(status: &mut Status, target: &Target, now: Timestamp) {
     summary::record(status, entry);
 }
 
-/// Returns `None` for a routine action, which leaves the phase as it is.
+/// The phase and the message for an action. Returns `None` for a routine one, which leaves the phase as it is.
 fn phase(action: &Action, observed: &Observed) -> Option<(Phase, String)> {
     match action {
         Action::Wait(phase, message) => Some((*phase, message.clone())),

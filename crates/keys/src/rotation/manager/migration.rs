@@ -13,9 +13,9 @@ use crate::rotation::status::Migration;
 
 /// The number of failed objects that the status names.
 pub(super) const NAMED_FAILURES: usize = 20;
-/// A page takes at most this many seconds at the configured rate.
+/// The time that one page may take at the configured rate, which limits the size of pages.
 const PAGE_SECONDS: u32 = 5;
-/// Each site publishes its own in every namespace.
+/// The ConfigMap that each site publishes for itself in every namespace, so that it is not replicated.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// One pass over all objects of some resources.
@@ -27,7 +27,8 @@ pub(super) struct Pass<'a> {
     pub(super) resources: &'a [String],
 }
 
-/// Rewrites the next page. The result has no checkpoint after the last one.
+/// Rewrites the next page, continuing from the checkpoint in `last`.
+/// Returns the new state of the migration, which has no checkpoint after the last page.
 pub(super) async fn advance(
     manager: &Manager,
     client: &Client,
@@ -41,10 +42,12 @@ pub(super) async fn advance(
     let (mut progress, failed_before) = resumed
         .filter(|(progress, _)| progress.belongs_to(pass.run, &resources, false))
         .unwrap_or_else(|| (Progress::new(pass.run, &resources, false), 0));
-    let unnamed = failed_before.saturating_sub(progress.failed());
+    // A checkpoint keeps the names of only the first failures, so the others are carried over as a number.
+    let unnamed_failures = failed_before.saturating_sub(progress.failed());
+
     let options = Options { rate: observed.config.spec.rate(), clock: manager.clock.clone() };
-    let objects = Local { client, observed };
-    // Empty pages are not worth an interruption.
+    let objects = OwnObjects { client, observed };
+    // The run stops after the first page that had an object, and so skips empty pages.
     let done = progress.done();
     let mut stop_after_page =
         |now: &Progress| if now.done() == done { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) };
@@ -52,7 +55,8 @@ pub(super) async fn advance(
         Ok(()) | Err(Stopped::Keep(_)) => {}
         Err(error) => return Err(Error::rejected(error)),
     }
-    let failed = unnamed + progress.failed();
+
+    let failed = unnamed_failures + progress.failed();
     tracing::debug!(done = progress.done(), failed, "key rotation: rewrote a page");
     let message = summarize_failures(&mut progress, failed);
     let failure = last.filter(|last| last.state == "Failed").and_then(|last| last.failure.clone());
@@ -66,22 +70,28 @@ pub(super) async fn advance(
         done: progress.done(),
         total: progress.done() + progress.remaining(),
         failed,
-        checkpoint: Some(progress).filter(|progress| progress.resources.iter().any(|of| !of.finished)),
+        checkpoint: Some(progress)
+            .filter(|progress| progress.resources.iter().any(|resource| !resource.finished)),
     })
 }
 
-/// Keeps a few names and no reason, because a webhook's message can quote the object.
+/// Describes the objects that could not be rewritten, and shortens their lists in `progress` to those it names.
+/// The reasons are dropped, because a webhook's message can quote the object.
 fn summarize_failures(progress: &mut Progress, failed: usize) -> String {
     let mut names = Vec::new();
-    for of in &mut progress.resources {
-        of.failed.truncate(NAMED_FAILURES - names.len());
-        for object in &mut of.failed {
+    for entry in &mut progress.resources {
+        entry.failed.truncate(NAMED_FAILURES - names.len());
+        for object in &mut entry.failed {
             object.reason.clear();
-            names.push(format!("{}/{}", of.resource, object.name));
+            names.push(format!("{}/{}", entry.resource, object.name));
         }
     }
-    let resources =
-        progress.resources.iter().filter(|of| !of.failed.is_empty()).map(|of| of.resource.as_str());
+
+    let resources = progress
+        .resources
+        .iter()
+        .filter(|entry| !entry.failed.is_empty())
+        .map(|entry| entry.resource.as_str());
     match failed {
         0 => String::new(),
         _ => format!(
@@ -93,13 +103,13 @@ fn summarize_failures(progress: &mut Progress, failed: usize) -> String {
 }
 
 /// The objects that this site owns: on a Standby, those that are not replicated.
-struct Local<'a> {
+struct OwnObjects<'a> {
     client: &'a Client,
     observed: &'a Observed,
 }
 
 #[async_trait]
-impl Objects for Local<'_> {
+impl Objects for OwnObjects<'_> {
     async fn page(&self, resource: &str, limit: u32, token: &str) -> Result<Page, CallError> {
         let limit = limit.min(self.observed.config.spec.rate().get().saturating_mul(PAGE_SECONDS));
         let mut page = self.client.page(resource, limit, token).await?;
@@ -114,7 +124,8 @@ impl Objects for Local<'_> {
 
     async fn rewrite(&self, resource: &str, object: &Listed, dry_run: bool) -> Result<Rewritten, CallError> {
         match self.client.rewrite(resource, object, dry_run).await {
-            // Replication deletes a namespace without the Standby's own objects in it. The audit keeps their keys.
+            // Replication can delete a namespace and leave the Standby's own objects in it, which then cannot be
+            // written. The audit still counts them, so their keys are not pruned.
             Err(failure) if self.observed.role == Role::Standby && failure.error.code == 404 => {
                 Ok(Rewritten::NotNeeded)
             }

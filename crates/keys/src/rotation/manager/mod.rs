@@ -1,9 +1,10 @@
-//! The manager: it observes the cluster, asks the state machine, and performs one step at a time.
+//! The manager: it observes the cluster, lets the state machine decide, and performs one step at a time.
 
 mod audit;
 mod bundle_states;
 mod census;
 mod conditions;
+mod decryption;
 mod escrow;
 mod follow;
 mod migration;
@@ -12,7 +13,6 @@ mod observe;
 mod permissions;
 mod reconcile;
 mod summary;
-mod trial;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ use coffer_types::time::Clock;
 use tokio_util::sync::CancellationToken;
 
 use super::Error;
-use super::deadline::{REQUESTS, within};
+use super::deadline::{REQUEST_TIMEOUT, within};
 use super::kinds::NAMESPACE;
 use super::role::{self, Monitor, Role};
 use reconcile::Leader;
@@ -48,45 +48,48 @@ pub struct Manager {
     pub poll_interval: Duration,
     /// The time for which another role must last before [`Manager::run`] returns.
     pub role_flip_delay: Duration,
-    /// The clock.
+    /// The source of time and of pauses.
     pub clock: Arc<dyn Clock>,
     /// The source of seeds and keys.
     pub random: Arc<dyn Random>,
-    /// Receives the metrics.
+    /// The registry to which the manager exports its metrics.
     pub metrics: Arc<Registry>,
 }
 
 impl Manager {
     /// Runs until `stop`, or until the role has changed. Returns the old and the new role in that case.
     pub async fn run(&self, health: &Health, stop: &CancellationToken) -> Option<(Role, Role)> {
-        let known = Readiness::new(health, "role", &self.metrics, &self.clock);
-        let working = Readiness::new(health, "reconcile", &self.metrics, &self.clock);
-        working.record(None);
-        let role = stop.run_until_cancelled(self.poll_role(&known, &mut |seen| seen)).await?;
+        let role_check = Readiness::new(health, "role", &self.metrics, &self.clock);
+        let reconcile_check = Readiness::new(health, "reconcile", &self.metrics, &self.clock);
+        reconcile_check.record(None);
+
+        let role = stop.run_until_cancelled(self.poll_role(&role_check, &mut |seen| seen)).await?;
         tracing::info!(?role, "the key manager has started");
+
         let resign = stop.child_token();
         // Every replica watches the marker, so that none can later lead with an outdated role.
         let watch = async {
             let mut monitor = Monitor::new(role, self.role_flip_delay);
             let mut flipped = |seen| monitor.observe(seen, self.clock.monotonic());
-            let new = stop.run_until_cancelled(self.poll_role(&known, &mut flipped)).await;
+            let new = stop.run_until_cancelled(self.poll_role(&role_check, &mut flipped)).await;
             resign.cancel();
             new
         };
-        let (new, ()) = tokio::join!(watch, self.campaign(role, &working, &resign));
+        let (new, ()) = tokio::join!(watch, self.campaign(role, &reconcile_check, &resign));
         Some((role, new?))
     }
 
+    /// Reads the role at each poll interval until `accept` returns one. `accept` gets `None` for an unknown role.
     async fn poll_role(
         &self,
-        known: &Readiness,
+        role_check: &Readiness,
         accept: &mut (dyn FnMut(Option<Role>) -> Option<Role> + Send),
     ) -> Role {
         loop {
-            let seen = within(&*self.clock, REQUESTS, role::read(&self.api)).await.map_err(|error| {
+            let seen = within(&*self.clock, REQUEST_TIMEOUT, role::read(&self.api)).await.map_err(|error| {
                 Error::Api(ApiError { message: format!("the role is unknown: {error}"), ..error })
             });
-            known.record(seen.as_ref().err());
+            role_check.record(seen.as_ref().err());
             if let Some(role) = accept(seen.ok().map(|(role, _)| role)) {
                 return role;
             }
@@ -94,19 +97,22 @@ impl Manager {
         }
     }
 
-    async fn campaign(&self, role: Role, working: &Readiness, resign: &CancellationToken) {
+    /// Takes part in the election until `resign`, and runs the leader's loop during each term.
+    async fn campaign(&self, role: Role, reconcile_check: &Readiness, resign: &CancellationToken) {
         let lead = |stop: CancellationToken| async move {
-            stop.run_until_cancelled(Box::pin(Leader::new(self, role).run(working))).await;
+            stop.run_until_cancelled(Box::pin(Leader::new(self, role).run(reconcile_check))).await;
         };
-        // This cannot be part of `lead`, which does not continue after its term.
+        // This cannot be the end of `lead`, because that future may be dropped when the term ends.
         let step_down = || {
             summary::export(&self.metrics, None);
-            working.rest();
+            reconcile_check.mark_idle();
         };
+
         let Some(identity) = &self.identity else {
             lead(resign.clone()).await;
             return step_down();
         };
+
         let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
         let lease = ObjectKey::new(NAMESPACE, LEASE);
         let config = ElectionConfig {
@@ -145,6 +151,7 @@ impl Readiness {
         Self { name, passes, outages: Outages::new("key-rotation", clock.clone()).exported(metrics) }
     }
 
+    /// Records the result of an attempt. A conflict, or a cluster without rotation, is not a failure.
     pub(super) fn record(&self, error: Option<&Error>) {
         let error = error.filter(|error| **error != Error::NotConfigured && !error.is_conflict());
         self.passes.store(error.is_none(), Ordering::Relaxed);
@@ -155,8 +162,8 @@ impl Readiness {
         }
     }
 
-    /// The loop has ended, which is neither a failure nor a recovery.
-    fn rest(&self) {
+    /// Makes the check pass after its loop has ended, without reporting a recovery.
+    fn mark_idle(&self) {
         self.outages.forget(self.name);
         self.passes.store(true, Ordering::Relaxed);
     }

@@ -8,7 +8,7 @@ use coffer_types::time::{Clock, Timestamp};
 use serde_json::Value as Json;
 
 use super::nodes;
-use crate::rotation::deadline::{KEY_LIST, within};
+use crate::rotation::deadline::{KEY_LIST_TIMEOUT, within};
 use crate::rotation::kinds::{BUNDLES, Config, NAMESPACE, STATES, list, text};
 use crate::rotation::kms::{Probe, Standby};
 use crate::rotation::layout::KeyId;
@@ -36,13 +36,14 @@ pub(super) struct Observed {
     pub(super) derivation: Derivation,
     pub(super) peer: Peer,
     pub(super) now: Timestamp,
+    // The remaining fields exist only for `Self::view`.
     monotonic: Duration,
     nodes: Vec<Node>,
     secret_ids: Vec<KeyId>,
     bundles: Vec<Bundle>,
 }
 
-/// The part of an observation that needs a list of Secrets, and that a pass can do without.
+/// The key Secrets, the root and the bundles. They are read separately, because a pass continues without them.
 #[derive(Default)]
 pub(super) struct Keys {
     secrets: Vec<KeySecret>,
@@ -53,10 +54,11 @@ pub(super) struct Keys {
 #[derive(Default)]
 pub(super) struct Derivation {
     pub(super) root: Option<Result<SecretBytes, Problem>>,
-    /// In ascending order of revision.
+    /// The bundles of this site's group and dimension, in ascending order of revision.
     pub(super) bundles: Vec<OwnBundle>,
     /// The bundle with the highest revision, of any group.
     pub(super) newest: Option<Seed>,
+    /// The derived keys that have a Secret, but whose bundle has been deleted.
     orphans: Vec<KeyId>,
 }
 
@@ -65,11 +67,11 @@ pub(super) struct OwnBundle {
     pub(super) name: String,
     pub(super) revision: u64,
     pub(super) key: Result<KeySecret, Problem>,
-    /// Its EtcdKeySeedBundleState, or null.
+    /// The bundle's EtcdKeySeedBundleState, or null if that does not exist yet.
     pub(super) state: Json,
 }
 
-/// The replicator's account of the other site.
+/// What the replicator reports about the other site.
 #[derive(Default)]
 pub(super) struct Peer {
     pub(super) keyring: Option<Keyring>,
@@ -78,7 +80,7 @@ pub(super) struct Peer {
     /// What the Standby can read of a shared KMS.
     pub(super) kms: Standby,
     /// Whether the Standby's report exists but is old or unreadable.
-    pub(super) silent: bool,
+    pub(super) is_silent: bool,
     /// Whether a replicator holds its Lease on this site.
     pub(super) replicating: bool,
 }
@@ -93,34 +95,29 @@ impl Observed {
     ) -> Result<Self, ApiError> {
         let now = clock.now();
         let (members, departed) = nodes::read(api, &config, now).await?;
-        // One value that a server cannot decrypt breaks every list of its resource.
+
+        // One value that a server cannot decrypt breaks every list of its resource, and the pass must repair that.
         let (Keys { secrets, derivation }, unlisted) = match keys {
             Ok(keys) => (keys, None),
-            Err(error) if config.spec.follows_kms() => {
-                let message =
-                    format!("cannot list Secrets: {error}; check that the KMS plugin has every key in use");
-                (Keys::default(), Some(Problem::new("SecretsUnreadable", message)))
-            }
-            Err(error) => {
-                let message = format!(
-                    "cannot read the key Secrets or seed bundles: {error}; if the API server cannot decrypt a \
-                     Secret, append a history file that has its key to the history file on each node"
-                );
-                (Keys::default(), Some(Problem::new("SecretsUnreadable", message)))
-            }
+            Err(error) => (Keys::default(), Some(secrets_unreadable(&config, &error))),
         };
+
         let peer = match role {
-            Role::Active => Peer::standby(api, now).await.unwrap_or_else(|_| Peer::silent()),
-            Role::Standby => Peer::active(&marker),
+            Role::Active => Peer::read_standby(api, now).await.unwrap_or_else(|_| Peer::silent()),
+            Role::Standby => Peer::from_marker(&marker),
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
+
         let bundles = derivation.bundles.iter().map(|bundle| Bundle {
             revision: bundle.revision,
             key: bundle.key.as_ref().map(|key| key.id.clone()).map_err(Problem::clone),
             approved: bundle.state["spec"]["approved"] == true,
         });
-        let (bundles, nodes) = (bundles.collect(), members.nodes());
-        let (secret_ids, monotonic) = (secrets.iter().map(|key| key.id.clone()).collect(), clock.monotonic());
+        let bundles = bundles.collect();
+        let nodes = members.nodes();
+        let secret_ids = secrets.iter().map(|key| key.id.clone()).collect();
+        let monotonic = clock.monotonic();
+
         Ok(Self {
             role,
             config,
@@ -165,6 +162,19 @@ impl Observed {
     }
 }
 
+/// Describes a failure to list the keys, with the advice that fits the site's kind of keys.
+fn secrets_unreadable(config: &Config, error: &ApiError) -> Problem {
+    let message = if config.spec.follows_kms() {
+        format!("cannot list Secrets: {error}; check that the KMS plugin has every key in use")
+    } else {
+        format!(
+            "cannot read the key Secrets or seed bundles: {error}; if the API server cannot decrypt a \
+             Secret, append a history file that has its key to the history file on each node"
+        )
+    };
+    Problem::new("SecretsUnreadable", message)
+}
+
 impl Keys {
     pub(super) async fn read(api: &Api, clock: &dyn Clock, config: &Config) -> Result<Self, ApiError> {
         let read = async {
@@ -175,16 +185,18 @@ impl Keys {
             };
             Ok(Self { secrets, derivation })
         };
-        within(clock, KEY_LIST, read).await
+        within(clock, KEY_LIST_TIMEOUT, read).await
     }
 }
 
 impl Derivation {
     async fn read(api: &Api, settings: &Deterministic, secrets: &[KeySecret]) -> Result<Self, ApiError> {
         let root = read_root(api, settings.root_secret()).await?;
-        let (objects, states) = (list(api, &BUNDLES, "").await?, list(api, &STATES, "").await?);
+        let objects = list(api, &BUNDLES, "").await?;
+        let states = list(api, &STATES, "").await?;
         let mut all: Vec<(Seed, &Json)> = objects.iter().map(|object| (Seed::of(object), object)).collect();
         all.sort_by_key(|(seed, _)| seed.revision);
+
         let bundles = all.iter().filter(|(seed, _)| seed.belongs_to(settings)).map(|(seed, object)| {
             let name = text(object, "/metadata/name");
             OwnBundle {
@@ -198,6 +210,7 @@ impl Derivation {
                     .unwrap_or_default(),
             }
         });
+
         let is_gone = |seed: &Seed| seed.belongs_to(settings) && all.iter().all(|(other, _)| other != seed);
         let orphans = secrets.iter().filter(|key| key.seed.as_ref().is_some_and(is_gone));
         Ok(Self {
@@ -210,7 +223,8 @@ impl Derivation {
 }
 
 impl Peer {
-    /// Whether an object on the Standby is that site's own. The probe is replicated into a local namespace.
+    /// Whether an object on the Standby is that site's own, and not replicated.
+    /// The KMS probe is replicated although it is in a local namespace.
     pub(super) fn is_local(&self, namespace: &str, name: &str) -> bool {
         let is_local_namespace = match self.local_namespaces.as_slice() {
             [] => ALWAYS_LOCAL.contains(&namespace),
@@ -220,10 +234,11 @@ impl Peer {
     }
 
     fn silent() -> Self {
-        Self { silent: true, kms: Standby::Silent, ..Self::default() }
+        Self { is_silent: true, kms: Standby::Silent, ..Self::default() }
     }
 
-    fn active(marker: &Json) -> Self {
+    /// On a Standby: the Active, as the replicator describes it in the marker.
+    fn from_marker(marker: &Json) -> Self {
         let status: MarkerStatus = serde_json::from_str(payload(marker)).unwrap_or_default();
         // An Active that lists no key has not adopted its file yet.
         let keyring = status.source.filter(|source| !source.keys.is_empty());
@@ -235,7 +250,8 @@ impl Peer {
         }
     }
 
-    async fn standby(api: &Api, now: Timestamp) -> Result<Self, ApiError> {
+    /// On an Active: the Standby, as the replicator describes it in its report.
+    async fn read_standby(api: &Api, now: Timestamp) -> Result<Self, ApiError> {
         let key = ObjectKey::new(pair::NAMESPACE, pair::REPORT);
         let Some(object) = api.get::<Json>(&CONFIG_MAPS, &key).await? else { return Ok(Self::default()) };
 
@@ -260,6 +276,7 @@ impl Peer {
     }
 }
 
+/// Whether a replicator holds its Lease on this site.
 async fn is_replicating(api: &Api, now: Timestamp) -> Result<bool, ApiError> {
     let lease: Json = api.get(&LEASES, &ObjectKey::new(NAMESPACE, pair::LEASE)).await?.unwrap_or_default();
     let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(0));

@@ -5,7 +5,7 @@ use coffer_runtime::api::{Api, ApiError};
 use super::Manager;
 use super::observe::Observed;
 use crate::migrate::Client;
-use crate::rotation::deadline::{REQUESTS, within};
+use crate::rotation::deadline::{REQUEST_TIMEOUT, within};
 use crate::rotation::kinds::is_allowed;
 use crate::rotation::layout::{distinct, managed};
 use crate::rotation::machine::Problem;
@@ -13,13 +13,15 @@ use crate::rotation::machine::Problem;
 /// The causes of a rotation that can wait. An emergency, a rollback or a restore must replace the key anyway.
 pub(super) const CAN_WAIT: [&str; 4] = ["first key", "settings changed", "scheduled", "requested"];
 
-/// Names a request of the migration that the server denies. A review that fails holds nothing back.
+/// Reports a request that the migration needs and the server would deny.
+/// If the permissions cannot be checked, there is no problem, and the rotation proceeds.
 pub(super) async fn problem(manager: &Manager, observed: &Observed) -> Option<Problem> {
     let wanted = &observed.policy.resources;
     let rules = observed.members.reports.iter().flat_map(|(_, report)| managed(&report.rules, wanted));
     let names = distinct(wanted.iter().chain(rules.flat_map(|rule| &rule.resources)));
 
-    let denied = within(&*manager.clock, REQUESTS, first_denied(&manager.api, &names)).await.ok()??;
+    let denied =
+        within(&*manager.clock, REQUEST_TIMEOUT, first_denied(&manager.api, &names)).await.ok()??;
     let message = format!(
         "the manager may not {denied}, so it could not migrate {}; grant it list and patch on these \
          (keyManager.rbac.extraRules in the chart), or rotate anyway with: coffer keys rotate --emergency",

@@ -6,14 +6,14 @@ use coffer_crypto::derive::to_base64;
 use coffer_runtime::api::{ApiError, ObjectKey, Preconditions, SECRETS};
 use serde_json::{Value as Json, json};
 
+use super::decryption::DecryptionCheck;
 use super::migration::Pass;
 use super::observe::{Keys, Observed};
-use super::trial::Trial;
 use super::{Manager, Readiness, audit, bundle_states, conditions, escrow, migration, permissions, summary};
 use crate::migrate::Client;
 use crate::rotation::Error;
 use crate::rotation::changes::Changes;
-use crate::rotation::deadline::{REQUESTS, ScanDeadline, within};
+use crate::rotation::deadline::{REQUEST_TIMEOUT, ScanDeadline, within};
 use crate::rotation::kinds::{Config, NAMESPACE};
 use crate::rotation::kms::Follower;
 use crate::rotation::machine::{Cleared, Event, Guard, Machine, Problem, Step, Wait};
@@ -25,19 +25,20 @@ use crate::rotation::status::{HEARTBEAT, Migration, Status, is_recent};
 /// An audit or a failed migration is repeated after at least this many poll intervals.
 const RETRY_POLLS: u32 = 3;
 
+/// The state of the manager during one term as the leader.
 pub(super) struct Leader<'a> {
     pub(super) manager: &'a Manager,
     role: Role,
     /// The UID of the EtcdEncryptionConfig to which the other fields belong.
     uid: String,
     guard: Guard,
-    /// Takes the place of `guard` while `spec.type` is `kms`.
+    /// Decides in place of `guard` while `spec.type` is `kms`.
     pub(super) follower: Follower,
-    /// Kept here so that a conflict on the status does not repeat a page.
+    /// The progress of the migration. It is kept here too, so that a conflict on the status does not repeat a page.
     pub(super) migration: Option<Migration>,
-    /// The discovered resources, between consecutive pages of a migration.
+    /// The client with the discovered resources, which is reused between consecutive pages of a migration.
     pub(super) objects: Option<Client>,
-    /// The first values that the last audit found under another key than the write key.
+    /// The etcd keys of the first values that the last audit found under another key than the write key.
     stale: Vec<String>,
     pub(super) audit_deadline: ScanDeadline,
     page_deadline: ScanDeadline,
@@ -82,43 +83,37 @@ impl<'a> Leader<'a> {
     async fn reconcile(&mut self) -> Result<Duration, Error> {
         let Manager { api, clock, .. } = self.manager;
         let Some(mut observed) = self.observe().await? else { return Ok(Duration::MAX) };
-        escrow::expose(self.manager, &mut observed).await;
+        escrow::copy_if_encrypted(self.manager, &mut observed).await;
         if observed.config.spec.follows_kms() {
             return self.follow_kms(&observed).await;
         }
 
         let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
-        let obstacle = match cleared.step() {
-            Step::Generate(_) => conditions::root_problem(&observed),
-            Step::Save(_, Event::Started(_, cause)) => match conditions::outdated_reports(&observed) {
-                None if permissions::CAN_WAIT.contains(cause) => {
-                    permissions::problem(self.manager, &observed).await
-                }
-                outdated => outdated,
-            },
-            Step::Wait(Wait::Blocked(Problem { reason: reason @ "MigrationIncomplete", message })) => {
-                Some(Problem::new(reason, format!("{message}, including {}", self.stale.join(", "))))
-            }
-            _ => None,
+        let mut cleared = match self.obstacle(&observed, cleared.step()).await {
+            Some(problem) => Cleared::from(problem),
+            None => cleared,
         };
-        let mut cleared = obstacle.map_or(cleared, Cleared::from);
         let result = self.perform(&observed, cleared.step()).await;
         if let Err(error) = &result {
             cleared = Problem::new("StepFailed", error.to_string()).into();
         }
+
         let step = cleared.step();
         self.conclude_migration(&observed, step);
         let mut status = summary::status(&observed, &self.guard, &cleared, self.migration.clone());
         if let (Step::Migrate, Some(migration)) = (step, &self.migration) {
             status.message.clone_from(&migration.message);
         }
-        // First, so that the State exists when the status asks for approval.
-        let states = match matches!(step, Step::Wait(_) | Step::Migrate) {
-            true => within(&**clock, REQUESTS, bundle_states::update(api, &observed, &status)).await,
-            false => Ok(()),
+
+        // The bundles' states are written first, so that `keys approve` finds one once the status asks for approval.
+        let states = if matches!(step, Step::Wait(_) | Step::Migrate) {
+            within(&**clock, REQUEST_TIMEOUT, bundle_states::update(api, &observed, &status)).await
+        } else {
+            Ok(())
         };
         self.write_status(&observed.config, status, &observed.departed).await?;
         states?;
+
         result.map(|()| match step {
             Step::Wait(Wait::PruneDelay) => observed.policy.prune_delay,
             Step::Wait(_) => Duration::MAX,
@@ -126,7 +121,25 @@ impl<'a> Leader<'a> {
         })
     }
 
-    /// Returns `None` while the machine must not run.
+    /// The problem that takes the place of `step`, based on facts that the machine does not have.
+    async fn obstacle(&self, observed: &Observed, step: &Step) -> Option<Problem> {
+        match step {
+            Step::Generate(_) => conditions::root_problem(observed),
+            Step::Save(_, Event::Started(_, cause)) => match conditions::outdated_reports(observed) {
+                None if permissions::CAN_WAIT.contains(cause) => {
+                    permissions::problem(self.manager, observed).await
+                }
+                outdated => outdated,
+            },
+            Step::Wait(Wait::Blocked(Problem { reason: reason @ "MigrationIncomplete", message })) => {
+                Some(Problem::new(reason, format!("{message}, including {}", self.stale.join(", "))))
+            }
+            _ => None,
+        }
+    }
+
+    /// Reads the cluster. Returns `None` if the machine must not run, because the role has changed or the spec is
+    /// invalid.
     async fn observe(&mut self) -> Result<Option<Observed>, Error> {
         let Manager { api, clock, .. } = self.manager;
         let mut config = self.read_config().await?;
@@ -136,7 +149,7 @@ impl<'a> Leader<'a> {
             config = self.read_config().await?;
         }
 
-        let marker = within(&**clock, REQUESTS, role::read(api)).await?;
+        let marker = within(&**clock, REQUEST_TIMEOUT, role::read(api)).await?;
         if marker.0 != self.role {
             return Ok(None);
         }
@@ -151,7 +164,7 @@ impl<'a> Leader<'a> {
         };
 
         let observation = Observed::read(api, &**clock, (config, policy), marker, keys);
-        match within(&**clock, REQUESTS, observation).await {
+        match within(&**clock, REQUEST_TIMEOUT, observation).await {
             Ok(observed) => Ok(Some(observed)),
             Err(error) => {
                 self.report_failed_observation(&error).await?;
@@ -163,15 +176,16 @@ impl<'a> Leader<'a> {
     /// Reads the EtcdEncryptionConfig, and starts afresh if it is another object than in the last pass.
     async fn read_config(&mut self) -> Result<Config, Error> {
         let Manager { api, clock, poll_interval, identity, .. } = self.manager;
-        let mut config = within(&**clock, REQUESTS, Config::get(api)).await?;
+        let mut config = within(&**clock, REQUEST_TIMEOUT, Config::get(api)).await?;
         if self.uid != config.uid() {
-            // Servers that only their agents reveal get time to report before the first write.
+            // Some servers are found only through their agents, which get time to report before the first plan.
             if identity.is_some() && config.status.rotation.plan.generation == 0 {
                 clock.sleep(*poll_interval * 2).await;
-                config = within(&**clock, REQUESTS, Config::get(api)).await?;
+                config = within(&**clock, REQUEST_TIMEOUT, Config::get(api)).await?;
             }
             *self = Self::new(self.manager, self.role);
-            (self.uid, self.migration) = (config.uid().to_owned(), config.status.migration.clone());
+            self.uid = config.uid().to_owned();
+            self.migration = config.status.migration.clone();
         }
         Ok(config)
     }
@@ -179,7 +193,7 @@ impl<'a> Leader<'a> {
     /// Writes a status that names the failure, and keeps what the last complete observation has found.
     async fn report_failed_observation(&self, error: &ApiError) -> Result<(), Error> {
         let Manager { api, clock, .. } = self.manager;
-        let config = within(&**clock, REQUESTS, Config::get(api)).await?;
+        let config = within(&**clock, REQUEST_TIMEOUT, Config::get(api)).await?;
 
         let message = format!("cannot read the Nodes and Leases that reveal the API servers: {error}");
         let problem = Problem::new("StepFailed", &message);
@@ -203,7 +217,7 @@ impl<'a> Leader<'a> {
                 Ok(())
             }
             Step::Generate(_) | Step::Derive(_) | Step::Republish(_) | Step::Delete(_) => {
-                within(clock, REQUESTS, self.change_key(observed, step)).await
+                within(clock, REQUEST_TIMEOUT, self.change_key(observed, step)).await
             }
         }
     }
@@ -234,18 +248,18 @@ impl<'a> Leader<'a> {
         let Manager { api, store, clock, random, .. } = self.manager;
         let (kv, prefix) = store.as_ref().ok_or_else(|| Error::rejected("no etcd to audit"))?;
         let view = observed.view();
-        let mut trial = Trial::new(&view.held(), |id| observed.key(id), random);
+        let mut check = DecryptionCheck::new(&view.held(), |id| observed.key(id), random);
 
-        let count = audit::count(api, &**kv, prefix, &observed.config, &view, &mut trial);
+        let count = audit::count(api, &**kv, prefix, &observed.config, &view, &mut check);
         let (counts, usage, stale) = self.audit_deadline.run(&**clock, count).await?;
 
         self.stale = stale;
-        self.guard.decrypted(trial.problem());
+        self.guard.decrypted(check.problem());
         self.guard.audited(&view, counts, usage);
         Ok(())
     }
 
-    /// Rewrites one page. After the last one, returns whether every object was rewritten.
+    /// Rewrites one page. Returns `None` while pages remain, and after the last one whether every object was rewritten.
     pub(super) async fn migrate(
         &mut self,
         observed: &Observed,
@@ -278,17 +292,19 @@ impl<'a> Leader<'a> {
         Ok(result)
     }
 
+    /// Creates the Secret of a random key or, if keys are derived, the seed bundle of this revision.
     async fn generate(&self, observed: &Observed, revision: u64) -> Result<(), Error> {
         let Manager { api, random, .. } = self.manager;
         let Some(root) = &observed.derivation.root else {
             return Ok(KeySecret::new(revision, to_base64(&generate(&**random)?)).store(api).await?);
         };
+
         let root = root.as_ref().map_err(|problem| Error::rejected(&problem.message))?;
         let seed = Seed::generate(&observed.config.spec.deterministic, revision, &**random)?;
         Ok(seed.derive(root).map_err(Error::rejected)?.publish(api, false).await?)
     }
 
-    /// A migration succeeds only with the machine's verdict, which includes the audit.
+    /// Records the outcome of a migration from the machine's step, because it succeeds only after the audit.
     fn conclude_migration(&mut self, observed: &Observed, step: &Step) {
         let Some(migration) = &mut self.migration else { return };
         match step {
@@ -298,36 +314,51 @@ impl<'a> Leader<'a> {
         }
     }
 
+    /// Writes the fields of `status` that have changed, deletes the reports of the `departed` nodes, and exports the
+    /// metrics. An unchanged status is written only when its heartbeat is due.
     pub(super) async fn write_status(
         &self,
         config: &Config,
         mut status: Status,
         departed: &[String],
     ) -> Result<(), Error> {
-        let (before, now) = (&config.status, self.manager.clock.now());
+        let before = &config.status;
+        let now = self.manager.clock.now();
         status.observed_generation = config.generation();
-        if status != *before || !departed.is_empty() || !is_recent(before.observed_at, now, HEARTBEAT) {
-            (status.observed_at, status.server_starts_at) = (Some(now), Some(now));
-            let mut patch = json!(status);
-            if let (Json::Object(fields), stored) = (&mut patch, json!(before)) {
-                fields
-                    .retain(|name, value| stored[name] != *value || config.object["status"][name].is_null());
-            }
-            for name in departed {
-                patch["deployStatus"][name] = Json::Null;
-            }
+
+        let is_heartbeat_due = !is_recent(before.observed_at, now, HEARTBEAT);
+        if status != *before || !departed.is_empty() || is_heartbeat_due {
+            status.observed_at = Some(now);
+            status.server_starts_at = Some(now);
+            let patch = status_patch(config, &status, departed);
             self.confirm_role().await?;
-            within(&*self.manager.clock, REQUESTS, config.patch_status(&self.manager.api, patch)).await?;
+            within(&*self.manager.clock, REQUEST_TIMEOUT, config.patch_status(&self.manager.api, patch))
+                .await?;
             summary::log_changes(before, &status);
         }
+
         summary::export(&self.manager.metrics, Some((config, &status)));
         Ok(())
     }
 
+    /// Reads the role again just before a write, and fails if it is no longer the one with which this process started.
     pub(super) async fn confirm_role(&self) -> Result<(), Error> {
-        match within(&*self.manager.clock, REQUESTS, role::read(&self.manager.api)).await?.0 {
+        match within(&*self.manager.clock, REQUEST_TIMEOUT, role::read(&self.manager.api)).await?.0 {
             role if role == self.role => Ok(()),
             role => Err(Error::Rejected(format!("the role is changing to {role:?}"))),
         }
     }
+}
+
+/// The merge patch that turns the stored status into `status`, and deletes the reports of the `departed` nodes.
+fn status_patch(config: &Config, status: &Status, departed: &[String]) -> Json {
+    let mut patch = json!(status);
+    let stored = json!(config.status);
+    if let Json::Object(fields) = &mut patch {
+        fields.retain(|name, value| stored[name] != *value || config.object["status"][name].is_null());
+    }
+    for name in departed {
+        patch["deployStatus"][name] = Json::Null;
+    }
+    patch
 }

@@ -12,18 +12,21 @@ use crate::rotation::report::{Key, Phase, unsaved};
 use crate::rotation::status::{HistoryEntry, Migration, NodeKey, Status};
 use crate::sync::pair::Keyring;
 
-/// About fifteen rotations.
+/// The most entries that the history keeps, which is enough for about fifteen rotations.
 const HISTORY_LENGTH: usize = 100;
 
-/// The status after a step. Only this function stores a promotion or a removal.
+/// Builds the status after a step. This is the only way to store a promotion or a removal, and it needs a
+/// [`Cleared`] step.
 pub(super) fn status(
     observed: &Observed,
     guard: &Guard,
     cleared: &Cleared,
     migration: Option<Migration>,
 ) -> Status {
-    let (machine, step) = (guard.machine(), cleared.step());
-    let (mut status, mut view) = (observed.config.status.clone(), observed.view());
+    let machine = guard.machine();
+    let step = cleared.step();
+    let mut view = observed.view();
+    let mut status = observed.config.status.clone();
     status.migration = migration;
     if let Step::Save(state, event) = step {
         view.state = state;
@@ -32,25 +35,28 @@ pub(super) fn status(
             record(&mut status, entry);
         }
     }
+
     // A routine audit is not a change of phase.
-    let routine = *step == Step::Audit
+    let is_routine_audit = *step == Step::Audit
         && status.phase == Phase::Idle
         && status.observed_generation == observed.config.generation();
-    if !routine {
+    if !is_routine_audit {
         (status.phase, status.message) = phase(&view, step, guard.unanswered(&observed.members));
     }
     if let Some(token) = guard.challenge() {
         token.clone_into(&mut status.challenge);
     }
+
     status.revision = view.state.revision;
     status.next_revision = machine.next_revision(&view);
-    let rewriting = matches!(status.phase, Phase::Promoting | Phase::Migrating);
-    describe_site(observed, &view, machine.counts().filter(|_| !rewriting), &mut status);
-    status.conditions = conditions::all(observed, &view, &status, &conditions::Inputs { guard, step });
+    // The counts of the last audit are omitted while objects move to another key.
+    let is_rewriting = matches!(status.phase, Phase::Promoting | Phase::Migrating);
+    describe_site(observed, &view, machine.counts().filter(|_| !is_rewriting), &mut status);
+    status.conditions = conditions::of_local_keys(observed, &view, &status, guard, step);
     status
 }
 
-/// Fills in the servers and the keys of their files.
+/// Fills in the parts of the status that describe the servers and the keys of their files.
 pub(super) fn describe_site(
     observed: &Observed,
     view: &View<'_>,
@@ -74,6 +80,7 @@ pub(super) fn record(status: &mut Status, entry: HistoryEntry) {
     status.history.drain(..status.history.len().saturating_sub(HISTORY_LENGTH));
 }
 
+/// The keys that are in no escrow and cannot be derived, each with the first node that has it.
 fn unescrowed(Observed { members, .. }: &Observed, view: &View<'_>) -> Vec<NodeKey> {
     let is_derived = |key: &KeyId| view.bundles.iter().any(|bundle| bundle.key.as_ref() == Ok(key));
     let mut found: Vec<NodeKey> = Vec::new();
@@ -87,13 +94,14 @@ fn unescrowed(Observed { members, .. }: &Observed, view: &View<'_>) -> Vec<NodeK
     found
 }
 
+/// The phase and the message for a step. `unanswered` are the nodes that have not responded to the challenge.
 fn phase(view: &View<'_>, step: &Step, unanswered: Vec<&str>) -> (Phase, String) {
     let state = view.state;
     let phase = match step {
         Step::Wait(Wait::Idle) => Phase::Idle,
         Step::Wait(Wait::Paused) => Phase::Paused,
         Step::Wait(Wait::Blocked(problem)) => return (Phase::Blocked, problem.message.clone()),
-        Step::Wait(Wait::Approval) => return (Phase::AwaitingApproval, awaited(view).to_owned()),
+        Step::Wait(Wait::Approval) => return (Phase::AwaitingApproval, approval_message(view).to_owned()),
         _ if state.target.as_ref().is_some_and(|target| target.prepared && target.approved) => {
             Phase::Promoting
         }
@@ -105,6 +113,7 @@ fn phase(view: &View<'_>, step: &Step, unanswered: Vec<&str>) -> (Phase, String)
         _ if view.converged() => Phase::Auditing,
         _ => Phase::Preparing,
     };
+
     let behind = view.nodes.iter().filter(|node| node.loaded != Some(state.plan.generation));
     let behind: Vec<&str> = behind.map(|node| node.name.as_str()).collect();
     let message = match step {
@@ -123,7 +132,7 @@ fn phase(view: &View<'_>, step: &Step, unanswered: Vec<&str>) -> (Phase, String)
     (phase, message)
 }
 
-fn awaited(view: &View<'_>) -> &'static str {
+fn approval_message(view: &View<'_>) -> &'static str {
     match view.policy.strategy {
         Strategy::Deterministic(Approval::Timed(_)) => {
             "waiting for approvalDelay, or for: coffer keys approve"
@@ -151,8 +160,10 @@ fn history_entry(event: &Event, view: &View<'_>) -> Option<HistoryEntry> {
     Some(HistoryEntry { time: view.now, event: event.to_owned(), keys, detail })
 }
 
+/// Describes this site's keys for the replicator and the other site.
 fn keyring(observed: &Observed, view: &View<'_>) -> Keyring {
-    let (state, settings) = (view.state, observed.config.spec.derivation());
+    let state = view.state;
+    let settings = observed.config.spec.derivation();
     let group = settings.map(|settings| settings.group.clone()).unwrap_or_default();
     let root = observed.derivation.root.as_ref().and_then(|root| root.as_ref().ok());
     let loaded = view.nodes.iter().filter(|node| node.loaded == Some(state.plan.generation));
@@ -168,16 +179,18 @@ fn keyring(observed: &Observed, view: &View<'_>) -> Keyring {
     }
 }
 
+/// Describes each key of the files and of the plan for `status.keys`.
 fn keys(observed: &Observed, view: &View<'_>, counts: Option<&Counts>) -> Vec<Key> {
     let plan = &view.state.plan;
-    // The last audit did not cover the resources that are being added.
+    // While resources are being added, the counts are omitted, because the last audit did not cover those.
     let counts = counts.filter(|_| plan.write.is_some() || view.state.target.is_none());
     let describe = |id: &KeyId| Key {
         name: id.to_string(),
         revision: id.revision(),
         key_check_value: match observed.key(id) {
             Some(key) => key.key_check_value.clone(),
-            // The value of a derived key needs the key itself. Any other value would look like a mismatch.
+            // A derived key's check value is computed from the key itself, and another kind of check value
+            // would look like a mismatch between the sites.
             None if id.revision().is_some() && observed.config.spec.derivation().is_some() => String::new(),
             None => id.check_value.clone(),
         },
@@ -190,6 +203,7 @@ fn keys(observed: &Observed, view: &View<'_>, counts: Option<&Counts>) -> Vec<Ke
     distinct(view.held().iter().chain(&plan.keys)).iter().map(describe).collect()
 }
 
+/// Logs the newest entry of the history if it is new, and each failed condition that has changed.
 pub(super) fn log_changes(before: &Status, after: &Status) {
     if let Some(entry) = after.history.last().filter(|entry| before.history.last() != Some(entry)) {
         tracing::info!(keys = entry.keys, detail = entry.detail, "key rotation: {}", entry.event);
@@ -203,11 +217,16 @@ pub(super) fn log_changes(before: &Status, after: &Status) {
 
 /// Replaces the metrics. A replica that does not lead has no status and exports no series.
 pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
-    let [mut revision, mut phase, mut healthy, mut objects, mut rotated, mut preparation]: [Counted; 6] =
-        Default::default();
+    let mut revision = Counted::default();
+    let mut phase = Counted::default();
+    let mut healthy = Counted::default();
+    let mut objects = Counted::default();
+    let mut rotated = Counted::default();
+    let mut preparation = Counted::default();
     let mut at_risk = Counted::default();
     let mut due = Counted::default();
     let mut heartbeat = Counted::default();
+
     if let Some((config, status)) = status {
         let schedule = config.spec.policy(false).ok().filter(|_| !config.spec.follows_kms());
         if let Some(time) = schedule.and_then(|policy| status.rotation.due_at(&policy)) {
@@ -235,6 +254,7 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
             preparation.number(&[], millis as f64 / 1000.0);
         }
     }
+
     let gauge = |name, help, labels: &'static [&'static str], series| {
         registry.gauge(name, help, labels).replace(series)
     };

@@ -13,32 +13,36 @@ use crate::rotation::layout::KeyId;
 use crate::rotation::machine::Problem;
 use crate::rotation::material::KeySecret;
 
-pub(super) struct Trial {
-    /// By prefix. A name is absent if the files have a key of that name that the manager lacks.
+/// Tries the managed keys on the values of one audit.
+pub(super) struct DecryptionCheck {
+    /// The transformers of all keys with each prefix.
+    /// A prefix is absent, and its values are not checked, if the manager lacks one of the files' keys of that name.
     transformers: BTreeMap<String, Vec<Arc<dyn Transformer>>>,
     /// The number of undecryptable values by prefix.
     failures: BTreeMap<String, u64>,
 }
 
-impl Trial {
-    /// `held` are the keys of the nodes' files.
+impl DecryptionCheck {
+    /// `held` are the keys of the nodes' files, and `secret` looks up the bytes of one.
     pub(super) fn new<'a>(
         held: &[KeyId],
         secret: impl Fn(&KeyId) -> Option<&'a KeySecret>,
         random: &Arc<dyn Random>,
     ) -> Self {
         let transformer = |id: &KeyId| {
-            let (key, mut file) = (secret(id)?, KeyFile::default());
+            let key = secret(id)?;
+            let mut file = KeyFile::default();
             let id = file.add_revision(key.revision, &key.secret);
             file.transformer(&id, random.clone())
         };
         let transformers = held.iter().filter_map(|key| {
-            let namesakes = held.iter().filter(|other| other.prefix == key.prefix);
-            Some((key.prefix.clone(), namesakes.map(transformer).collect::<Option<_>>()?))
+            let same_name = held.iter().filter(|other| other.prefix == key.prefix);
+            Some((key.prefix.clone(), same_name.map(transformer).collect::<Option<_>>()?))
         });
         Self { transformers: transformers.collect(), failures: BTreeMap::new() }
     }
 
+    /// Counts the value as a failure if no key of its name decrypts it.
     pub(super) fn add(&mut self, prefix: &str, etcd_key: &[u8], value: &[u8]) {
         let Some(keys) = self.transformers.get(prefix) else { return };
         if keys.iter().all(|key| key.from_storage(value, etcd_key).is_err()) {
@@ -46,6 +50,7 @@ impl Trial {
         }
     }
 
+    /// Reports the first key name that has undecryptable values.
     pub(super) fn problem(mut self) -> Option<Problem> {
         let (prefix, count) = self.failures.pop_first()?;
         let key = KeyId { prefix, ..KeyId::default() };
@@ -76,9 +81,9 @@ mod tests {
         let ids = keys.each_ref().map(|key| key.id.clone());
         for (held, secrets, reported) in [(1, 1, true), (1, 2, true), (2, 1, false), (2, 2, false)] {
             let secret = |id: &KeyId| keys[..secrets].iter().find(|key| key.id == *id);
-            let mut trial = Trial::new(&ids[..held], secret, &random);
-            values.iter().for_each(|value| trial.add(&ids[0].prefix, b"/path", value));
-            let found = trial.problem().map(|problem| problem.message.contains("key_7 does not decrypt: 1;"));
+            let mut check = DecryptionCheck::new(&ids[..held], secret, &random);
+            values.iter().for_each(|value| check.add(&ids[0].prefix, b"/path", value));
+            let found = check.problem().map(|problem| problem.message.contains("key_7 does not decrypt: 1;"));
             assert_eq!(found, reported.then_some(true), "{held} held, {secrets} with a Secret");
         }
     }

@@ -21,21 +21,23 @@ const PODS: &str = "/api/v1/namespaces/kube-system/pods";
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-const MIRROR: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror";
+const REPLICATOR_LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror";
 const ROOT: &str = "/api/v1/namespaces/kube-system/secrets/etcd-derivation-root";
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const ACCOUNTS: &str = "/api/v1/namespaces/kube-system/serviceaccounts";
 const NAMESPACES: &str = "/api/v1/namespaces";
-const SYSTEM: &str = "/api/v1/namespaces/kube-system";
+const KUBE_SYSTEM: &str = "/api/v1/namespaces/kube-system";
 const MARKER: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-sync";
-const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
+const STANDBY_REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
 const FENCE: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/coffer-standby";
 
-fn report() -> Json {
+/// The report of an agent whose server has loaded the plan.
+fn healthy_report() -> Json {
     let evidence = json!({"observedAt": NOW, "responds": true, "startedMicros": 1, "served": []});
     json!({"state": "Success", "observedAt": NOW, "loadedGeneration": 1, "evidence": evidence})
 }
 
+/// A healthy Active with one control-plane node and derived keys.
 fn active() -> FakeApi {
     let container = json!({
         "command": [
@@ -49,7 +51,7 @@ fn active() -> FakeApi {
         "spec": {"keyStrategy": "deterministic", "deterministic": {"replicationGroupID": "g", "activationPolicy": "ready-approval"}},
         "status": {
             "observedAt": NOW, "rotation": {"role": "Active", "plan": {"generation": 1}},
-            "deployStatus": {"10.0.0.1": report()},
+            "deployStatus": {"10.0.0.1": healthy_report()},
             "conditions": [{"type": "Audited", "status": "True"}, {"type": "Reconciled", "status": "True"}],
         },
     });
@@ -61,8 +63,8 @@ fn active() -> FakeApi {
         NODES: {"items": [{"metadata": {"name": "cp-1"}, "status": {"addresses": [{"address": "10.0.0.1"}]}}]},
         PODS: {"items": [{"metadata": {"name": "kube-apiserver-cp-1"}, "spec": {"containers": [container]}}]},
         LEASES: {"items": [{"spec": {"renewTime": NOW}}]}, REVIEWS: {"status": {"allowed": true}},
-        ROOT: {"data": {"root-key": STANDARD.encode([1; 32])}}, SYSTEM: {"metadata": {"uid": "a"}}, CONFIG: config,
-        REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}}, SECRETS: {"items": []}, CONFIG_MAPS: {"items": []},
+        ROOT: {"data": {"root-key": STANDARD.encode([1; 32])}}, KUBE_SYSTEM: {"metadata": {"uid": "a"}}, CONFIG: config,
+        STANDBY_REPORT: {"data": {"status.json": json!({"observedAt": NOW}).to_string()}}, SECRETS: {"items": []}, CONFIG_MAPS: {"items": []},
         ACCOUNTS: {"items": []}, NAMESPACES: {"items": []},
     });
     for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
@@ -71,20 +73,25 @@ fn active() -> FakeApi {
     FakeApi { pages: serde_json::from_value(pages).expect("a map"), ..FakeApi::default() }
 }
 
+/// A healthy Standby of [`active`].
 fn standby() -> FakeApi {
     changed(
         active(),
         &[
-            (SYSTEM, "metadata/uid", json!("b")),
+            (KUBE_SYSTEM, "metadata/uid", json!("b")),
             (CONFIG, "status/rotation/role", json!("Standby")),
             (MARKER, "data/status.json", json!("{}")),
-            (MIRROR, "spec", json!({"holderIdentity": "r", "leaseDurationSeconds": 15, "renewTime": NOW})),
+            (
+                REPLICATOR_LEASE,
+                "spec",
+                json!({"holderIdentity": "r", "leaseDurationSeconds": 15, "renewTime": NOW}),
+            ),
             (FENCE, "spec", json!({})),
         ],
     )
 }
 
-/// A page, the path of a field in it, and the field's new value.
+/// The URL path of a response, the path of a field in that response, and the field's new value.
 type Change = (&'static str, &'static str, Json);
 
 fn changed(mut fake: FakeApi, changes: &[Change]) -> FakeApi {
@@ -107,13 +114,14 @@ async fn site(fake: &FakeApi) -> Site {
     site
 }
 
-/// The checks that did not pass.
+/// Lists the checks that did not pass, as `Subject Outcome`.
 fn concerns(diagnosis: &Diagnosis) -> String {
     assert!(diagnosis.checks.iter().all(|check| check.fix.is_some() == (check.outcome != Outcome::Passed)));
     let checks = diagnosis.checks.iter().filter(|check| check.outcome != Outcome::Passed);
     checks.map(|check| format!("{:?} {:?}", check.subject, check.outcome)).collect::<Vec<_>>().join(", ")
 }
 
+/// Asserts which checks do not pass on a healthy Active with these changes.
 async fn check(changes: &[Change], expected: &str) {
     assert_eq!(concerns(&evaluate(&site(&changed(active(), changes)).await)), expected, "{changes:?}");
 }
@@ -180,12 +188,12 @@ async fn an_agent_passes_only_with_a_proof_that_the_manager_accepts() {
     ] {
         check(&[(CONFIG, path, value)], expected).await;
     }
-    let shared = (CONFIG, "status/deployStatus/cp-2", report());
+    let shared = (CONFIG, "status/deployStatus/cp-2", healthy_report());
     check(&[shared], "Encryption Unknown, Reload Unknown, Mount Unknown, Agents Failed").await;
 }
 
 #[tokio::test]
-async fn a_pending_audit_needs_only_patience() {
+async fn the_fix_for_a_pending_audit_is_to_try_again() {
     let pending = json!({"type": "Audited", "status": "Unknown", "reason": "AuditPending"});
     let diagnosis = evaluate(&site(&changed(active(), &[(CONFIG, "status/conditions/0", pending)])).await);
     assert_eq!(concerns(&diagnosis), "Audit Unknown");
@@ -216,9 +224,11 @@ async fn a_provider_manages_only_a_control_plane_that_has_no_node() {
 
 #[tokio::test]
 async fn without_static_pods_the_server_itself_is_the_evidence() {
-    let (no_pods, no_metrics) = ((PODS, "items", json!([])), ("/metrics", "", json!("")));
+    let no_pods = (PODS, "items", json!([]));
+    let no_metrics = ("/metrics", "", json!(""));
     check(std::slice::from_ref(&no_pods), "").await;
     check(&[no_pods.clone(), no_metrics.clone()], "Encryption Failed, Reload Warning, Mount Unknown").await;
+
     let old = ("/version", "gitVersion", json!("v1.30.0"));
     check(&[no_pods, no_metrics, old], "Version Warning, Encryption Unknown, Reload Warning, Mount Unknown")
         .await;
@@ -335,16 +345,18 @@ async fn no_check_passes_on_facts_that_could_not_be_read() {
 #[tokio::test]
 async fn distributions_that_own_the_file_are_named() {
     let version = |text: &str| ("/version", "gitVersion", json!(text));
-    let hashed = (NODES, "items/0/metadata/annotations", json!({"k3s.io/encryption-config-hash": "start-1"}));
-    let file = json!("--encryption-provider-config=/etc/enc/server/cred/encryption-config.json");
-    let sprayed = json!("--encryption-provider-config=/etc/enc/ssl/secrets_encryption.yaml");
+    let hash_annotation =
+        (NODES, "items/0/metadata/annotations", json!({"k3s.io/encryption-config-hash": "start-1"}));
+    let rke2_file = json!("--encryption-provider-config=/etc/enc/server/cred/encryption-config.json");
+    let kubespray_file = json!("--encryption-provider-config=/etc/enc/ssl/secrets_encryption.yaml");
     check(&[version("v1.37.1+k0s")], "").await;
+
     for (changes, name, outcome) in [
-        (vec![(PODS, "items/0/spec/containers/0/command/1", sprayed)], "Kubespray", "Failed"),
+        (vec![(PODS, "items/0/spec/containers/0/command/1", kubespray_file)], "Kubespray", "Failed"),
         (vec![version("v1.37.1+k3s1")], "k3s", "Warning"),
-        (vec![version("v1.37.1+k3s1"), hashed], "k3s", "Failed"),
+        (vec![version("v1.37.1+k3s1"), hash_annotation], "k3s", "Failed"),
         (
-            vec![version("v1.37.1+rke2r1"), (PODS, "items/0/spec/containers/0/command/1", file)],
+            vec![version("v1.37.1+rke2r1"), (PODS, "items/0/spec/containers/0/command/1", rke2_file)],
             "RKE2",
             "Failed",
         ),
@@ -363,22 +375,27 @@ async fn each_fault_of_a_pair_fails_its_own_check() {
     let pair = async |active, standby| concerns(&evaluate_pair(&site(&active).await, &site(&standby).await));
     assert_eq!(pair(active(), standby()).await, "");
     assert_eq!(pair(standby(), active()).await, "Roles Failed, Replicator Failed, Fence Warning");
+
     let held = json!({"problem": {"reason": "KeyNotLoaded", "message": "key_2"}}).to_string();
     for (change, expected) in [
-        ((SYSTEM, "metadata/uid", json!("a")), "Clusters Failed"),
+        ((KUBE_SYSTEM, "metadata/uid", json!("a")), "Clusters Failed"),
         ((MARKER, "", Json::Null), "Roles Failed, Replicator Unknown"),
         ((CONFIG, "status/rotation/role", json!("Active")), "Roles Failed"),
         ((ROOT, "data/root-key", json!(STANDARD.encode([2; 32]))), "Roots Failed"),
         ((CONFIG, "spec/deterministic/dimension", json!("second")), "Group Failed"),
         ((CONFIG, "spec/keyStrategy", json!("random")), "Group Failed"),
         ((CONFIG, "spec/resources", json!(["secrets"])), "Resources Failed"),
-        ((MIRROR, "spec/renewTime", json!(EARLIER)), "Replicator Failed"),
+        ((REPLICATOR_LEASE, "spec/renewTime", json!(EARLIER)), "Replicator Failed"),
         ((MARKER, "data/status.json", json!(held)), "Replicator Failed"),
         ((FENCE, "", Json::Null), "Fence Warning"),
     ] {
         assert_eq!(pair(active(), changed(standby(), &[change])).await, expected);
     }
-    assert_eq!(pair(changed(active(), &[(REPORT, "", Json::Null)]), standby()).await, "StandbyReport Failed");
+
+    assert_eq!(
+        pair(changed(active(), &[(STANDBY_REPORT, "", Json::Null)]), standby()).await,
+        "StandbyReport Failed"
+    );
 }
 
 #[tokio::test]
@@ -395,12 +412,17 @@ async fn only_a_list_that_succeeds_or_is_forbidden_leaves_the_status_as_it_is() 
         for list in [SECRETS, CONFIG_MAPS, ACCOUNTS, NAMESPACES] {
             let mut conditions =
                 confirmed(&changed(active(), &[(list, "", response.clone())])).await.conditions;
-            conditions.retain(|it| it.status != "True");
-            assert_eq!(conditions.first().map(|it| it.status.as_str()), status, "{list}: {response}");
+            conditions.retain(|condition| condition.status != "True");
+            assert_eq!(
+                conditions.first().map(|condition| condition.status.as_str()),
+                status,
+                "{list}: {response}"
+            );
         }
     }
 }
 
+/// The status as `coffer keys status` reads it, checked against the API server.
 async fn confirmed(fake: &FakeApi) -> report::Report {
     let mut report = report::status(&fake.api()).await.expect("read").expect("set up");
     report.confirm(&fake.api(), Timestamp::UNIX_EPOCH, true).await;
@@ -421,10 +443,15 @@ async fn a_status_from_before_the_start_of_the_server_is_unknown() {
         ];
         let server = changed(active(), &changes);
         assert_eq!(confirmed(&server).await.phase, phase);
+
         let found = concerns(&evaluate(&site(&server).await));
         assert_eq!(found.contains("Conditions Unknown"), phase == Phase::Pending, "{found}");
+
         let busy = confirmed(&changed(server, &[(CONFIG, "status/phase", json!("Migrating"))])).await;
-        assert_eq!(busy.conditions.iter().any(|it| it.reason == "StatusOutdated"), phase == Phase::Pending);
+        assert_eq!(
+            busy.conditions.iter().any(|condition| condition.reason == "StatusOutdated"),
+            phase == Phase::Pending
+        );
     }
 }
 
@@ -441,7 +468,7 @@ async fn a_status_is_unknown_if_the_start_of_the_server_cannot_be_read() {
         ];
         let report = confirmed(&changed(active(), &changes)).await;
         assert_eq!(report.phase, phase, "{code}");
-        assert_eq!(report.conditions.iter().any(|it| it.status == "Unknown"), code != 403);
+        assert_eq!(report.conditions.iter().any(|condition| condition.status == "Unknown"), code != 403);
     }
 }
 

@@ -18,8 +18,12 @@ use tempfile::TempDir;
 use crate::fake_api::{CONFIG, FakeApi, SECRETS};
 use crate::recover::config;
 
+const BUNDLES: &str = "/apis/cluster.alauda.io/v1alpha1/etcdkeyseedbundles";
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
-const ALL: [&str; 3] = ["aescbc/key1", "key_1", "key_2"];
+const ALL_KEYS: [&str; 3] = ["aescbc/key1", "key_1", "key_2"];
+
+// Each key of these tests repeats one byte, so its base64 repeats four characters:
+// `AQEB` for 1, `AgIC` for 2, `BQUF` for 5 and `CQkJ` for 9.
 
 /// A node that has rotated twice, and whose file has only `key_2`.
 fn node() -> (TempDir, PathBuf) {
@@ -50,8 +54,10 @@ fn import(path: &Path, identities: &Identities) -> Result<Collection, String> {
     collection.add_export(path, identities).map(|()| collection).map_err(|error| error.to_string())
 }
 
+/// Writes a new age identity to `file`. Returns its public key, and the identity as it was read back.
 fn identity(file: &Path) -> (Recipient, Identities) {
-    let (identity, mut identities) = (age::pq::Identity::generate(), Identities::default());
+    let identity = age::pq::Identity::generate();
+    let mut identities = Identities::default();
     std::fs::write(file, format!("# a comment\r\n{}\r\n", identity.to_string().expose_secret()))
         .expect("written");
     identities.add_file(file).expect("valid");
@@ -63,10 +69,13 @@ fn pruned_keys_come_from_the_history_or_from_the_backups() {
     let (directory, path) = node();
     std::fs::remove_file(directory.path().join("enc-history.bak")).expect("removed");
     std::fs::write(directory.path().join("enc-bak/enc-coffer.tmp"), "{").expect("written");
-    assert_eq!((names(&of_node(&path)), of_node(&path).damage().len()), (ALL.map(String::from).into(), 0));
+    let collection = of_node(&path);
+    assert_eq!(names(&collection), ALL_KEYS);
+    assert_eq!(collection.damage().len(), 0);
+
     let (directory, path) = node();
     std::fs::remove_dir_all(directory.path().join("enc-bak")).expect("removed");
-    assert_eq!(names(&of_node(&path)), ALL);
+    assert_eq!(names(&of_node(&path)), ALL_KEYS);
 }
 
 #[test]
@@ -83,8 +92,12 @@ fn a_damaged_history_or_backup_is_reported_and_costs_no_other_key() {
     ] {
         std::fs::write(&history, changed).expect("written");
         let collection = of_node(&path);
-        assert_eq!((names(&collection), collection.damage().len()), (ALL.map(String::from).into(), damaged));
+        assert_eq!(
+            (names(&collection), collection.damage().len()),
+            (ALL_KEYS.map(String::from).into(), damaged)
+        );
     }
+
     std::fs::write(directory.path().join("enc-bak/enc.yaml.7"), "{").expect("written");
     assert!(of_node(&path).damage()[1].contains("enc.yaml.7"));
 }
@@ -92,23 +105,29 @@ fn a_damaged_history_or_backup_is_reported_and_costs_no_other_key() {
 #[test]
 fn each_recipient_reads_the_export_and_no_file_is_replaced() {
     let (directory, path) = node();
-    let (out, mut collection) = (directory.path().join("keys.age"), of_node(&path));
+    let out = directory.path().join("keys.age");
+    let mut collection = of_node(&path);
     collection.add_root(vec![5; 32].into());
     let [(first, one), (second, other), (_, stranger)] =
         [(); 3].map(|()| identity(&directory.path().join("id")));
     collection.write(&out, &Protection::Age(vec![first, second]), NOW).expect("written");
+
     let content = std::fs::read(&out).expect("read");
     assert!(!String::from_utf8_lossy(&content).contains("AQEB"));
     assert_eq!(out.metadata().expect("present").permissions().mode() & 0o777, 0o600);
+
     assert!(collection.write(&out, &Protection::Plain, NOW).is_err());
     assert_eq!(std::fs::read(&out).expect("read"), content);
+
     for identities in [&one, &other] {
         let imported = import(&out, identities).expect("readable");
         assert_eq!((imported.keys(), imported.root_count()), (collection.keys(), 1));
     }
     assert!(import(&out, &stranger).is_err_and(|error| error.contains("not encrypted to any")));
+
     std::fs::write(&out, &content[..content.len() - 1]).expect("written");
     assert!(import(&out, &one).is_err_and(|error| error.contains("damaged or incomplete")));
+
     let unwritten = directory.path().join("unwritten");
     assert!(collection.write(&unwritten, &Protection::Age(Vec::new()), NOW).is_err());
     assert!(Collection::default().write(&unwritten, &Protection::Plain, NOW).is_err() && !unwritten.exists());
@@ -117,7 +136,8 @@ fn each_recipient_reads_the_export_and_no_file_is_replaced() {
 #[test]
 fn a_plain_export_survives_reencoding_but_no_damage() {
     let (directory, path) = node();
-    let (out, mut collection) = (directory.path().join("keys.json"), of_node(&path));
+    let out = directory.path().join("keys.json");
+    let mut collection = of_node(&path);
     collection.add_root(vec![5; 32].into());
     collection.write(&out, &Protection::Plain, NOW).expect("written");
     let text = std::fs::read_to_string(&out).expect("read");
@@ -125,9 +145,11 @@ fn a_plain_export_survives_reencoding_but_no_damage() {
         std::fs::write(&out, content).expect("written");
         import(&out, &Identities::default()).map(|imported| imported.keys())
     };
+
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     assert_eq!(read(windows.encode_utf16().flat_map(u16::to_le_bytes).collect()), Ok(collection.keys()));
     assert_eq!(read(windows.into()), Ok(collection.keys()));
+
     for (changed, expected) in [
         (text.replace("\"version\": 1", "\"version\": 2"), "newer coffer"),
         (text.replacen("AQEB", "AQEC", 1), "keys[1] is damaged"),
@@ -164,7 +186,8 @@ fn post_quantum_and_other_recipients_are_not_mixed() {
 #[test]
 fn an_export_that_could_not_be_read_is_not_written() {
     let (directory, path) = node();
-    let (out, mut collection) = (directory.path().join("keys.json"), of_node(&path));
+    let out = directory.path().join("keys.json");
+    let mut collection = of_node(&path);
     collection.add_root(vec![5; 31].into());
     assert!(collection.write(&out, &Protection::Plain, NOW).is_err() && !out.exists());
 }
@@ -178,9 +201,11 @@ fn no_error_quotes_a_secret_that_was_given_in_the_wrong_place() {
     let key = age::pq::Identity::generate().to_string();
     std::fs::write(&private, key.expose_secret()).expect("written");
     std::fs::write(&root, STANDARD.encode([1; 32])).expect("written");
+
     let pasted = PathBuf::from(key.expose_secret());
     for file in [&path, &export, &private, &root, &history, &pasted] {
-        let (mut collection, mut identities) = (Collection::default(), Identities::default());
+        let mut collection = Collection::default();
+        let mut identities = Identities::default();
         let results = [
             collection.add_config(file),
             collection.add_history(file),
@@ -194,6 +219,7 @@ fn no_error_quotes_a_secret_that_was_given_in_the_wrong_place() {
     }
 }
 
+/// The rules of a [`config`], as an agent reports them.
 fn rules(text: &str) -> Json {
     json!(KeyFile::parse("file", config(text).as_bytes()).expect("valid").rules)
 }
@@ -215,6 +241,7 @@ fn cluster() -> FakeApi {
     fake
 }
 
+/// Adds the cluster to `collection`, and lists the keys that are still missing as `KEY on NODES`.
 async fn missing(collection: &mut Collection, fake: &FakeApi) -> Vec<String> {
     let coverage = collection.add_cluster(&fake.api()).await;
     assert_eq!(coverage.unknown, [""; 0]);
@@ -223,11 +250,13 @@ async fn missing(collection: &mut Collection, fake: &FakeApi) -> Vec<String> {
 
 #[tokio::test]
 async fn a_replaced_node_names_the_pruned_keys_until_an_earlier_export_is_merged() {
-    let ((directory, path), mut collection) = (node(), Collection::default());
+    let (directory, path) = node();
+    let mut collection = Collection::default();
     let earlier = directory.path().join("earlier");
     of_node(&path).write(&earlier, &Protection::Plain, NOW).expect("written");
     assert_eq!(missing(&mut collection, &cluster()).await, ["aescbc/key1 on cp-2", "key_1 on cp-2"]);
     assert_eq!(names(&collection), ["key_2"]);
+
     collection.add_export(&earlier, &Identities::default()).expect("readable");
     assert_eq!(missing(&mut collection, &cluster()).await, [""; 0]);
 
@@ -255,11 +284,10 @@ async fn an_unreadable_source_makes_the_coverage_unknown() {
     }
 }
 
-const BUNDLES: &str = "/apis/cluster.alauda.io/v1alpha1/etcdkeyseedbundles";
-
 #[tokio::test]
 async fn bundles_are_derived_with_the_roots_of_all_dimensions() {
-    let (mut fake, mut collection) = (cluster(), of_node(&node().1));
+    let mut fake = cluster();
+    let mut collection = of_node(&node().1);
     fake.page(CONFIG)["spec"] = json!({
         "keyStrategy": "deterministic", "deterministic": {"replicationGroupID": "g", "rootSecretRef": {"name": "new"}},
     });
@@ -271,6 +299,7 @@ async fn bundles_are_derived_with_the_roots_of_all_dimensions() {
     };
     *fake.page(BUNDLES) = json!({"items": [bundle(3), bundle(4)]});
     assert_eq!(missing(&mut collection, &fake).await, ["key_3 on cp-2", "key_4 on cp-2", "root on "]);
+
     for (name, byte) in [("old", 3), ("new", 4), ("unrelated", 5)] {
         let secret = json!({"metadata": {"name": name}, "data": {"root-key": STANDARD.encode([byte; 32])}});
         fake.page(SECRETS)["items"].as_array_mut().expect("a list").push(secret.clone());
@@ -282,12 +311,15 @@ async fn bundles_are_derived_with_the_roots_of_all_dimensions() {
 
 #[tokio::test]
 async fn the_record_keeps_earlier_check_values_and_retries_a_conflict() {
-    let ((directory, path), mut fake) = (node(), cluster());
+    let (directory, path) = node();
+    let mut fake = cluster();
     let collection = of_node(&path);
     let written = collection.write(&directory.path().join("out"), &Protection::Plain, NOW).expect("written");
     fake.page(CONFIG)["metadata"]["annotations"] = json!({"coffer.dev/exported-keys": "[\"earlier\"]"});
     fake.patch_errors.lock().push(409);
+
     assert_eq!(record(&fake.api(), &written).await, Ok(true));
+
     let mut expected: Vec<String> = collection.keys().into_iter().map(|key| key.check_value).collect();
     expected.push("earlier".to_owned());
     expected.sort();

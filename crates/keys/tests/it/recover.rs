@@ -11,7 +11,13 @@ use coffer_keys::rotation::recover::{Recovered, Sources, recover};
 use coffer_sim::SeededRandom;
 use serde_json::{Value as Json, json};
 
-/// A configuration from `secrets,pods: aescbc/key1/7 identity; …`, where 7 is each byte of the key.
+/// Builds an EncryptionConfiguration from a short description, such as `secrets,pods: aescbc/key1/7 identity`.
+///
+/// Rules are separated by `; `. Each has its resources, a colon, and its providers in order:
+///
+/// - `CIPHER/NAME/BYTE` is a local key whose 32 bytes all have the value `BYTE`.
+/// - `kms/NAME` is a KMS v2 plugin.
+/// - `identity` stores plaintext.
 pub(crate) fn config(rules: &str) -> String {
     let provider = |text: &str| match text.split('/').collect::<Vec<_>>()[..] {
         [kind, name, byte] => {
@@ -21,16 +27,19 @@ pub(crate) fn config(rules: &str) -> String {
         ["kms", name] => json!({"kms": {"apiVersion": "v2", "name": name, "endpoint": "unix:///kms.sock"}}),
         _ => json!({"identity": {}}),
     };
+
     let rules = rules.split("; ").map(|rule| {
         let (resources, keys) = rule.split_once(": ").expect("a rule");
         let providers: Vec<Json> = keys.split(' ').map(provider).collect();
         json!({"resources": resources.split(',').collect::<Vec<_>>(), "providers": providers})
     });
     let rules: Vec<Json> = rules.collect();
+
     json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": rules})
         .to_string()
 }
 
+/// The transformers of an API server that has loaded this file.
 fn server(content: &[u8]) -> Transformers {
     let parsed = encryption::parse("file", content, Reload::Never).expect("valid");
     Transformers::build("file", &parsed, Arc::new(SeededRandom::new(1))).expect("built")
@@ -71,7 +80,7 @@ fn misread<'a>(content: &[u8], records: &'a [Record]) -> Vec<&'a str> {
     wrong.map(|record| record.key.as_str()).collect()
 }
 
-/// The records that `rules` decrypt to garbage with valid padding, and the others.
+/// Splits `records` into those that the wrong key of `rules` decrypts to garbage with valid padding, and the rest.
 fn by_padding(records: Vec<Record>, rules: &str) -> (Vec<Record>, Vec<Record>) {
     let wrong = server(config(rules).as_bytes()).transformer_for("", "secrets");
     let (garbled, others): (Vec<_>, _) =
@@ -93,8 +102,10 @@ fn one_file(rules: &str) -> Sources {
     Sources { roots: Vec::new(), keys, prefix: "/registry".to_owned() }
 }
 
+/// Recovers a backup of `records` from several files, each described as for [`config`].
 fn recovered(records: &[Record], files: &[&str]) -> Recovered {
-    let (directory, mut collection) = (tempfile::tempdir().expect("a directory"), Collection::default());
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut collection = Collection::default();
     for rules in files {
         let path = directory.path().join("file");
         std::fs::write(&path, config(rules)).expect("written");
@@ -103,6 +114,7 @@ fn recovered(records: &[Record], files: &[&str]) -> Recovered {
     recovered_with(records, collection.into_sources("/registry".to_owned()))
 }
 
+/// Describes the recovered rules in the form of [`config`], without the keys' bytes. A generated key is `NEW`.
 fn layout(recovered: &Recovered) -> String {
     let file = KeyFile::parse("file", recovered.content.expose()).expect("valid");
     let rules = file.rules.iter().map(|rule| {
@@ -113,8 +125,9 @@ fn layout(recovered: &Recovered) -> String {
     recovered.generated_key.as_ref().map_or(text.clone(), |key| text.replace(key, "NEW"))
 }
 
-const A: &str = "secrets: aescbc/key1/1";
-const B: &str = "secrets: aescbc/key1/2";
+// Two files whose AES-CBC keys have the same name and different bytes.
+const FIRST_FILE: &str = "secrets: aescbc/key1/1";
+const SECOND_FILE: &str = "secrets: aescbc/key1/2";
 
 #[test]
 fn aescbc_keys_of_one_name_stay_in_their_own_rules() {
@@ -129,15 +142,15 @@ fn aescbc_keys_of_one_name_stay_in_their_own_rules() {
 
 #[test]
 fn a_wrong_aescbc_key_with_valid_padding_decrypts_nothing() {
-    let (records, _) = by_padding(written(A, "secrets", 1000), B);
-    let result = recovered_with(&records, one_file(B));
+    let (records, _) = by_padding(written(FIRST_FILE, "secrets", 1000), SECOND_FILE);
+    let result = recovered_with(&records, one_file(SECOND_FILE));
     assert!(result.decrypted.is_empty());
     assert_eq!((result.undecryptable["aescbc/key1"], result.shadowed), (records.len() as u64, 0));
 }
 
 #[test]
 fn keys_of_one_name_in_one_rule_get_the_order_that_reads_every_value() {
-    for (first, second) in [(A, B), (B, A)] {
+    for (first, second) in [(FIRST_FILE, SECOND_FILE), (SECOND_FILE, FIRST_FILE)] {
         let (mut records, _) = by_padding(written(first, "secrets", 1000), second);
         records.extend(by_padding(written(second, "secrets", 1000), first).1);
         // The file's write key would hide values of the other key.
@@ -150,9 +163,9 @@ fn keys_of_one_name_in_one_rule_get_the_order_that_reads_every_value() {
 
 #[test]
 fn values_that_no_order_of_keys_can_read_are_listed() {
-    let mut records = written(A, "secrets", 1000);
-    records.extend(written(B, "secrets", 2000));
-    let result = recovered(&records, &[A, B]);
+    let mut records = written(FIRST_FILE, "secrets", 1000);
+    records.extend(written(SECOND_FILE, "secrets", 2000));
+    let result = recovered(&records, &[FIRST_FILE, SECOND_FILE]);
     let misread = misread(result.content.expose(), &records);
     assert!(!misread.is_empty());
     assert_eq!(result.unreadable, misread);
@@ -161,7 +174,10 @@ fn values_that_no_order_of_keys_can_read_are_listed() {
 
 #[test]
 fn a_key_writes_only_if_no_other_can_have_replaced_it() {
-    let (old, one, two) = ("secrets: aescbc/old/1", "secrets: aesgcm/key_1/2", "secrets: aesgcm/key_2/3");
+    let old = "secrets: aescbc/old/1";
+    let one = "secrets: aesgcm/key_1/2";
+    let two = "secrets: aesgcm/key_2/3";
+    // Each case has the files that wrote the backup's values, the files that survived, and the recovered rule.
     for (writers, files, expected) in [
         (&[old][..], &[old][..], "secrets: aescbc/old identity"),
         (&[one], &[one, two], "secrets: key_2 key_1 identity"),
@@ -192,7 +208,7 @@ fn exemptions_wildcards_and_unmanaged_rules_are_kept() {
 
 #[test]
 fn the_resources_of_a_half_migrated_rule_stay_together() {
-    let mut records = written(A, "secrets", 1);
+    let mut records = written(FIRST_FILE, "secrets", 1);
     records.extend(written("pods: aesgcm/key_1/2", "pods", 1));
     let result = recovered(&records, &["secrets,pods: aesgcm/key_1/2 aescbc/key1/1"]);
     assert_eq!(layout(&result), "secrets,pods: key_1 aescbc/key1 identity");
@@ -200,7 +216,7 @@ fn the_resources_of_a_half_migrated_rule_stay_together() {
 
 #[test]
 fn resources_that_share_a_kms_plugin_share_a_rule() {
-    let mut records = written(A, "secrets", 2);
+    let mut records = written(FIRST_FILE, "secrets", 2);
     records[1].stored = b"k8s:enc:kms:v2:vault:opaque".to_vec();
     let result = recovered(&records, &["secrets,configmaps: kms/vault aescbc/key1/1"]);
     assert_eq!(layout(&result), "secrets,configmaps: kms/vault aescbc/key1 identity");
@@ -209,7 +225,7 @@ fn resources_that_share_a_kms_plugin_share_a_rule() {
 
 #[test]
 fn a_kms_plugin_stays_the_writer_although_a_local_key_is_missing() {
-    let mut records = written(A, "secrets", 2);
+    let mut records = written(FIRST_FILE, "secrets", 2);
     records[1].stored = b"k8s:enc:kms:v2:vault:opaque".to_vec();
     let result = recovered(&records, &["secrets: kms/vault"]);
     assert_eq!(layout(&result), "secrets: kms/vault identity");
@@ -221,34 +237,39 @@ fn a_kms_plugin_stays_the_writer_although_a_local_key_is_missing() {
 
 #[test]
 fn a_kms_plugin_that_no_source_defines_is_named() {
-    let mut records = written(A, "secrets", 2);
+    let mut records = written(FIRST_FILE, "secrets", 2);
     records[1].stored = b"k8s:enc:kms:v2:vault:opaque".to_vec();
-    let result = recovered(&records, &[A]);
+    let result = recovered(&records, &[FIRST_FILE]);
     assert_eq!(result.missing_keys(), ["kms/vault"]);
     assert_eq!(result.missing_plugins, ["kms/vault"]);
 }
 
 #[test]
 fn a_history_entry_with_a_wrong_check_value_is_still_tried() {
-    let (directory, mut collection) = (tempfile::tempdir().expect("a directory"), Collection::default());
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut collection = Collection::default();
     let path = directory.path().join("history");
     let secret = STANDARD.encode([1; 32]);
     let entry = json!({"type": "aescbc", "keyName": "key1", "secretBase64": secret, "checkValue": "edited"});
     std::fs::write(&path, entry.to_string()).expect("written");
+
     collection.add_history(&path).expect("a history");
     assert_eq!((collection.keys().len(), collection.damage().len()), (0, 1));
-    let result = recovered_with(&written(A, "secrets", 1), collection.into_sources("/registry".to_owned()));
+    let result =
+        recovered_with(&written(FIRST_FILE, "secrets", 1), collection.into_sources("/registry".to_owned()));
     assert_eq!(result.decrypted["aescbc/key1"], 1);
 }
 
 #[test]
 fn a_wildcard_from_the_backup_leaves_the_seed_bundles_in_plaintext() {
     let plaintext = |plural: &str, mut object: Json| {
-        (object["apiVersion"], object["kind"]) = (json!("cluster.alauda.io/v1alpha1"), json!("Object"));
-        let (key, plain) =
-            (format!("/registry/cluster.alauda.io/{plural}/a"), object.to_string().into_bytes());
+        object["apiVersion"] = json!("cluster.alauda.io/v1alpha1");
+        object["kind"] = json!("Object");
+        let key = format!("/registry/cluster.alauda.io/{plural}/a");
+        let plain = object.to_string().into_bytes();
         Record { resource: "", key, stored: plain.clone(), plain }
     };
+
     let mut records = written("secrets: aesgcm/key_1/2", "secrets", 1);
     records.extend([
         plaintext("etcdkeyseedbundles", json!({"spec": {"revision": 1}})),
@@ -256,6 +277,7 @@ fn a_wildcard_from_the_backup_leaves_the_seed_bundles_in_plaintext() {
     ]);
     let mut sources = Sources { roots: Vec::new(), keys: KeyFile::default(), prefix: "/registry".to_owned() };
     sources.keys.add_revision(1, &STANDARD.encode([2; 32]).into());
+
     let result = recovered_with(&records, sources);
     let server = server(result.content.expose());
     let encrypts = |group, plural| {

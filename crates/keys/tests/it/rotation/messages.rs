@@ -37,7 +37,8 @@ fn site() -> FakeApi {
     fake
 }
 
-/// The first status that `process` writes. Thirty seconds pass once a request is throttled, and no other time.
+/// Runs `process` until it writes a status, and returns that status.
+/// The clock stands still, except that it advances by thirty seconds once a request is throttled.
 async fn first_status(fake: &FakeApi, clock: &SimClock, process: impl Future) -> Json {
     let written = async {
         if fake.throttled.is_some() {

@@ -1,16 +1,18 @@
-//! What administrators and installers do to a modelled site, and what its status must then admit.
+//! The operations of administrators and installers on a modelled site, and the check that its status stays truthful.
 
 use coffer_keys::rotation::machine::{Concern, Wait};
 
 use super::server::{File, Server};
 use super::site::{LONGEST_WRITE, Site};
 
-/// A report of this age no longer counts.
-const SILENCE: u64 = 300;
+/// The age in seconds at which a report no longer counts.
+const STALE_SECONDS: u64 = 300;
 
 impl Site {
+    /// Records an operation that may make values unreadable, which suspends the checks that it would violate.
     pub(super) fn disturb(&mut self) {
-        (self.damaged, self.disturbed_since_challenge) = (true, true);
+        self.damaged = true;
+        self.disturbed_since_challenge = true;
     }
 
     /// A new node starts its server with an old file and no history.
@@ -29,21 +31,27 @@ impl Site {
         server.restart(self.seconds, true);
     }
 
-    pub(super) fn restart(&mut self, index: usize, flag: bool) {
+    /// Restarts a server. Without `with_config`, it starts without `--encryption-provider-config`.
+    pub(super) fn restart(&mut self, index: usize, with_config: bool) {
         self.disturb();
-        self.servers[index].restart(self.seconds, flag);
+        self.servers[index].restart(self.seconds, with_config);
     }
 
     /// etcd goes back to `backup` and the servers restart. The nodes keep their files.
     pub(super) fn restore(&mut self, backup: &Self) {
-        let Self { state, reports, secrets, bundles, store, promoted, challenge, request, .. } =
-            backup.clone();
-        (self.state, self.reports, self.secrets, self.bundles) = (state, reports, secrets, bundles);
-        (self.store, self.promoted, self.challenge, self.request) = (store, promoted, challenge, request);
+        self.state = backup.state.clone();
+        self.reports = backup.reports.clone();
+        self.secrets = backup.secrets.clone();
+        self.bundles = backup.bundles.clone();
+        self.store = backup.store.clone();
+        self.promoted = backup.promoted.clone();
+        self.challenge = backup.challenge.clone();
+        self.request = backup.request.clone();
         self.peer = backup.peer.clone().filter(|_| backup.role == self.role);
         self.escrow_copy.clone_from(&backup.escrow_copy);
         self.in_flight.clear();
         self.version += 1;
+
         for index in 0..self.servers.len() {
             self.restart(index, true);
             self.servers[index].fetched = None;
@@ -62,17 +70,19 @@ impl Site {
         concerns.into_iter().flatten().map(reason).collect()
     }
 
-    /// Lets the running agents and the manager look once. A healthy status must then be true.
+    /// On a copy of the site, lets the running agents report and the manager act.
+    /// Fails if the status is then healthy although a value is unreadable.
     pub(super) fn check_status(&self) -> Result<(), String> {
         let mut site = self.clone();
-        site.pass(if site.servers.iter().any(|server| server.frozen) { SILENCE } else { 0 });
+        site.advance_clock(if site.servers.iter().any(|server| server.frozen) { STALE_SECONDS } else { 0 });
         let mut wait = None;
-        // The second look follows the writes that were in flight.
+        // The second pass comes after the writes that were in flight have arrived.
         for pause in [0, LONGEST_WRITE] {
-            site.pass(pause);
+            site.advance_clock(pause);
             (0..site.servers.len()).for_each(|index| site.report(index));
             wait = site.step();
         }
+
         match site.unreadable() {
             Some(value) if site.concerns().is_empty() && !matches!(wait, Some(Wait::Blocked(_))) => {
                 Err(format!("healthy but unreadable: {value}"))
@@ -84,9 +94,9 @@ impl Site {
     /// Follows the advice to supply keys, if the status gives it.
     pub(super) fn follow_advice(&mut self) {
         // `SecretsUnreadable` gives the same advice.
-        let asked = !self.lists_secrets()
+        let is_advised = !self.lists_secrets()
             || self.concerns().iter().any(|reason| matches!(*reason, "KeyNotShared" | "KeyMissing"));
-        for server in self.servers.iter_mut().filter(|server| asked || server.failing) {
+        for server in self.servers.iter_mut().filter(|server| is_advised || server.failing) {
             server.record(self.exported.iter());
         }
     }

@@ -13,15 +13,17 @@ pub(super) struct Pair {
     /// The Standby or, after a failover, a second Active.
     pub(super) other: Site,
     pub(super) partitioned: bool,
-    /// The number of times that a value was held back.
+    /// The number of times that the replicator held a value back because the Standby lacked its key.
     pub(super) held: usize,
+    /// The objects and values that the replicator has read and not written yet.
     backlog: VecDeque<(usize, Value)>,
 }
 
 impl Pair {
     pub(super) fn new(approval: Approval) -> Self {
         let site = |name, role| Site::new(name, role, Strategy::Deterministic(approval));
-        let (active, other) = (site("east", Role::Active), site("west", Role::Standby));
+        let active = site("east", Role::Active);
+        let other = site("west", Role::Standby);
         Self { active, other, partitioned: false, held: 0, backlog: VecDeque::new() }
     }
 
@@ -31,21 +33,23 @@ impl Pair {
 
     /// The Standby becomes Active, while the old Active keeps running.
     pub(super) fn split(&mut self) {
-        (self.other.role, self.other.peer) = (Role::Active, None);
+        self.other.role = Role::Active;
+        self.other.peer = None;
         self.other.crash_manager();
     }
 
-    /// One of two Actives becomes the Standby.
+    /// One of two Actives becomes the Standby: the second one or, with `swap`, the first.
     pub(super) fn join(&mut self, swap: bool) {
         if swap {
             std::mem::swap(&mut self.active, &mut self.other);
         }
-        (self.other.role, self.other.peer) = (Role::Standby, None);
+        self.other.role = Role::Standby;
+        self.other.peer = None;
         self.other.crash_manager();
         self.copy_again();
     }
 
-    /// The replicator has lost its position.
+    /// Makes the replicator copy every object again, as it does after losing its position.
     pub(super) fn copy_again(&mut self) {
         self.active.changes.clear();
         self.backlog = self.active.store.iter().cloned().enumerate().take(REPLICATED).collect();
@@ -60,8 +64,10 @@ impl Pair {
             self.other.bundles = self.active.bundles.clone();
             self.other.bundles.iter_mut().for_each(|bundle| bundle.approved = false);
         }
+
         self.backlog.extend(self.active.changes.drain(..));
-        let (source, target) = (self.active.keyring(), self.other.keyring());
+        let source = self.active.keyring();
+        let target = self.other.keyring();
         for _ in 0..limit {
             let Some((object, value)) = self.backlog.pop_front() else { break };
             if self.admits(object, &value, &source, &target) {
@@ -74,6 +80,7 @@ impl Pair {
                 break;
             }
         }
+
         if report {
             self.other.peer = Some(source).filter(|source| !source.keys.is_empty());
             self.active.peer = Some(target);
@@ -102,7 +109,8 @@ impl Pair {
 
     /// Whether the Standby writes with a later key that the Active has never had, or has lost.
     fn is_standby_ahead(&self) -> bool {
-        let is_unknown = |key| !self.active.servers.iter().flat_map(|it| it.file.keys()).any(|it| it == key);
+        let is_unknown =
+            |key| !self.active.servers.iter().flat_map(|server| server.file.keys()).any(|held| held == key);
         self.active.state.revision < self.other.state.revision
             && self.other.state.plan.write.as_ref().is_some_and(is_unknown)
     }
@@ -119,7 +127,8 @@ impl Pair {
         })
     }
 
-    /// The liveness property.
+    /// Runs rounds until both sites are idle and agree, and fails if they never do.
+    /// Every fifty rounds, an administrator follows the advice of the status.
     pub(super) fn converge(&mut self) -> Result<(), String> {
         for round in 1..=400 {
             if round % 50 == 0 {
@@ -135,13 +144,13 @@ impl Pair {
                 return Ok(());
             }
         }
-        let (active, other) = (&mut self.active, &mut self.other);
+        let Self { active, other, .. } = self;
         Err(format!(
             "no convergence: {:?} with {}, {:?} with {}",
             active.step(),
-            active.order(),
+            active.key_order(),
             other.step(),
-            other.order()
+            other.key_order()
         ))
     }
 }

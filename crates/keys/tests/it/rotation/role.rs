@@ -6,7 +6,10 @@ use coffer_keys::rotation::role::{Monitor, Role};
 
 #[test]
 fn only_a_flip_that_lasts_sixty_seconds_ends_the_process() {
-    let (same, other, unknown) = (Some(Role::Active), Some(Role::Standby), None);
+    let same = Some(Role::Active);
+    let other = Some(Role::Standby);
+    let unknown = None;
+    // Each period is an observation and the number of seconds for which it lasts.
     for (periods, exits) in [
         (vec![(other, 59), (same, 100)], false),
         (vec![(other, 61)], true),

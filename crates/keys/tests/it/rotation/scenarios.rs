@@ -24,22 +24,27 @@ pub(super) fn run(site: &mut Site) -> String {
     }
 }
 
+/// Submits `request`, if any, and runs for ten minutes. Asserts the manager's last reason for waiting, and the
+/// keys that the first server has loaded for Secrets, the write key first.
 #[track_caller]
-pub(super) fn expect(site: &mut Site, request: Option<Request>, wait: &str, order: &str) {
+pub(super) fn assert_outcome(site: &mut Site, request: Option<Request>, wait: &str, key_order: &str) {
     request.into_iter().for_each(|request| site.request(request));
-    assert_eq!((run(site).as_str(), site.order().as_str()), (wait, order));
+    assert_eq!((run(site).as_str(), site.key_order().as_str()), (wait, key_order));
 }
 
+/// A site with random keys that has not rotated yet.
 fn fresh() -> Site {
     Site::new("east", Role::Active, Strategy::Random)
 }
 
+/// A site that has finished its first rotation.
 pub(super) fn installed(strategy: Strategy) -> Site {
     let mut site = Site::new("east", Role::Active, strategy);
-    expect(&mut site, Some(Request::Emergency), "Idle", "key_1 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Emergency), "Idle", "key_1 aescbc/key1");
     site
 }
 
+/// A pair that has finished its first rotation.
 fn paired(approval: Approval) -> Pair {
     let mut pair = Pair::new(approval);
     pair.converge().expect("the first rotation");
@@ -51,23 +56,26 @@ fn a_frozen_node_prevents_promotion() {
     for strategy in [Strategy::Random, Strategy::Deterministic(timed(1))] {
         let mut site = installed(strategy);
         site.servers[1].frozen = true;
-        expect(&mut site, Some(Request::Rotate), "Nodes", "key_1 key_2 aescbc/key1");
+        assert_outcome(&mut site, Some(Request::Rotate), "Nodes", "key_1 key_2 aescbc/key1");
+
         site.servers[1].frozen = false;
-        expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+        assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
     }
 }
 
 #[test]
 fn a_crash_after_any_step_ends_in_the_same_state() {
     for steps in 0..55 {
-        let (mut single, mut pair) = (fresh(), Pair::new(timed(20)));
+        let mut single = fresh();
+        let mut pair = Pair::new(timed(20));
         for _ in 0..steps {
             single.round().and(pair.round()).expect("safety");
         }
+
         [&mut single, &mut pair.active, &mut pair.other].into_iter().for_each(Site::crash_manager);
         pair.converge().expect("convergence");
         for site in [&mut single, &mut pair.active, &mut pair.other] {
-            expect(site, None, "Idle", "key_1 aescbc/key1");
+            assert_outcome(site, None, "Idle", "key_1 aescbc/key1");
             assert_eq!(site.secrets.len(), 1, "after {steps} steps");
         }
     }
@@ -75,19 +83,22 @@ fn a_crash_after_any_step_ends_in_the_same_state() {
 
 #[test]
 fn the_ninth_rotation_prunes_the_oldest_key_only_if_it_is_unused() {
-    const EIGHT: &str = "key_9 key_8 key_7 key_6 key_5 key_4 key_3 key_2";
+    const NEWEST_EIGHT: &str = "key_9 key_8 key_7 key_6 key_5 key_4 key_3 key_2";
     let mut site = installed(Strategy::Random);
     let leftover = site.store[0].clone();
     for _ in 2..=8 {
         site.request(Request::Rotate);
         run(&mut site);
     }
-    expect(&mut site.clone(), Some(Request::Rotate), "Idle", EIGHT);
-    (site.store[0], site.denied) = (leftover, Some(0));
-    expect(&mut site, Some(Request::Rotate), "MigrationFailed", &format!("{EIGHT} key_1"));
+    assert_outcome(&mut site.clone(), Some(Request::Rotate), "Idle", NEWEST_EIGHT);
+
+    site.store[0] = leftover;
+    site.denied = Some(0);
+    assert_outcome(&mut site, Some(Request::Rotate), "MigrationFailed", &format!("{NEWEST_EIGHT} key_1"));
+
     site.denied = None;
     run(&mut site);
-    expect(&mut site, None, "Idle", EIGHT);
+    assert_outcome(&mut site, None, "Idle", NEWEST_EIGHT);
     assert_eq!(site.secrets.len(), 8);
 }
 
@@ -95,26 +106,32 @@ fn the_ninth_rotation_prunes_the_oldest_key_only_if_it_is_unused() {
 fn a_failed_migration_blocks_all_but_emergency_rotations() {
     let mut site = installed(Strategy::Random);
     site.denied = Some(0);
-    expect(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1 aescbc/key1");
+
     site.wall_offset = 30 * DAY;
-    expect(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1 aescbc/key1");
-    expect(&mut site, Some(Request::Emergency), "MigrationFailed", "key_3 key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "MigrationFailed", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Emergency), "MigrationFailed", "key_3 key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn only_timed_approval_outruns_a_slow_standby() {
-    for (approval, order, outruns) in
+    for (approval, key_order, outruns) in
         [(timed(30), "key_2 key_1 aescbc/key1", true), (Approval::Ready, "key_1 key_2 aescbc/key1", false)]
     {
         let mut pair = paired(approval);
-        (pair.held, pair.other.servers[0].frozen) = (0, true);
+        pair.held = 0;
+        pair.other.servers[0].frozen = true;
         pair.active.request(Request::Rotate);
         (0..60).for_each(|_| assert_eq!(pair.round(), Ok(false)));
-        assert_eq!(pair.active.order(), order);
+        assert_eq!(pair.active.key_order(), key_order);
+
         pair.other.servers[0].frozen = false;
         pair.converge().expect("convergence");
         assert_eq!(0 < pair.held, outruns);
-        assert!((540_000..660_000).contains(&pair.active.state.preparation_millis.expect("T_prep")));
+        let preparation_millis = pair.active.state.preparation_millis.expect("a measurement");
+        assert!((540_000..660_000).contains(&preparation_millis));
+
+        // The measurement does not outlast a change of role.
         pair.split();
         pair.join(true);
         pair.other.step();
@@ -126,52 +143,57 @@ fn only_timed_approval_outruns_a_slow_standby() {
 #[test]
 fn ready_approval_rejects_a_key_with_another_check_value() {
     let mut site = installed(Strategy::Deterministic(Approval::Ready));
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+
     let mut standby = site.keyring();
     standby.keys[1].check_value = "another root".into();
     site.peer = Some(standby);
-    expect(&mut site, None, "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, None, "Approval", "key_1 key_2 aescbc/key1");
+
     site.peer = Some(site.keyring());
-    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn a_clock_jump_does_not_change_the_approval_delay() {
     let mut site = installed(Strategy::Deterministic(timed(1400)));
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+
     site.wall_offset = DAY;
-    expect(&mut site, None, "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, None, "Approval", "key_1 key_2 aescbc/key1");
+
     site.wall_offset = -DAY;
-    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn requests_join_replace_or_cancel_a_pending_rotation() {
     let mut site = installed(Strategy::Deterministic(Approval::Manual));
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
-    expect(&mut site.clone(), Some(Request::Emergency), "Idle", "key_3 key_2 key_1 aescbc/key1");
-    expect(&mut site.clone(), Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
-    expect(&mut site, Some(Request::Rollback(7)), "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site.clone(), Some(Request::Emergency), "Idle", "key_3 key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site.clone(), Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rollback(7)), "Approval", "key_1 key_2 aescbc/key1");
     assert_eq!(site.state.rejection.as_deref(), Some("key_7 is not loaded on every node"));
 }
 
 #[test]
 fn a_rotation_follows_a_pending_rollback_instead_of_joining_it() {
     let mut site = installed(Strategy::Random);
-    expect(&mut site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
-    // Back, and then forward to a key that has written before.
+    assert_outcome(&mut site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
+    // The rollback goes first to an earlier key, and then forward to a key that has written before.
     for revision in [1, 2] {
         let mut blocked = site.clone();
         blocked.restart(1, false);
         blocked.request(Request::Rollback(revision));
         run(&mut blocked);
         assert!(blocked.state.target.is_some());
+
         blocked.request(Request::Rotate);
         run(&mut blocked);
         blocked.restart(1, true);
         assert_eq!((run(&mut blocked).as_str(), blocked.state.revision), ("Idle", 3));
-        expect(&mut site, Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
+        assert_outcome(&mut site, Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
     }
 }
 
@@ -179,9 +201,10 @@ fn a_rotation_follows_a_pending_rollback_instead_of_joining_it() {
 fn a_cancelled_rotation_postpones_the_next_only_if_that_is_due() {
     let mut site = installed(Strategy::Deterministic(Approval::Manual));
     let rotated_at = site.state.rotated_at;
-    expect(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
-    expect(&mut site, Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "Approval", "key_1 key_2 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rollback(1)), "Idle", "key_1 key_2 aescbc/key1");
     assert_eq!(site.state.rotated_at, rotated_at);
+
     site.wall_offset = 8 * DAY;
     assert_eq!(run(&mut site), "Approval");
     site.request(Request::Rollback(1));
@@ -192,18 +215,21 @@ fn a_cancelled_rotation_postpones_the_next_only_if_that_is_due() {
 fn a_request_outlasts_a_pause() {
     let mut site = installed(Strategy::Random);
     site.policy.paused = true;
-    expect(&mut site, Some(Request::Rotate), "Paused", "key_1 aescbc/key1");
+    assert_outcome(&mut site, Some(Request::Rotate), "Paused", "key_1 aescbc/key1");
+
     site.policy.paused = false;
-    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
 fn weeks_of_pause_cause_one_rotation() {
     let mut site = installed(Strategy::Random);
-    (site.policy.paused, site.wall_offset) = (true, 50 * DAY);
-    expect(&mut site, None, "Paused", "key_1 aescbc/key1");
+    site.policy.paused = true;
+    site.wall_offset = 50 * DAY;
+    assert_outcome(&mut site, None, "Paused", "key_1 aescbc/key1");
+
     site.policy.paused = false;
-    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -214,7 +240,8 @@ fn a_standby_follows_a_rollback_of_the_active_but_not_a_restore() {
     pair.converge().expect("the rotation");
 
     let mut rolled_back = Pair::new(timed(0));
-    (rolled_back.active, rolled_back.other) = (pair.active.clone(), pair.other.clone());
+    rolled_back.active = pair.active.clone();
+    rolled_back.other = pair.other.clone();
     rolled_back.active.request(Request::Rollback(1));
     rolled_back.converge().expect("the rollback");
     assert_eq!(rolled_back.other.state.revision, 1);
@@ -234,12 +261,13 @@ fn two_actives_with_one_revision_keep_both_keys_after_joining() {
     let mut pair = paired(timed(0));
     pair.split();
     for site in [&mut pair.active, &mut pair.other] {
-        expect(site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
+        assert_outcome(site, Some(Request::Rotate), "Idle", "key_2 key_1 aescbc/key1");
     }
     assert_ne!(pair.active.store[0].key, pair.other.store[0].key);
+
     pair.join(true);
     pair.converge().expect("convergence");
-    assert_eq!(pair.other.order(), "key_2 key_2 key_1 aescbc/key1");
+    assert_eq!(pair.other.key_order(), "key_2 key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -247,12 +275,15 @@ fn a_former_standby_waits_for_the_replicator_and_holds_its_schedule() {
     let mut pair = paired(timed(0));
     pair.split();
     let site = &mut pair.other;
-    (site.replicating, site.wall_offset) = (true, 10 * DAY);
-    expect(&mut site.clone(), Some(Request::Emergency), "RoleAmbiguous", "key_1 aescbc/key1");
+    site.replicating = true;
+    site.wall_offset = 10 * DAY;
+    assert_outcome(&mut site.clone(), Some(Request::Emergency), "RoleAmbiguous", "key_1 aescbc/key1");
+
     site.replicating = false;
-    expect(site, None, "Idle", "key_1 aescbc/key1");
+    assert_outcome(site, None, "Idle", "key_1 aescbc/key1");
+
     site.wall_offset += DAY;
-    expect(site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(site, None, "Idle", "key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -273,14 +304,15 @@ fn nothing_is_pruned_without_an_audit() {
     let mut site = fresh();
     site.guard = Guard::new(Machine::new(false, Duration::ZERO));
     site.policy.keep = 1;
-    expect(&mut site, None, "Idle", "key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_1 aescbc/key1");
 }
 
 #[test]
 fn turning_encryption_off_rewrites_every_object() {
     let mut site = installed(Strategy::Random);
-    (site.policy.strategy, site.policy.lineage) = (Strategy::Plaintext, "identity".into());
-    expect(&mut site, None, "Idle", "identity key_1 aescbc/key1");
+    site.policy.strategy = Strategy::Plaintext;
+    site.policy.lineage = "identity".into();
+    assert_outcome(&mut site, None, "Idle", "identity key_1 aescbc/key1");
     assert!(site.store.iter().all(|value| value.key.is_identity()));
 }
 
@@ -288,12 +320,12 @@ fn turning_encryption_off_rewrites_every_object() {
 fn a_clock_that_was_a_year_ahead_does_not_postpone_the_next_rotation() {
     let mut site = installed(Strategy::Random);
     site.wall_offset = 365 * DAY;
-    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
 
     site.wall_offset = 0;
-    expect(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_2 key_1 aescbc/key1");
     site.wall_offset = 7 * DAY;
-    expect(&mut site, None, "Idle", "key_3 key_2 key_1 aescbc/key1");
+    assert_outcome(&mut site, None, "Idle", "key_3 key_2 key_1 aescbc/key1");
 }
 
 #[test]
@@ -301,7 +333,7 @@ fn a_pruned_key_returns_within_a_minute_while_lists_are_throttled_for_ten() {
     let mut site = fresh();
     site.policy.keep = 1;
     let old_value = site.store[0].clone();
-    expect(&mut site, None, "Idle", "key_1");
+    assert_outcome(&mut site, None, "Idle", "key_1");
 
     site.store[0] = old_value;
     site.damaged = true;
@@ -316,5 +348,5 @@ fn a_pruned_key_returns_within_a_minute_while_lists_are_throttled_for_ten() {
         assert_ne!(site.step(), Some(Wait::Idle), "healthy while lists fail");
         site.round().expect("safety");
     }
-    expect(&mut site, None, "Idle", "key_1");
+    assert_outcome(&mut site, None, "Idle", "key_1");
 }

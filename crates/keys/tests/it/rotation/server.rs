@@ -13,6 +13,7 @@ use super::site::{Mistake, RESOURCES, Site};
 static IDENTITIES: LazyLock<[String; 3]> =
     LazyLock::new(|| [b"0", b"1", b"2"].map(|name| content_hash(name)));
 
+/// A node's encryption file. Its hash also depends on the generation in its comment and on its padding.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct File {
     generation: u64,
@@ -21,7 +22,7 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Encrypts only Secrets, with one AES-CBC key.
+    /// The file from before rotation was set up, which encrypts only Secrets with one AES-CBC key.
     pub(super) fn original() -> Self {
         let adopted = KeyId { prefix: "k8s:enc:aescbc:v1:key1:".into(), check_value: "adopted".into() };
         Self {
@@ -40,6 +41,7 @@ impl File {
         format!("{}/{}/{}", self.generation, self.padding, hasher.finish())
     }
 
+    /// The revision of the first rule's write key.
     pub(super) fn revision(&self) -> Option<u64> {
         self.rules[0].keys[0].revision()
     }
@@ -50,16 +52,18 @@ pub(super) struct Server {
     pub(super) file: File,
     pub(super) history: Vec<KeyId>,
     changed_at: i64,
-    /// `None` while the server runs without its flag.
+    /// The file that the server has loaded, or `None` if it runs without `--encryption-provider-config`.
     pub(super) loaded: Option<File>,
     loaded_at: i64,
     reloaded: bool,
     started_micros: i64,
-    /// The agent's report, and the orders that it has read with their challenge and version.
+    /// The last report of the agent's process, even if it was not stored.
     memory: Option<NodeStatus>,
+    /// What the agent has read and not acted on yet: its orders, the challenge and the object's version.
     pub(super) fetched: Option<(Orders, String, u64)>,
     /// Whether the agent cannot get a key of the plan.
     pub(super) failing: bool,
+    /// Whether the agent and the server have stopped acting.
     pub(super) frozen: bool,
     /// Whether the server ignores changes of its file.
     pub(super) stuck: bool,
@@ -76,22 +80,31 @@ impl Server {
         server
     }
 
-    pub(super) fn restart(&mut self, seconds: u64, flag: bool) {
-        self.loaded = flag.then(|| self.file.clone());
-        (self.loaded_at, self.reloaded, self.audited) = (seconds.cast_signed(), false, false);
+    /// Restarts the server. Without `with_config`, it starts without `--encryption-provider-config`.
+    pub(super) fn restart(&mut self, seconds: u64, with_config: bool) {
+        self.loaded = with_config.then(|| self.file.clone());
+        self.loaded_at = seconds.cast_signed();
+        self.reloaded = false;
+        self.audited = false;
+
+        // The last digit is the server's index and the rest always increases, so that every start is unique.
         self.started_micros =
             self.started_micros % 10 + 10 * (self.started_micros / 10 + 1).max(self.loaded_at * 100_000);
     }
 
     /// Someone other than the agent writes the file.
     pub(super) fn edit(&mut self, seconds: u64, file: File) {
-        (self.file, self.changed_at, self.audited) = (file, seconds.cast_signed(), false);
+        self.file = file;
+        self.changed_at = seconds.cast_signed();
+        self.audited = false;
     }
 
     pub(super) fn crash_agent(&mut self) {
-        (self.memory, self.fetched) = (None, None);
+        self.memory = None;
+        self.fetched = None;
     }
 
+    /// The keys that the server has loaded for an object's resource, the write key first.
     pub(super) fn keys(&self, object: usize) -> &[KeyId] {
         static PLAINTEXT: [KeyId; 1] = [KeyId { prefix: String::new(), check_value: String::new() }];
         let mut rules = self.loaded.iter().flat_map(|file| &file.rules);
@@ -99,6 +112,7 @@ impl Server {
         rule.map_or(&PLAINTEXT[..], |rule| &rule.keys)
     }
 
+    /// Appends the keys that the node's history lacks.
     pub(super) fn record<'a>(&mut self, keys: impl Iterator<Item = &'a KeyId>) {
         for key in keys {
             if !self.history.contains(key) {
@@ -109,8 +123,9 @@ impl Server {
 
     fn layout(&self, mistake: Option<Mistake>) -> Layout {
         let mut layout = Layout::default();
-        (layout.hash, layout.changed_at, layout.rules) =
-            (self.file.hash(), self.changed_at, self.file.rules.clone());
+        layout.hash = self.file.hash();
+        layout.changed_at = self.changed_at;
+        layout.rules = self.file.rules.clone();
         let history = self.history.iter().filter(|_| mistake != Some(Mistake::AgentHidesHistory));
         layout.known = self.file.keys().chain(history).cloned().collect();
         layout
@@ -120,7 +135,8 @@ impl Server {
         let mut metrics = Metrics::default();
         metrics.started_micros = self.started_micros;
         if let Some(file) = &self.loaded {
-            (metrics.hash, metrics.loaded_at) = ((!before_1_34).then(|| file.hash()), Some(self.loaded_at));
+            metrics.hash = (!before_1_34).then(|| file.hash());
+            metrics.loaded_at = Some(self.loaded_at);
             if !before_1_34 || self.reloaded {
                 metrics.server = IDENTITIES[index].clone();
             }
@@ -130,7 +146,8 @@ impl Server {
 }
 
 impl Site {
-    /// The agent acts on the orders that it read last time, or reads them.
+    /// Lets the agent do half of a pass: it reads its orders or, if it has read them, acts on them.
+    /// The manager can act between the two halves.
     pub(super) fn run_agent(&mut self, index: usize) {
         if self.servers[index].frozen {
             return;
@@ -139,20 +156,26 @@ impl Site {
             self.servers[index].fetched = Some((self.orders(index), self.challenge.clone(), self.version));
             return;
         };
+
         let mut report = self.servers[index].memory.take().unwrap_or_else(|| orders.stored.clone());
-        let (layout, metrics) = (self.servers[index].layout(self.mistake), self.scrape(index));
+        let layout = self.servers[index].layout(self.mistake);
+        let metrics = self.scrape(index);
         report.observe(&layout, metrics.clone().map(Scrape::Read).as_ref(), &challenge);
+
         let generation = orders.plan.generation;
         let rules = match self.mistake {
             Some(Mistake::AgentRemovesFromAnyFile) => orders.plan.apply(&layout.rules),
             _ => report.next_rules(&orders),
         };
         let written = generation == 0 || self.write_file(index, generation, rules);
-        let (server, now) = (&mut self.servers[index], self.seconds.cast_signed());
+        let server = &mut self.servers[index];
+        let now = self.seconds.cast_signed();
         if metrics.is_some_and(|metrics| metrics.is_ambiguous(server.changed_at, now)) {
-            (server.file.padding, server.changed_at) = (server.file.padding + 1, now);
+            server.file.padding += 1;
+            server.changed_at = now;
         }
         server.failing = !written;
+
         report.describe(&server.layout(self.mistake));
         let encrypt = |keys: &[KeyId]| {
             let omits = self.mistake == Some(Mistake::AgentOmitsAdoptedKeys);
@@ -162,6 +185,7 @@ impl Site {
         if written {
             report.update_escrow(&self.recipients, encrypt).expect("an escrow");
         }
+
         report.conclude(written.then_some(generation));
         report.stamp(self.now());
         if version == self.version {
@@ -196,7 +220,8 @@ impl Site {
         Some(metrics)
     }
 
-    /// Returns whether the agent has every key.
+    /// Writes the file and its history, and records a violation if that is unsafe.
+    /// Returns `false` without writing the file if the agent cannot get one of its keys.
     fn write_file(&mut self, index: usize, generation: u64, rules: Vec<Rule>) -> bool {
         let secrets = if self.lists_secrets() { &self.secrets[..] } else { &[] };
         let server = &mut self.servers[index];
@@ -206,30 +231,35 @@ impl Site {
         if !file.keys().all(|key| key.is_identity() || server.history.contains(key)) {
             return false;
         }
-        if !server.audited && old.keys().any(|key| file.keys().all(|other| other != key)) {
+
+        let removes_key = old.keys().any(|key| file.keys().all(|other| other != key));
+        if removes_key && !server.audited {
             self.violation = Some(format!("removed from an unaudited file: server {index}"));
         }
-        if file.revision().is_some()
-            && file.revision() < old.revision()
-            && self.promoted.iter().all(|key| key.revision() < old.revision())
-        {
+        let goes_back = file.revision().is_some() && file.revision() < old.revision();
+        let is_rollback = self.promoted.iter().any(|key| old.revision() <= key.revision());
+        if goes_back && !is_rollback {
             self.violation = Some(format!("an old write key is back: server {index}"));
         }
+
         if file != old {
-            (server.file, server.changed_at) = (file, self.seconds.cast_signed());
+            server.file = file;
+            server.changed_at = self.seconds.cast_signed();
         }
         true
     }
 
+    /// Lets a server load its file, if that has changed.
     pub(super) fn reload(&mut self, index: usize) {
-        let (server, now) = (&mut self.servers[index], self.seconds.cast_signed());
-        let too_soon = self.before_1_34 && now <= server.loaded_at;
-        if !server.frozen
-            && !server.stuck
-            && !too_soon
-            && server.loaded.as_ref().is_some_and(|file| *file != server.file)
-        {
-            (server.loaded, server.loaded_at, server.reloaded) = (Some(server.file.clone()), now, true);
+        let server = &mut self.servers[index];
+        let now = self.seconds.cast_signed();
+        let is_too_soon = self.before_1_34 && now <= server.loaded_at;
+        let can_reload = !server.frozen && !server.stuck && !is_too_soon;
+        let has_changed = server.loaded.as_ref().is_some_and(|file| *file != server.file);
+        if can_reload && has_changed {
+            server.loaded = Some(server.file.clone());
+            server.loaded_at = now;
+            server.reloaded = true;
         }
     }
 
@@ -240,7 +270,7 @@ impl Site {
         self.run_agent(index);
     }
 
-    /// One node catches up completely.
+    /// Brings one node up to date: its agent writes the file, its server reloads, and the agent reports that.
     pub(super) fn deploy(&mut self, index: usize) {
         if self.servers[index].fetched.is_some() {
             self.run_agent(index);
@@ -248,7 +278,7 @@ impl Site {
         self.report(index);
         let server = &self.servers[index];
         if server.loaded.as_ref() != Some(&server.file) {
-            self.pass(2 * u64::from(self.before_1_34));
+            self.advance_clock(2 * u64::from(self.before_1_34));
             self.reload(index);
             self.report(index);
         }

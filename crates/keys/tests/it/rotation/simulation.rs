@@ -18,8 +18,13 @@ fn no_value_becomes_unreadable_and_the_sites_converge() {
     let number = |name, default| {
         std::env::var(name).map_or(default, |text: String| text.parse::<u64>().expect("a number"))
     };
-    let (first, seeds) = (number("COFFER_SEED", 0), number("COFFER_SEEDS", 100));
-    let (mut keys, mut held, mut conflicts, mut failures) = (0, 0, 0, Vec::new());
+    let first = number("COFFER_SEED", 0);
+    let seeds = number("COFFER_SEEDS", 100);
+
+    let mut keys = 0;
+    let mut held = 0;
+    let mut conflicts = 0;
+    let mut failures = Vec::new();
     for seed in first..first + seeds {
         match simulate(seed, None) {
             Ok(pair) => {
@@ -32,6 +37,7 @@ fn no_value_becomes_unreadable_and_the_sites_converge() {
             Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
         }
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(seeds < 100 || (seeds * 2 < keys as u64 && 0 < held && 0 < conflicts), "the runs are too quiet");
     report(&format!(
@@ -93,21 +99,24 @@ fn report(line: &str) {
     eprintln!("{line}");
 }
 
+/// Runs one pair through random events, then ends all faults. The error describes a violated property.
 fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
     let random = SeededRandom::new(seed);
     let timed = Approval::Timed(Duration::from_secs(random.below(20)));
     let mut pair = Pair::new([timed, timed, Approval::Ready, Approval::Manual][pick(&random, 4)]);
-    // Some runs have two unrelated clusters with random keys.
+    // Some runs have two unrelated clusters with random keys instead of a pair.
     let paired = !random.one_in(5);
     if !paired {
         pair.split();
     }
+
     // Half of the runs have operations that can make values unreadable for a while.
-    let operated = seed % 2 == 1;
+    let has_operations = seed % 2 == 1;
     let mut backups: Vec<Site> = Vec::new();
     for site in [&mut pair.active, &mut pair.other] {
         site.before_1_34 = random.one_in(4);
-        (site.mistake, site.policy.keep) = (mistake, 1 + pick(&random, 3));
+        site.mistake = mistake;
+        site.policy.keep = 1 + pick(&random, 3);
         site.policy.resources.truncate(1 + pick(&random, 4));
         if !seed.is_multiple_of(3) {
             site.recipients = vec!["administrator".into()];
@@ -120,28 +129,32 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
             site.policy.prune_delay = Duration::ZERO;
         }
     }
+
     for _ in 0..EVENTS {
-        pair.active.pass(1);
-        pair.other.pass(1);
+        pair.active.advance_clock(1);
+        pair.other.advance_clock(1);
         match random.below(200) {
-            0..100 => act(&mut pair.active, &random)?,
-            100..174 => act(&mut pair.other, &random)?,
+            0..100 => routine_event(&mut pair.active, &random)?,
+            100..174 => routine_event(&mut pair.other, &random)?,
             174..194 => pair.replicate(pick(&random, 12), random.one_in(2)),
             194..198 => pair.partitioned = random.one_in(3),
             198 => pair.copy_again(),
             _ if paired && pair.is_split() => pair.join(random.one_in(2)),
             _ => pair.split(),
         }
-        if operated {
-            operate(&mut pair, &mut backups, &random);
+
+        if has_operations {
+            risky_operation(&mut pair, &mut backups, &random);
         }
         if (15..18).contains(&(seed % 20)) {
-            disturb(if random.one_in(2) { &mut pair.active } else { &mut pair.other }, &random);
+            let site = if random.one_in(2) { &mut pair.active } else { &mut pair.other };
+            disturb_lists_or_clock(site, &random);
         }
         // In some runs, slow writes under the old key follow each promotion.
         if seed.is_multiple_of(4) && pair.active.state.unmigrated {
             pair.active.write(0, pick(&random, OBJECTS), LONGEST_WRITE);
         }
+
         for site in [&pair.active, &pair.other] {
             if site.unreadable().is_some() && random.one_in(4) {
                 site.check_status()?;
@@ -150,7 +163,8 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
         pair.active.check()?;
         pair.other.check()?;
     }
-    heal(&mut pair, paired, random.one_in(2))?;
+
+    end_faults_and_converge(&mut pair, paired, random.one_in(2))?;
 
     for site in [&pair.active, &pair.other] {
         let ahead = site.state.rotated_at.map_or(0, |at| at.duration_since(site.now()).as_secs());
@@ -162,7 +176,7 @@ fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<Pair, String> {
 }
 
 /// Throttles the lists, sets the clock a year ahead, or corrects it.
-fn disturb(site: &mut Site, random: &SeededRandom) {
+fn disturb_lists_or_clock(site: &mut Site, random: &SeededRandom) {
     match random.below(200) {
         0 => site.throttle_for_ten_minutes(),
         1 => site.wall_offset = 365 * 24 * 3600,
@@ -171,17 +185,19 @@ fn disturb(site: &mut Site, random: &SeededRandom) {
     }
 }
 
-fn operate(pair: &mut Pair, backups: &mut Vec<Site>, random: &SeededRandom) {
+/// Sometimes takes a backup, adds or reimages a node, restarts servers, or restores etcd.
+fn risky_operation(pair: &mut Pair, backups: &mut Vec<Site>, random: &SeededRandom) {
     let site = if random.one_in(2) { &mut pair.active } else { &mut pair.other };
     // Operations are most dangerous just before a promotion and during a removal.
-    let critical = site.state.target.as_ref().is_some_and(|target| target.prepared)
+    let is_critical = site.state.target.as_ref().is_some_and(|target| target.prepared)
         || site
             .servers
             .iter()
             .any(|server| server.file.keys().any(|key| site.state.plan.remove.contains(key)));
-    if site.state.plan.write.is_none() || !random.one_in(if critical { 3 } else { 20 }) {
+    if site.state.plan.write.is_none() || !random.one_in(if is_critical { 3 } else { 20 }) {
         return;
     }
+
     let own: Vec<&Site> = backups.iter().filter(|backup| backup.name == site.name).collect();
     let backup = own.get(pick(random, own.len().max(1))).copied();
     let server = pick(random, site.servers.len());
@@ -206,12 +222,16 @@ fn operate(pair: &mut Pair, backups: &mut Vec<Site>, random: &SeededRandom) {
         }
         _ => return backups.push(site.clone()),
     }
+
     // Replication carries the consequences to the other site.
-    (pair.active.damaged, pair.other.damaged) = (true, true);
+    pair.active.damaged = true;
+    pair.other.damaged = true;
 }
 
-fn act(site: &mut Site, random: &SeededRandom) -> Result<(), String> {
-    let (server, object) = (pick(random, site.servers.len()), pick(random, OBJECTS));
+/// Lets one part of a site act, or applies a request or a fault that must never make a value unreadable.
+fn routine_event(site: &mut Site, random: &SeededRandom) -> Result<(), String> {
+    let server = pick(random, site.servers.len());
+    let object = pick(random, OBJECTS);
     match random.below(100) {
         0..25 => {
             while site.step().is_none() && !random.one_in(8) {
@@ -234,24 +254,29 @@ fn act(site: &mut Site, random: &SeededRandom) -> Result<(), String> {
         94..97 => site.policy.paused = random.one_in(8),
         97 => site.wall_offset += (random.below(21).cast_signed() - 10) * 24 * 3600,
         98 => site.policy.resources = vec!["secrets".into(), "configmaps".into()],
-        _ => site.pass(100),
+        _ => site.advance_clock(100),
     }
     Ok(())
 }
 
 /// Ends every fault, and requires that all work finishes.
-fn heal(pair: &mut Pair, paired: bool, swap: bool) -> Result<(), String> {
+fn end_faults_and_converge(pair: &mut Pair, paired: bool, swap: bool) -> Result<(), String> {
     pair.partitioned = false;
     for site in [&mut pair.active, &mut pair.other] {
-        (site.denied, site.policy.paused) = (None, false);
+        site.denied = None;
+        site.policy.paused = false;
         site.throttled_until = 0;
-        site.servers.iter_mut().for_each(|server| (server.frozen, server.stuck) = (false, false));
+        for server in &mut site.servers {
+            server.frozen = false;
+            server.stuck = false;
+        }
+
         for index in 0..site.servers.len() {
             if site.servers[index].loaded.is_none() {
                 site.restart(index, true);
             }
         }
-        site.pass(LONGEST_WRITE);
+        site.advance_clock(LONGEST_WRITE);
         if site.policy.strategy == Strategy::Deterministic(Approval::Manual) {
             site.policy.strategy = Strategy::Deterministic(Approval::Ready);
         }
@@ -259,6 +284,7 @@ fn heal(pair: &mut Pair, paired: bool, swap: bool) -> Result<(), String> {
             converge_alone(site)?;
         }
     }
+
     if paired && pair.is_split() {
         pair.join(swap);
     }
@@ -274,7 +300,7 @@ fn converge_alone(site: &mut Site) -> Result<(), String> {
             site.follow_advice();
         }
     }
-    Err(format!("no convergence: {:?} with {}", site.step(), site.order()))
+    Err(format!("no convergence: {:?} with {}", site.step(), site.key_order()))
 }
 
 fn pick(random: &SeededRandom, count: usize) -> usize {

@@ -23,7 +23,7 @@ pub(super) const REPLICATED: usize = 4;
 pub(super) const LONGEST_WRITE: u64 = 40;
 pub(super) const RESOURCES: [&str; 2] = ["secrets", "configmaps"];
 
-/// A fault that the checks must detect.
+/// A bug that a test plants in the model, to show that the checks would detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mistake {
     AgentReportsBeforeReload,
@@ -44,6 +44,7 @@ pub(super) enum Mistake {
     ManagerIgnoresFailedCopy,
 }
 
+/// A stored value, of which the model keeps only its key and the time of its encryption.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Value {
     pub(super) key: KeyId,
@@ -58,6 +59,7 @@ pub(super) struct Site {
     pub(super) state: State,
     pub(super) guard: Guard,
     pub(super) servers: Vec<Server>,
+    /// Whether the servers, like those before Kubernetes 1.34, publish no hash of their file.
     pub(super) before_1_34: bool,
     /// Whether every agent reads the first server.
     pub(super) shared_address: bool,
@@ -65,12 +67,14 @@ pub(super) struct Site {
     pub(super) challenge: String,
     /// Changes with each write of the manager. A report that was based on another version is rejected.
     pub(super) version: u64,
+    /// The keys whose promotion the status records.
     pub(super) promoted: Vec<KeyId>,
     pub(super) secrets: Vec<KeyId>,
     pub(super) bundles: Vec<Bundle>,
     pub(super) store: Vec<Value>,
     /// The changes that the replicator has not read yet.
     pub(super) changes: Vec<(usize, Value)>,
+    /// The writes that have not reached the store: the time of arrival, the object and the value.
     pub(super) in_flight: Vec<(u64, usize, Value)>,
     /// An object that a webhook does not let anybody write.
     pub(super) denied: Option<usize>,
@@ -79,8 +83,11 @@ pub(super) struct Site {
     pub(super) peer: Option<Keyring>,
     pub(super) replicating: bool,
     pub(super) request: Option<(String, Request)>,
+    /// The monotonic clock.
     pub(super) seconds: u64,
+    /// The error of the wall clock, in seconds.
     pub(super) wall_offset: i64,
+    /// The revisions for which this site has generated a key.
     pub(super) generated: Vec<u64>,
     pub(super) mistake: Option<Mistake>,
     /// The administrator's copy of every key.
@@ -91,7 +98,9 @@ pub(super) struct Site {
     pub(super) escrow_copy: Option<String>,
     /// Whether a person may have made values unreadable.
     pub(super) damaged: bool,
+    /// Whether an operation has happened since the last challenge, so that the manager cannot know about it.
     pub(super) disturbed_since_challenge: bool,
+    /// A safety property that an earlier action has violated.
     pub(super) violation: Option<String>,
 }
 
@@ -159,7 +168,8 @@ impl Site {
         self.guard = Guard::new(Machine::new(true, Duration::from_secs(10)));
     }
 
-    pub(super) fn pass(&mut self, seconds: u64) {
+    /// Lets time pass, and stores the writes that arrive meanwhile.
+    pub(super) fn advance_clock(&mut self, seconds: u64) {
         self.seconds += seconds;
         while let Some(index) = self.in_flight.iter().position(|(due, ..)| *due <= self.seconds) {
             let (_, object, value) = self.in_flight.remove(index);
@@ -171,7 +181,7 @@ impl Site {
     pub(super) fn write(&mut self, server: usize, object: usize, delay: u64) {
         let value = Value { key: self.servers[server].keys(object)[0].clone(), written_at: self.seconds };
         self.in_flight.push((self.seconds + delay, object, value));
-        self.pass(0);
+        self.advance_clock(0);
     }
 
     fn owns(&self, object: usize) -> bool {
@@ -180,7 +190,9 @@ impl Site {
 
     fn commit(&mut self, object: usize, value: Value) {
         if self.owns(object) && self.denied != Some(object) {
-            self.changes.extend((object < REPLICATED).then(|| (object, value.clone())));
+            if object < REPLICATED {
+                self.changes.push((object, value.clone()));
+            }
             self.store[object] = value;
         }
     }
@@ -189,7 +201,7 @@ impl Site {
         server.keys(object).contains(&self.store[object].key)
     }
 
-    /// A list fails on the first value that the server cannot read. Clients try every server.
+    /// Whether a list of Secrets succeeds: lists are not throttled, and some server can read every Secret.
     pub(super) fn lists_secrets(&self) -> bool {
         let reads_all = |server| (0..OBJECTS).step_by(2).all(|object| self.reads(server, object));
         self.throttled_until <= self.seconds && self.servers.iter().any(reads_all)
@@ -245,12 +257,13 @@ impl Site {
 
     /// The manager performs one step, or returns its reason for waiting.
     pub(super) fn step(&mut self) -> Option<Wait> {
-        let derived = matches!(self.policy.strategy, Strategy::Deterministic(_));
+        let is_derived = matches!(self.policy.strategy, Strategy::Deterministic(_));
         let is_orphan =
-            |key: &&KeyId| derived && self.bundles.iter().all(|bundle| bundle.key.as_ref() != Ok(*key));
+            |key: &&KeyId| is_derived && self.bundles.iter().all(|bundle| bundle.key.as_ref() != Ok(*key));
         let orphans: Vec<KeyId> = self.secrets.iter().filter(is_orphan).cloned().collect();
+
         let (mut members, nodes) = self.members();
-        // etcd rejects the copy for as long as the webhook denies an object.
+        // In this model, the copy of the escrows fails for as long as the webhook denies an object.
         match (&mut self.escrow_copy, self.denied) {
             (Some(copy), None) => *copy = self.reports.values().filter_map(NodeStatus::escrow_data).collect(),
             (Some(_), Some(_)) if self.mistake != Some(Mistake::ManagerIgnoresFailedCopy) => {
@@ -258,21 +271,14 @@ impl Site {
             }
             _ => {}
         }
-        let (mut guard, mut wait) = (std::mem::take(&mut self.guard), None);
+
+        let mut guard = std::mem::take(&mut self.guard);
+        let mut wait = None;
         let unlisted = (!self.lists_secrets()).then(|| Problem::new("SecretsUnreadable", ""));
         let view = View { highest_seen: members.highest_revision(), ..self.view(&nodes, &orphans) };
         match guard.step(&view, &members, unlisted.as_ref()).step().clone() {
             Step::Save(state, event) => self.save(*state, event),
-            Step::Generate(revision) => {
-                assert!(
-                    self.role == Role::Active && (self.damaged || !self.generated.contains(&revision)),
-                    "a second key_{revision}"
-                );
-                self.generated.push(revision);
-                let key = KeyId::managed(revision, format!("{}{}", self.name, self.generated.len()));
-                self.exported.push(key.clone());
-                if derived { self.publish(key) } else { self.secrets.push(key) }
-            }
+            Step::Generate(revision) => self.generate(revision, is_derived),
             Step::Derive(key) => self.secrets.push(key),
             Step::Republish(key) => self.publish(key),
             Step::Delete(key) => self.secrets.retain(|other| *other != key),
@@ -287,14 +293,30 @@ impl Site {
             }
             Step::Wait(reason) => wait = Some(reason),
         }
+
         if let Some(token) = guard.challenge().filter(|token| *token != self.challenge) {
-            (self.challenge, self.disturbed_since_challenge) = (token.to_owned(), false);
+            self.challenge = token.to_owned();
+            self.disturbed_since_challenge = false;
             self.version += 1;
         }
         self.guard = guard;
         wait
     }
 
+    /// Creates the key of a revision: its bundle if keys are derived, and otherwise its Secret.
+    fn generate(&mut self, revision: u64, is_derived: bool) {
+        assert!(
+            self.role == Role::Active && (self.damaged || !self.generated.contains(&revision)),
+            "a second key_{revision}"
+        );
+        self.generated.push(revision);
+
+        let key = KeyId::managed(revision, format!("{}{}", self.name, self.generated.len()));
+        self.exported.push(key.clone());
+        if is_derived { self.publish(key) } else { self.secrets.push(key) }
+    }
+
+    /// Stores the manager's state, and records a violation if a promotion is unsafe.
     fn save(&mut self, state: State, event: Event) {
         match event {
             Event::Promoted(key) => {
@@ -315,7 +337,8 @@ impl Site {
             }
             _ => {}
         }
-        (self.state, self.version) = (state, self.version + 1);
+        self.state = state;
+        self.version += 1;
     }
 
     pub(super) fn publish(&mut self, key: KeyId) {
@@ -327,6 +350,7 @@ impl Site {
         self.bundles.sort_by_key(|bundle| bundle.revision);
     }
 
+    /// Rewrites one page through the second server. Returns the result after the last page.
     fn migrate_page(&mut self) -> Option<Result<(), String>> {
         const PAGE: usize = 4;
         let is_stale = |object: &usize| {
@@ -342,9 +366,11 @@ impl Site {
     }
 
     fn count(&self) -> (Counts, Usage) {
-        let (mut counts, mut usage) = (Counts::new(), Usage::new());
-        let both = self.state.plan.resources.len() == 2 && self.mistake != Some(Mistake::AuditSkipsResource);
-        for (object, value) in self.store.iter().enumerate().step_by(if both { 1 } else { 2 }) {
+        let mut counts = Counts::new();
+        let mut usage = Usage::new();
+        let counts_config_maps =
+            self.state.plan.resources.len() == 2 && self.mistake != Some(Mistake::AuditSkipsResource);
+        for (object, value) in self.store.iter().enumerate().step_by(if counts_config_maps { 1 } else { 2 }) {
             *counts.entry(value.key.prefix.clone()).or_default() += 1;
             usage.entry(RESOURCES[object % 2].into()).or_default().insert(value.key.prefix.clone());
         }
@@ -352,7 +378,8 @@ impl Site {
     }
 
     pub(super) fn keyring(&self) -> Keyring {
-        let (plan, nodes) = (&self.state.plan, self.members().1);
+        let plan = &self.state.plan;
+        let (_, nodes) = self.members();
         Keyring {
             resources: self.state.loaded_resources.clone(),
             keys: self.state.published_keys(&nodes),
@@ -367,7 +394,7 @@ impl Site {
         self.state.loaded_resources.iter().any(|name| name == RESOURCES[object % 2])
     }
 
-    /// A value that some server cannot read.
+    /// Describes a stored value that some server cannot read, if there is one.
     pub(super) fn unreadable(&self) -> Option<String> {
         let object =
             (0..OBJECTS).find(|object| !self.servers.iter().all(|server| self.reads(server, *object)))?;
@@ -383,17 +410,19 @@ impl Site {
             && !self.escrow_copy.as_deref().map_or_else(in_reports, lists)
     }
 
-    /// The safety properties. Those of the stored values hold until a person breaks them.
+    /// Checks the safety properties. Those of the stored values are skipped once an operation may have broken them.
     pub(super) fn check(&self) -> Result<(), String> {
         self.violation.clone().map_or(Ok(()), Err)?;
         if self.damaged {
             return Ok(());
         }
+
         for (object, Value { key, .. }) in self.store.iter().enumerate() {
             if self.state.plan.remove.contains(key) && self.encrypts(object) {
                 return Err(format!("pruned in use: {key} of object {object} on {}", self.name));
             }
         }
+
         self.unreadable().map_or(Ok(()), |value| Err(format!("lacks a key: {value}")))?;
         let lost = self.store.iter().find(|value| !self.promoted.is_empty() && self.backup_lacks(&value.key));
         lost.map_or(Ok(()), |value| Err(format!("not escrowed: {} in use on {}", value.key, self.name)))
@@ -401,14 +430,14 @@ impl Site {
 
     /// Ten seconds in which every part acts once.
     pub(super) fn round(&mut self) -> Result<Option<Wait>, String> {
-        self.pass(10);
+        self.advance_clock(10);
         (0..self.servers.len()).for_each(|index| self.deploy(index));
         let wait = self.step();
         self.check().map(|()| wait)
     }
 
-    /// The keys for Secrets that the first server has loaded.
-    pub(super) fn order(&self) -> String {
+    /// The names of the keys that the first server has loaded for Secrets, the write key first.
+    pub(super) fn key_order(&self) -> String {
         self.servers[0].keys(0).iter().map(KeyId::to_string).collect::<Vec<_>>().join(" ")
     }
 }

@@ -5,16 +5,16 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use coffer_store::kv::{KeyValue, Op, Revision, SharedValue};
 
-/// Well below etcd's default request limit. A larger value gets a transaction of its own.
+/// The size limit of one transaction, well below etcd's default request limit. A larger value is sent alone.
 const MAX_BYTES: usize = 1 << 20;
 
 /// A write to the target.
 #[derive(Clone)]
 pub(super) struct Change {
     pub(super) key: Bytes,
-    /// `None` deletes the key.
+    /// The new value, or `None` to delete the key.
     pub(super) value: Option<Bytes>,
-    /// The source's revision of the change.
+    /// The revision at which the change happened in the source.
     pub(super) revision: Revision,
 }
 
@@ -27,10 +27,10 @@ impl Change {
         Self { value: None, ..Self::put(item) }
     }
 
-    /// A copy that does not keep a whole page in memory.
+    /// Copies the change into buffers of its own. A clone would keep the whole response that it came from in memory.
     pub(super) fn detached(&self) -> Self {
-        let (key, value) =
-            (Bytes::copy_from_slice(&self.key), self.value.as_deref().map(Bytes::copy_from_slice));
+        let key = Bytes::copy_from_slice(&self.key);
+        let value = self.value.as_deref().map(Bytes::copy_from_slice);
         Self { key, value, revision: self.revision }
     }
 
@@ -47,14 +47,16 @@ impl Change {
     }
 }
 
-/// How many of the first changes fit into one transaction; at least one unless there are none.
+/// Returns how many of the leading changes fit into one transaction. The first change always fits.
 ///
 /// A deletion is never merged with a later write of its key, because watchers must see both.
-pub(super) fn fitting(changes: &[Change], most: usize) -> usize {
-    let (mut bytes, mut deleted) = (0, HashSet::new());
+pub(super) fn count_fitting(changes: &[Change], max_operations: usize) -> usize {
+    let mut bytes = 0;
+    let mut deleted = HashSet::new();
     for (index, change) in changes.iter().enumerate() {
         bytes += change.size();
-        if index > 0 && (index >= most || bytes > MAX_BYTES || deleted.contains(&*change.key)) {
+        let is_full = index >= max_operations || bytes > MAX_BYTES;
+        if index > 0 && (is_full || deleted.contains(&*change.key)) {
             return index;
         }
         if change.value.is_none() {
@@ -64,13 +66,15 @@ pub(super) fn fitting(changes: &[Change], most: usize) -> usize {
     changes.len()
 }
 
-/// Moves a cut back to the start of the revision that it would split. `None` if that leaves nothing.
-pub(super) fn at_revision(changes: &[Change], cut: usize) -> Option<usize> {
+/// Moves the index `cut` back to the first change of its revision, so that a batch ends with a whole revision.
+///
+/// Returns `None` if no change precedes that revision.
+pub(super) fn revision_boundary(changes: &[Change], cut: usize) -> Option<usize> {
     let next = changes.get(cut).map_or(Revision::MAX, |change| change.revision);
     Some(changes.partition_point(|change| change.revision < next)).filter(|whole| *whole > 0)
 }
 
-/// The operations of one transaction. etcd allows one write per key, so the last one wins.
+/// Converts changes to the operations of one transaction. etcd allows one write per key, so the last one wins.
 pub(super) fn operations(changes: &[Change]) -> Vec<Op> {
     let mut seen = HashSet::with_capacity(changes.len());
     let mut ops: Vec<Op> =

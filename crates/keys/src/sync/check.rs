@@ -21,8 +21,9 @@ use super::rules::BUNDLES;
 use super::{Error, KeyProof, Link, Rules, Side, printable, volumes};
 pub(super) use left_out::{jobs_left_out, left_out};
 
+/// How many keys a [`Finding`] lists.
 const MAX_LISTED: usize = 1000;
-/// The keys of each kind that a waiting procedure prints.
+/// How many keys of each finding `pair` and `failover` print while they wait, and how many conflicts are described.
 const MAX_NAMED: usize = 10;
 /// How long a running replicator gets to reach the revision at which the check began.
 const CATCH_UP: Duration = Duration::from_secs(3);
@@ -32,19 +33,22 @@ const POLL: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// Their number.
+    /// The number of such keys.
     pub count: usize,
-    /// The first 1,000.
+    /// The first 1,000 of the keys.
     pub keys: Vec<String>,
 }
 
 impl Finding {
-    /// A heading, and at most `most` keys.
-    fn lines(&self, kind: &str, most: usize) -> Vec<String> {
+    /// Formats a heading with the count, followed by at most `max_keys` keys.
+    fn lines(&self, kind: &str, max_keys: usize) -> Vec<String> {
         let mut lines = vec![format!("LOCAL ETCD {kind} keys: {}", self.count)];
-        lines.extend(self.keys.iter().take(most).map(|key| format!("  {key}")));
-        let more = self.count.saturating_sub(self.keys.len().min(most));
-        lines.extend((0 < more).then(|| format!("  and {more} more")));
+        lines.extend(self.keys.iter().take(max_keys).map(|key| format!("  {key}")));
+
+        let more = self.count.saturating_sub(self.keys.len().min(max_keys));
+        if 0 < more {
+            lines.push(format!("  and {more} more"));
+        }
         lines
     }
 
@@ -60,22 +64,22 @@ impl Finding {
     }
 }
 
-/// The result of a check.
+/// The result of comparing the source with the target.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Differences {
-    /// Whether nothing was found.
+    /// Whether the check found neither a difference nor a problem.
     pub consistent: bool,
     /// The revision of the source that was compared.
     pub source_revision: Revision,
     /// The number of replicated keys in the source.
     pub compared: usize,
-    /// The same, by the origin of the deciding rule.
+    /// The number of replicated keys in the source, by the origin of the rule that selects them.
     pub keys_by_rule: BTreeMap<String, usize>,
     /// The namespaces that are neither replicated nor compared.
     pub local_namespaces: Vec<String>,
-    /// The rules and namespaces that apply because the opposite direction had them.
+    /// The rules and namespaces that apply because the source had them when it was the Standby.
     pub inherited: Vec<String>,
     /// Whether this is the result for the replicator's recorded rules, because they differ from the given ones.
     pub recorded_rules: bool,
@@ -91,7 +95,7 @@ pub struct Differences {
     pub orphaned: Finding,
     /// The Services that share an address or a node port on the Standby.
     pub conflicting: Finding,
-    /// What the first of those Services share, as sentences.
+    /// One sentence for each of the first conflicts, which names the Services and what they share.
     pub conflicts: Vec<String>,
     /// Whether the Standby's API server decrypts what the Standby stores.
     pub(super) readability: Readability,
@@ -108,9 +112,13 @@ pub struct Differences {
     pub(super) lacks_keys: bool,
 }
 
-/// The revisions of the source and the target to compare.
-async fn revisions(link: &Link) -> Result<(Revision, Revision), Error> {
-    let (began, deadline) = (link.source_revision(0).await?, link.clock.monotonic() + CATCH_UP);
+/// Chooses the revisions of the source and the target that the check compares.
+///
+/// The source is read at the target's checkpoint if possible, so that changes in transit are no differences. If the
+/// checkpoint is older than the start of the check, a running replicator gets a moment to catch up.
+async fn revisions_to_compare(link: &Link) -> Result<(Revision, Revision), Error> {
+    let began = link.source_revision(0).await?;
+    let deadline = link.clock.monotonic() + CATCH_UP;
     loop {
         match Checkpoint::read(link).await? {
             (Some(checkpoint), target) if checkpoint.complete && checkpoint.revision >= began => {
@@ -125,11 +133,12 @@ async fn revisions(link: &Link) -> Result<(Revision, Revision), Error> {
     }
 }
 
-/// Compares the stores once.
+/// Compares the replicated keys of both stores once, and searches the target for orphans and conflicting Services.
 pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Error> {
     require_data(link).await?;
     require_active(link).await?;
-    let (source_revision, target_revision) = revisions(link).await?;
+
+    let (source_revision, target_revision) = revisions_to_compare(link).await?;
     let gate = Gate::read(link).await?;
     let mut found = Differences {
         source_revision,
@@ -137,9 +146,10 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
         inherited: rules.inherited(),
         keys_verified: !matches!(link.proof, KeyProof::Assumed),
         left_out: left_out(link, rules).await?,
-        problem: gate.foresee(link).await?,
+        problem: gate.predict_problem(link).await?,
         ..Differences::default()
     };
+
     for span in rules.stages().concat() {
         let mut diff = Diff::new(span, source_revision, target_revision);
         while let Some(entries) = diff.next(link, rules).await? {
@@ -156,6 +166,7 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
             }
         }
     }
+
     if found.problem.is_none() {
         found.problem = left_out::nothing_selected(link, rules).await?;
     }
@@ -166,7 +177,7 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
 }
 
 impl Differences {
-    /// Each kind of difference in replicated keys, with its name.
+    /// Returns the findings about replicated keys, each with the name under which it is printed.
     pub fn findings(&self) -> [(&'static str, &Finding); 4] {
         [
             ("missed", &self.missed),
@@ -176,7 +187,7 @@ impl Differences {
         ]
     }
 
-    /// The same, the orphaned objects and the conflicting Services.
+    /// Returns [`Self::findings`], followed by the orphaned objects and the conflicting Services.
     pub fn all_findings(&self) -> impl Iterator<Item = (&'static str, &Finding)> {
         self.findings().into_iter().chain([("orphaned", &self.orphaned), ("conflicting", &self.conflicting)])
     }
@@ -188,7 +199,7 @@ impl Differences {
         }
     }
 
-    /// Counts the values that the Standby has failed to read as undecryptable.
+    /// Stores the result of reading through the Standby's API server. Values that it failed to read are undecryptable.
     pub(super) fn record_readability(&mut self, readability: Readability) {
         if let Readability::Failed { values } = &readability {
             for value in values {
@@ -201,13 +212,14 @@ impl Differences {
         self.conclude();
     }
 
+    /// Derives `consistent` from the other fields. Call it after any of them has changed.
     pub(super) fn conclude(&mut self) {
         self.consistent = self.problem.is_none()
             && self.readability.failure().is_none()
             && self.all_findings().all(|(_, keys)| keys.count == 0);
     }
 
-    /// Why the sites are not consistent, in a few lines that stay the same while the cause does.
+    /// Explains why the sites are not consistent. The lines stay the same while the cause does, so they print once.
     pub(super) fn obstacle(&self) -> Option<String> {
         let found = self.all_findings().filter(|(_, finding)| 0 < finding.count);
         let mut lines = Vec::from_iter(found.flat_map(|(kind, finding)| finding.lines(kind, MAX_NAMED)));
@@ -215,6 +227,7 @@ impl Differences {
         (!self.consistent).then(|| lines.join("\n") + "\n`coffer sync check` prints the whole report.")
     }
 
+    /// Returns the lines below the lists of keys: details of the failures, how to fix them, and the problem.
     fn advice(&self) -> Vec<String> {
         let advice = [
             (
@@ -243,12 +256,15 @@ impl Differences {
                  To keep the Standby's version of a key, add the key to ignore-equal.txt.",
             ),
         ];
+
         let advice = advice.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned());
-        let evidence = self.conflicts.iter().cloned().chain(self.readability.failure());
-        evidence.chain(advice).chain(self.problem.as_ref().map(Problem::to_string)).collect()
+        let details = self.conflicts.iter().cloned().chain(self.readability.failure());
+        details.chain(advice).chain(self.problem.as_ref().map(Problem::to_string)).collect()
     }
 
-    /// Returns the source's side of the entry.
+    /// Adds the entry to the findings that apply to it, and returns the source's item if the source has the key.
+    ///
+    /// `ephemeral` says that the entry is the volume of a Pod's ephemeral claim, which each site creates for itself.
     fn record(
         &mut self,
         link: &Link,
@@ -262,6 +278,7 @@ impl Differences {
         let mut add = |finding: &mut Finding, item: &KeyValue, explained: bool| {
             if explained { self.left_to_controllers += 1 } else { finding.add(item) }
         };
+
         let (source, target, writer) = match entry {
             Entry::Missed(source) => {
                 add(&mut self.missed, &source, explained);
@@ -274,18 +291,22 @@ impl Differences {
             }
             Entry::Both { source, target } if is_equal => (Some(source), target, Side::Source),
             Entry::Both { source, target } => {
-                let [one, other] = [&source, &target].map(|item| gate.decrypt(link, &item.key, &item.value));
-                if one.is_none() || one != other {
-                    let decrypted = one.zip(other).is_some_and(|(one, other)| {
-                        rules.differ_by_controllers(&source.key, one.expose(), other.expose())
-                    });
-                    add(&mut self.different, &target, explained || decrypted);
+                let [source_plain, target_plain] =
+                    [&source, &target].map(|item| gate.decrypt(link, &item.key, &item.value));
+                let has_same_content = source_plain.is_some() && source_plain == target_plain;
+                if !has_same_content {
+                    let explained_once_decrypted =
+                        source_plain.zip(target_plain).is_some_and(|(one, other)| {
+                            rules.differ_by_controllers(&source.key, one.expose(), other.expose())
+                        });
+                    add(&mut self.different, &target, explained || explained_once_decrypted);
                     self.lacks_keys |= !matches!(link.proof, KeyProof::Decryption(_))
                         && [&source, &target].iter().any(|item| item.value.starts_with(ENCRYPTED_PREFIX));
                 }
                 (Some(source), target, Side::Target)
             }
         };
+
         if gate.admit(link, writer, &target.key, &target.value).is_err() {
             self.undecryptable.add(&target);
         }
@@ -298,12 +319,14 @@ impl fmt::Display for Differences {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let was_read = matches!(self.readability, Readability::Proven | Readability::Failed { .. });
         for (kind, finding) in self.all_findings() {
+            let is_printed_when_empty = !matches!(kind, "orphaned" | "conflicting");
             if kind == "undecryptable" && !self.keys_verified && !was_read {
                 writeln!(out, "LOCAL ETCD {kind} keys: not checked")?;
-            } else if !matches!(kind, "orphaned" | "conflicting") || 0 < finding.count {
+            } else if is_printed_when_empty || 0 < finding.count {
                 writeln!(out, "{}", finding.lines(kind, MAX_LISTED).join("\n"))?;
             }
         }
+
         writeln!(out, "Namespaces that are not replicated: {}", self.local_namespaces.join(", "))?;
         if !self.inherited.is_empty() {
             writeln!(out, "Inherited from the opposite direction: {}", self.inherited.join(", "))?;
@@ -321,6 +344,7 @@ impl fmt::Display for Differences {
             writeln!(out, "{caveat}")?;
         }
         self.left_out.iter().chain(&self.advice()).try_for_each(|message| writeln!(out, "{message}"))?;
+
         let verdict = if self.consistent { "Consistent" } else { "Not consistent" };
         writeln!(
             out,

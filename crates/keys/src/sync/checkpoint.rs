@@ -13,19 +13,19 @@ use super::owners::Lineage;
 use super::rules::{IDENTITY, MARKER, Scope};
 use super::{Error, Link, Side, restored};
 
-/// How far the target is.
+/// The record in the target of how far replication has come. It is written together with the data.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// The UID of the source's `kube-system` namespace; empty if it has none in plaintext.
     pub(super) source: String,
     /// The source's revision that the target has, or is receiving.
     pub(super) revision: Revision,
-    /// False during a full copy.
+    /// Whether the full copy has finished, so that the watch can continue after `revision`.
     pub(super) complete: bool,
     /// Whether the target had the marker. If it is gone, the target has been promoted.
     pub(super) marked: bool,
-    /// `None` if the first release wrote the checkpoint.
-    pub(super) record: Option<Record>,
+    /// The evidence for later full copies; `None` if the first release wrote the checkpoint.
+    pub(super) record: Option<CopyRecord>,
     /// The target's revision of the stored checkpoint; 0 for a new one.
     #[serde(skip)]
     pub(super) stored_at: Revision,
@@ -34,11 +34,12 @@ pub(super) struct Checkpoint {
 /// The evidence from which a later full copy proves that a value is a replica.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Record {
+pub(super) struct CopyRecord {
+    /// The last changes that were replicated. A source that no longer shows them has been restored.
     pub(super) witnesses: Witnesses,
     /// The source's revision of the last full copy. Later changes were written in their order.
     pub(super) copied: Revision,
-    /// During a full copy: the states from which it started.
+    /// During a full copy: how far earlier runs had come, so that their values are recognized as replicas.
     pub(super) marks: Vec<Mark>,
     /// During a full copy: surplus keys up to this revision of the target are approved for deletion.
     pub(super) prunable: Revision,
@@ -52,9 +53,10 @@ pub(super) struct Record {
     pub(super) dropped_rules: bool,
 }
 
-/// A change after revision `source` replaces a value that the target had at revision `target`, as the watch would.
+/// Permission to overwrite: a change after revision `source` replaces a value that the target had at revision
+/// `target`, just as the watch would have replaced it.
 ///
-/// An approval is a mark whose `source` is 0.
+/// An approved plan is recorded as a mark whose `source` is 0.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Mark {
     pub(super) source: Revision,
@@ -66,28 +68,27 @@ impl Checkpoint {
         format!("coffer-sync{}checkpoint", link.root).into()
     }
 
-    /// Also returns the target's revision at that moment.
+    /// Reads the target's checkpoint, and returns it with the target's current revision.
     pub(super) async fn read(link: &Link) -> Result<(Option<Self>, Revision), Error> {
         Self::read_from(link, Side::Target).await
     }
 
-    /// The checkpoint of `side`, unless it is damaged.
-    pub(super) async fn intact(link: &Link, side: Side) -> Result<Option<Self>, Error> {
+    /// Reads the checkpoint of `side`, and treats a damaged one as absent.
+    pub(super) async fn read_if_intact(link: &Link, side: Side) -> Result<Option<Self>, Error> {
         match Self::read_from(link, side).await {
             Err(Error::NewSource(_)) => Ok(None),
             other => Ok(other?.0),
         }
     }
 
-    pub(super) async fn read_from(link: &Link, side: Side) -> Result<(Option<Self>, Revision), Error> {
+    async fn read_from(link: &Link, side: Side) -> Result<(Option<Self>, Revision), Error> {
         let request = RangeRequest { start: Self::key(link), ..RangeRequest::default() };
         let found = link.range(side, request).await?;
-        let stored = found.items.first().map(|item| {
-            serde_json::from_slice::<Self>(&item.value)
-                .map(|stored| Self { stored_at: item.mod_revision, ..stored })
-        });
-        let stored = stored.transpose();
-        Ok((stored.map_err(|_| Error::NewSource("the checkpoint is damaged".to_owned()))?, found.revision))
+        let Some(item) = found.items.first() else { return Ok((None, found.revision)) };
+
+        let stored = serde_json::from_slice::<Self>(&item.value)
+            .map_err(|_| Error::NewSource("the checkpoint is damaged".to_owned()))?;
+        Ok((Some(Self { stored_at: item.mod_revision, ..stored }), found.revision))
     }
 
     pub(super) fn put(&self, link: &Link) -> Op {
@@ -95,7 +96,9 @@ impl Checkpoint {
         Op::Put { key: Self::key(link), value: SharedValue(value.into()), lease: 0 }
     }
 
-    /// The scope that this checkpoint of `side` describes. The first release leaves a stale one behind.
+    /// Reads the rules under which this checkpoint of `side` was written.
+    ///
+    /// The first release does not update the stored scope, so its checkpoints have none.
     pub(super) async fn scope(&self, link: &Link, side: Side) -> Result<Option<Scope>, Error> {
         let Some(item) = link.get(side, scope_key(link)).await?.filter(|_| self.record.is_some()) else {
             return Ok(None);
@@ -103,6 +106,7 @@ impl Checkpoint {
         Ok(serde_json::from_slice(&item.value).ok())
     }
 
+    /// Returns the marks of interrupted copies, followed by one for this checkpoint.
     pub(super) fn marks(&self) -> impl Iterator<Item = Mark> {
         // The first release did not write the checkpoint with each part of a full copy.
         let target = if self.complete || self.record.is_some() { self.stored_at } else { Revision::MAX };
@@ -110,7 +114,7 @@ impl Checkpoint {
         earlier.chain([Mark { source: self.revision, target }])
     }
 
-    pub(super) fn record(&mut self) -> &mut Record {
+    pub(super) fn record_mut(&mut self) -> &mut CopyRecord {
         self.record.get_or_insert_default()
     }
 
@@ -120,10 +124,11 @@ impl Checkpoint {
         Ok(self.marked && marker.is_none_or(|marker| self.stored_at < marker.create_revision))
     }
 
-    /// Fails unless the stores are still the pair that this checkpoint describes.
+    /// Fails with [`Error::NewSource`] if the source was replaced or restored since this checkpoint was written.
     pub(super) async fn verify(&self, link: &Link) -> Result<History, Error> {
         let source = cluster_id(link, Side::Source).await?;
         let latest = link.source_revision(0).await?;
+
         let cause = if !self.source.is_empty() && source != self.source {
             format!("the source is cluster {source:?}, but the target was copied from {:?}", self.source)
         } else if let Some(cause) = restored::read(link, self.stored_at).await? {
@@ -138,16 +143,17 @@ impl Checkpoint {
     }
 }
 
-/// The scope is too large to be part of every transaction.
+/// The target's key for the recorded rules. They are too large to be written with every checkpoint.
 pub(super) fn scope_key(link: &Link) -> Bytes {
     format!("coffer-sync{}scope", link.root).into()
 }
 
+/// Returns the UID of a site's `kube-system` namespace, or an empty string if that is absent or encrypted.
 pub(super) async fn cluster_id(link: &Link, side: Side) -> Result<String, Error> {
     uid(link, side, IDENTITY).await
 }
 
-/// Empty unless the object exists in plaintext.
+/// Returns the UID of the object at `path` below the root, or an empty string if it is absent or encrypted.
 pub(super) async fn uid(link: &Link, side: Side, path: &str) -> Result<String, Error> {
     let object = link.get(side, link.key(path)).await?;
     Ok(object.and_then(|item| Lineage::of(&item.value)).unwrap_or_default().uid)
@@ -159,7 +165,8 @@ pub(super) async fn has_marker(link: &Link, side: Side) -> Result<bool, Error> {
 
 /// Rejects a source that is empty, which usually means a wrong address or prefix.
 pub(super) async fn require_data(link: &Link) -> Result<(), Error> {
-    let (start, end) = (link.key(""), prefix_end(link.root.as_bytes()));
+    let start = link.key("");
+    let end = prefix_end(link.root.as_bytes());
     let request = RangeRequest { start, end, count_only: true, ..RangeRequest::default() };
     if link.range(Side::Source, request).await?.count > 0 {
         return Ok(());
@@ -180,12 +187,14 @@ pub(super) async fn require_active(link: &Link) -> Result<(), Error> {
     Err(Error::Misconfigured(message.to_owned()))
 }
 
+/// The target's key that names the replicator which may write.
+///
 /// Every write compares this key's revision, so requests of an earlier claim fail even if they arrive late.
 pub(super) fn owner_key(link: &Link) -> Bytes {
     format!("coffer-sync{}owner", link.root).into()
 }
 
-/// The error for a replicator whose claim at revision `claim` has been replaced by `owner`.
+/// Returns the error for a replicator that claimed the target at revision `claim`, and now finds `owner` there.
 pub(super) fn lost_claim(owner: Option<&KeyValue>, claim: Revision) -> Error {
     if owner.is_some_and(|owner| claim < owner.mod_revision) {
         return Error::Displaced;
@@ -204,13 +213,15 @@ pub(super) async fn is_target_full(link: &Link) -> bool {
     matches!(result, Err(KvError::Refused(cause)) if cause.contains("database space exceeded"))
 }
 
-/// Takes the target over, and returns the revision of the claim.
+/// Makes `identity` the only replicator that may write to the target, and returns the revision of the claim.
 pub(super) async fn claim(link: &Link, identity: &str) -> Result<Revision, Error> {
     require_active(link).await?;
+
     let value = Bytes::from(identity.to_owned());
     let put = Op::Put { key: owner_key(link), value: SharedValue(value.clone()), lease: 0 };
     let claimed =
         link.target.txn(Txn { success: vec![put], ..Txn::default() }).await.map_err(Error::Target)?;
+
     let echo = link.get(Side::Source, owner_key(link)).await?;
     if echo.is_some_and(|echo| echo.value == value && echo.mod_revision == claimed.revision) {
         return Err(Error::Misconfigured("the source and the target are the same etcd".to_owned()));

@@ -20,21 +20,22 @@ use crate::rotation::report::{self as rotation, Report};
 const MANAGER: &str = "coffer-sync";
 /// An unchanged report is renewed this often, so that the Active can tell that it is current.
 const HEARTBEAT: Duration = Duration::from_secs(30);
-/// The rules and the Standby's status are read once in this many poll intervals.
+/// The rules and the Standby's status are reloaded once in this many poll intervals.
 const RULES_INTERVAL: u32 = 5;
 /// How long a node of the Standby may be unhealthy before the Active is notified. A restart takes less.
 const NODE_TOLERANCE: Duration = Duration::from_secs(120);
 
-/// What the Standby's API server adds to the report.
+/// The parts of the report to the Active that background tasks read from the Standby's API server.
 #[derive(Default)]
-struct Findings {
+struct StandbyFindings {
+    /// Why the Standby would not load a new key.
     not_ready: Mutex<Option<Problem>>,
     kms: Mutex<Option<KmsReport>>,
 }
 
-/// A replicator as part of the Standby cluster.
+/// A replicator that runs in the Standby cluster, with leader election, rules from ConfigMaps, and status reports.
 pub struct Standby<'a> {
-    /// Its initial rules are the base to which those of the ConfigMaps are added.
+    /// The replicator. The rules of the ConfigMaps are added to those that it was created with.
     pub replicator: &'a Replicator,
     /// The Standby's API server.
     pub api: Api,
@@ -54,10 +55,16 @@ impl Standby<'_> {
         // A replicator that is restarted must not take the Lease of an Active.
         self.require_unpromoted().await?;
         replicator.set_rules(load_rules(&self.api, Rules::clone(&base)).await?);
+
         let (lease_duration, renew_deadline, retry_period) = DEFAULT_TIMES;
-        let (lease, identity) =
-            (ObjectKey::new("kube-system", pair::LEASE), replicator.options.identity.clone());
-        let config = ElectionConfig { lease, identity, lease_duration, renew_deadline, retry_period };
+        let config = ElectionConfig {
+            lease: ObjectKey::new("kube-system", pair::LEASE),
+            identity: replicator.options.identity.clone(),
+            lease_duration,
+            renew_deadline,
+            retry_period,
+        };
+
         let mut outcome = None;
         let slot = &mut outcome;
         let lead =
@@ -67,6 +74,7 @@ impl Standby<'_> {
             ended = election.reported(replicator.outages.clone()).run(stop, lead) => ended,
             never = self.reload_rules(&base) => match never {},
         };
+
         match (outcome, ended) {
             (Some(Err(error)), _) => Err(error),
             (_, Ended::Shutdown) => Ok(()),
@@ -75,15 +83,17 @@ impl Standby<'_> {
         }
     }
 
+    /// Does the leader's work: marks the cluster as a Standby, replicates, and keeps the marker and the report current.
     async fn lead(&self) -> Result<Infallible, Error> {
         tracing::info!("Acquired leader lease");
         self.require_unpromoted().await?;
         let start = self.replicator.prepare().await?;
         self.mark().await?;
         if matches!(self.replicator.link.proof, KeyProof::Assumed) {
-            // This is the `NO_REPORT` that outlasts even a promotion by hand.
+            // The Standby gets an empty report of its own (`NO_REPORT`), which outlasts even a promotion by hand.
             publish(&self.api, pair::REPORT, Some(json!({}))).await?;
         }
+
         tokio::select! {
             error = self.replicator.run_from(start) => Err(error),
             error = self.keep_marker() => Err(error),
@@ -91,11 +101,13 @@ impl Standby<'_> {
         }
     }
 
+    /// Reloads the rule ConfigMaps periodically. If they are invalid or unreadable, the previous rules stay in effect.
     async fn reload_rules(&self, base: &Rules) -> Infallible {
         let replicator = self.replicator;
         loop {
             replicator.link.clock.sleep(replicator.options.poll_interval * RULES_INTERVAL).await;
             let loaded = load_rules(&self.api, base.clone()).await.map(|rules| replicator.set_rules(rules));
+
             let mut invalid = replicator.invalid_rules.lock();
             match &loaded {
                 Ok(()) => *invalid = None,
@@ -105,11 +117,12 @@ impl Standby<'_> {
                 Err(_) => {}
             }
             replicator.metrics.rules_invalid.set(&[], f64::from(invalid.is_some()));
-            self.record("rules", "keeping the previous rules", loaded);
+            self.track_outage("rules", "keeping the previous rules", loaded);
         }
     }
 
-    fn record(&self, subject: &str, consequence: &str, result: Result<(), Error>) {
+    /// Begins or ends the outage of `subject`. The message of a failure starts with its `consequence`.
+    fn track_outage(&self, subject: &str, consequence: &str, result: Result<(), Error>) {
         let outages = &self.replicator.outages;
         match result {
             Ok(()) => outages.succeeded(subject),
@@ -117,12 +130,13 @@ impl Standby<'_> {
         }
     }
 
+    /// Updates the marker once in each poll interval, until the cluster is promoted.
     async fn keep_marker(&self) -> Error {
         loop {
             self.replicator.pause().await;
             match self.mark().await {
                 Err(Error::Promoted) => return Error::Promoted,
-                result => self.record("marker", "cannot update the marker", result),
+                result => self.track_outage("marker", "cannot update the marker", result),
             }
         }
     }
@@ -131,6 +145,7 @@ impl Standby<'_> {
         Promotion::read(&self.api).await?.map_or(Ok(()), |_| Err(Error::Promoted))
     }
 
+    /// Creates the marker, and publishes the latest observation of the pair in it.
     async fn mark(&self) -> Result<(), Error> {
         self.require_unpromoted().await?;
         let observed = self.replicator.observed.lock().clone();
@@ -149,15 +164,16 @@ impl Standby<'_> {
         publish(&self.api, pair::MARKER, status).await
     }
 
+    /// Keeps the report on the Active current. Without the Active's API server, it only waits forever.
     async fn keep_report(&self) -> Infallible {
         let Some(active) = &self.active else { return std::future::pending().await };
-        let findings = Findings::default();
+        let findings = StandbyFindings::default();
         let send = async {
             let mut sent = None;
             loop {
                 self.replicator.pause().await;
                 let result = self.report(active, &findings, &mut sent).await;
-                self.record("report", "cannot report to the Active", result);
+                self.track_outage("report", "cannot report to the Active", result);
             }
         };
         tokio::select! {
@@ -167,7 +183,7 @@ impl Standby<'_> {
         }
     }
 
-    async fn observe_readiness(&self, findings: &Findings) -> Infallible {
+    async fn observe_readiness(&self, findings: &StandbyFindings) -> Infallible {
         let clock = &self.replicator.link.clock;
         loop {
             // An API server that does not respond ends the Lease, and with it the reports.
@@ -178,15 +194,19 @@ impl Standby<'_> {
         }
     }
 
-    /// `sent` is the last report without its time, and when it was sent.
+    /// Sends the report to the Active if it has changed, or if a heartbeat is due.
+    ///
+    /// `sent` holds the last report without its timestamp, and the monotonic time at which it was sent.
     async fn report(
         &self,
         active: &Api,
-        findings: &Findings,
+        findings: &StandbyFindings,
         sent: &mut Option<(Json, Duration)>,
     ) -> Result<(), Error> {
-        let (observed, clock) = (self.replicator.observed.lock().clone(), &self.replicator.link.clock);
+        let clock = &self.replicator.link.clock;
+        let observed = self.replicator.observed.lock().clone();
         let Some(gate) = observed.gate.filter(|_| observed.reachable) else { return Ok(()) };
+
         let keyring = gate.standby.clone().unwrap_or_default();
         // A key that is not loaded yet is usually no failure, and must not hide why it never will be.
         let problem = match (observed.problem, findings.not_ready.lock().clone()) {
@@ -202,13 +222,8 @@ impl Standby<'_> {
             Some((last, at)) if *last == report && clock.monotonic() < *at + HEARTBEAT => return Ok(()),
             Some(_) => {}
             None => {
-                verify(
-                    &self.replicator.link,
-                    active,
-                    Side::Source,
-                    "--source-kubeconfig and --source-etcd-servers",
-                )
-                .await?
+                let flags = "--source-kubeconfig and --source-etcd-servers";
+                verify(&self.replicator.link, active, Side::Source, flags).await?;
             }
         }
 
@@ -220,11 +235,12 @@ impl Standby<'_> {
     }
 }
 
-/// Why the Standby would not load a new key, according to its own status.
+/// Returns a problem if the Standby's own status shows that it would not load a new key.
 fn not_ready(status: &Report, now: Timestamp) -> Option<Problem> {
     let message = if status.is_current(now) {
         let mut conditions = status.conditions.iter();
-        let deployed = conditions.find(|it| it.kind == "Deployed" && it.status != "True")?;
+        let deployed =
+            conditions.find(|condition| condition.kind == "Deployed" && condition.status != "True")?;
         let tolerated_until = deployed.last_transition_time.checked_add(NODE_TOLERANCE).ok()?;
         if now < tolerated_until {
             return None;
@@ -245,12 +261,15 @@ pub async fn verify_target(link: &Link, api: &Api) -> Result<(), Error> {
     verify(link, api, Side::Target, "--kubeconfig and --target-etcd-servers").await
 }
 
+/// Checks that `api` serves the store of `side`. `flags` names the two options that must agree, for the error.
 pub(super) async fn verify(link: &Link, api: &Api, side: Side, flags: &str) -> Result<(), Error> {
     let namespace: Json = api.get(&NAMESPACES, &ObjectKey::new("", "kube-system")).await?.unwrap_or_default();
     let stored = link.get(side, link.key(super::rules::IDENTITY)).await?;
-    // The revision is known even if namespaces are encrypted.
+    // If namespaces are encrypted, the UID cannot be read from the store, but the revision can.
     let revision = stored.map(|stored| stored.mod_revision.to_string()).unwrap_or_default();
-    let (uid, metadata) = (cluster_id(link, side).await?, &namespace["metadata"]);
+    let uid = cluster_id(link, side).await?;
+
+    let metadata = &namespace["metadata"];
     if metadata["uid"] == uid || (uid.is_empty() && metadata["resourceVersion"] == revision) {
         return Ok(());
     }
@@ -264,6 +283,7 @@ async fn publish(api: &Api, name: &str, status: Option<Json>) -> Result<(), Erro
     if let Some(status) = &status {
         wanted["data"][pair::DATA_KEY] = status.to_string().into();
     }
+
     let _: Json = match api.get::<Json>(&CONFIG_MAPS, &key).await? {
         None => api.create(&CONFIG_MAPS, &key, "", &wanted, MANAGER).await?,
         Some(map) if status.is_none() || map["data"][pair::DATA_KEY] == wanted["data"][pair::DATA_KEY] => map,

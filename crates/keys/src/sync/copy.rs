@@ -11,21 +11,21 @@ use super::diff::{Diff, Entry};
 use super::owners::{Lineage, next_generation};
 use super::rules::Span;
 use super::survey::Permit;
-use super::volumes::{Volumes, is_volume};
+use super::volumes::{VolumeGuard, is_volume};
 use super::withheld::Withheld;
 use super::writer::Writer;
 use super::{Error, Side};
 
-/// Transactions in flight, so that etcd can sync several to disk at once.
+/// How many transactions are in flight, so that etcd can sync several to disk at once.
 const WRITES: usize = 8;
-/// Dependents that are fetched at once.
+/// How many dependents are fetched from the source at once.
 const READS: usize = 32;
 
 struct FullCopy<'a> {
     writer: &'a Writer<'a>,
     permit: &'a Permit,
     checkpoint: Checkpoint,
-    /// They follow their claims and the owners of those.
+    /// Changed PersistentVolumes. They are written last, after their claims and the owners of those.
     volumes: Vec<Change>,
     /// Changed objects with owners. Their values are fetched again, to limit memory use.
     dependents: Vec<(Bytes, Lineage)>,
@@ -33,53 +33,59 @@ struct FullCopy<'a> {
 
 /// Stores the permit's checkpoint and scope. From then on, a restart resumes this copy.
 pub(super) async fn begin(writer: &Writer<'_>, permit: &Permit) -> Result<Checkpoint, Error> {
-    let (link, mut checkpoint) = (writer.link, permit.checkpoint());
-    checkpoint.marked = checkpoint::has_marker(link, Side::Target).await?;
+    let mut checkpoint = permit.checkpoint();
+    checkpoint.marked = checkpoint::has_marker(writer.link, Side::Target).await?;
     *writer.replicator.withheld.lock() = Withheld::default();
     writer.begin(&checkpoint).await?;
     Ok(checkpoint)
 }
 
-/// Returns the complete checkpoint, which it has stored.
+/// Performs the copy that [`begin`] has started. Stores and returns the completed checkpoint.
 pub(super) async fn run(
     writer: &Writer<'_>,
     permit: &Permit,
     checkpoint: Checkpoint,
 ) -> Result<Checkpoint, Error> {
-    Volumes(writer).sweep(permit.covers(writer.link)).await?;
+    VolumeGuard::new(writer).sweep(permit.covers(writer.link)).await?;
+
     let mut copy = FullCopy { writer, permit, checkpoint, volumes: Vec::new(), dependents: Vec::new() };
     for (stage, is_last) in writer.rules.stages().into_iter().zip([false, true]) {
         for span in stage {
-            copy.span(span).await?;
+            copy.copy_span(span).await?;
         }
         copy.write_dependents(is_last).await?;
     }
     write(writer, &copy.volumes, &copy.checkpoint).await?;
-    Volumes(writer).admit(None).await?;
+    VolumeGuard::new(writer).admit(None).await?;
+
     let mut checkpoint = copy.checkpoint;
     checkpoint.complete = true;
-    let record = checkpoint.record();
-    (record.marks, record.prunable, record.oversized) = Default::default();
+    let record = checkpoint.record_mut();
+    record.marks.clear();
+    record.prunable = 0;
+    record.oversized.clear();
     writer.commit(&[], &checkpoint).await?;
     Ok(checkpoint)
 }
 
 impl FullCopy<'_> {
-    /// Reads each page while the previous one is written.
-    async fn span(&mut self, span: Span) -> Result<(), Error> {
+    /// Copies the differences in one span. The next page is read while the previous one is written.
+    async fn copy_span(&mut self, span: Span) -> Result<(), Error> {
         let writer = self.writer;
-        let (mut diff, mut changes) = (Diff::new(span, self.checkpoint.revision, 0), Vec::new());
+        let mut diff = Diff::new(span, self.checkpoint.revision, 0);
+        let mut changes = Vec::new();
         loop {
             let (page, ()) = futures::try_join!(
                 diff.next(writer.link, writer.rules),
                 write(writer, &changes, &self.checkpoint)
             )?;
             let Some(entries) = page else { return Ok(()) };
-            changes = entries.into_iter().filter_map(|entry| self.change(entry)).collect();
+            changes = entries.into_iter().filter_map(|entry| self.change_or_defer(entry)).collect();
         }
     }
 
-    fn change(&mut self, entry: Entry) -> Option<Change> {
+    /// Returns the change to write for an entry now, if any. Volumes and objects with owners are queued for later.
+    fn change_or_defer(&mut self, entry: Entry) -> Option<Change> {
         let link = self.writer.link;
         let allowed = self.permit.allows(link, &entry);
         let source = match entry {
@@ -87,7 +93,8 @@ impl FullCopy<'_> {
             Entry::Surplus(item) if allowed => return Some(Change::delete(item)),
             Entry::Both { .. } | Entry::Missed(_) | Entry::Surplus(_) => return None,
         };
-        self.checkpoint.record().witnesses.add_item(&source);
+        self.checkpoint.record_mut().witnesses.add_item(&source);
+
         if is_volume(link, &source.key) {
             self.volumes.push(Change::put(source).detached());
             return None;
@@ -100,13 +107,16 @@ impl FullCopy<'_> {
         None
     }
 
+    /// Writes the queued dependents in generations, so that each object follows its owners.
     async fn write_dependents(&mut self, last_stage: bool) -> Result<(), Error> {
-        let (link, revision) = (self.writer.link, self.checkpoint.revision);
+        let link = self.writer.link;
+        let revision = self.checkpoint.revision;
         loop {
             let generation = next_generation(&mut self.dependents, last_stage);
             if generation.is_empty() {
                 return Ok(());
             }
+
             for keys in generation.chunks(READS) {
                 let read = |start| {
                     link.range(Side::Source, RangeRequest { start, revision, ..RangeRequest::default() })
@@ -120,11 +130,13 @@ impl FullCopy<'_> {
     }
 }
 
+/// Writes changes in concurrent transactions.
+///
 /// Each transaction rewrites the checkpoint, so that a value with a later revision is known to be an edit.
 async fn write(writer: &Writer<'_>, mut changes: &[Change], checkpoint: &Checkpoint) -> Result<(), Error> {
     let mut commits = Vec::new();
     while !changes.is_empty() {
-        let (batch, rest) = changes.split_at(writer.fitting(changes));
+        let (batch, rest) = changes.split_at(writer.count_fitting(changes));
         commits.push(writer.commit(batch, checkpoint));
         changes = rest;
     }

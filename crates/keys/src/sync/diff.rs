@@ -9,26 +9,34 @@ use coffer_store::kv::{KeyValue, RangeRequest, Revision};
 use super::rules::Span;
 use super::{Error, Link, Rules, Side};
 
-/// etcd limits pages by keys only, so their number adapts towards this size.
+/// The size that a page should have. etcd limits a page only by its number of keys, so that number is adapted.
 const PAGE_BYTES: usize = 2 << 20;
 const FIRST_PAGE: usize = 16;
 const LARGEST_PAGE: usize = 2000;
 
-/// One replicated key in both stores.
+/// One replicated key, as the two stores have it.
 pub(super) enum Entry {
+    /// Only the source has the key.
     Missed(KeyValue),
+    /// Only the target has the key.
     Surplus(KeyValue),
+    /// Both stores have the key, with equal or different values.
     Both { source: KeyValue, target: KeyValue },
 }
 
 impl Entry {
-    pub(super) fn key(&self) -> &Bytes {
+    /// Returns the source's item, or the target's if the source lacks the key.
+    pub(super) fn item(&self) -> &KeyValue {
         let (Self::Missed(item) | Self::Surplus(item) | Self::Both { source: item, .. }) = self;
-        &item.key
+        item
+    }
+
+    pub(super) fn key(&self) -> &Bytes {
+        &self.item().key
     }
 }
 
-/// The rest of a span in one store.
+/// Reads the keys of a span from one store in order, and fetches pages as they are needed.
 pub(super) struct Cursor {
     side: Side,
     revision: Revision,
@@ -47,11 +55,18 @@ impl Cursor {
         Ok(self.items.pop_front())
     }
 
+    /// Fetches the next page if the previous one is used up.
     async fn fill(&mut self, link: &Link) -> Result<(), Error> {
         let Some(Span { start, end }) = self.unread.take_if(|_| self.items.is_empty()) else { return Ok(()) };
-        let (revision, limit) = (self.revision, self.limit as i64);
-        let request = RangeRequest { start, end: end.clone(), revision, limit, ..RangeRequest::default() };
+        let request = RangeRequest {
+            start,
+            end: end.clone(),
+            revision: self.revision,
+            limit: self.limit as i64,
+            ..RangeRequest::default()
+        };
         let page = link.range(self.side, request).await?;
+
         if let Some(last) = page.items.last().filter(|_| page.more) {
             self.unread = Some([&last.key[..], &[0]].concat().into()..end);
             let bytes: usize = page.items.iter().map(|item| item.key.len() + item.value.len()).sum();
@@ -66,7 +81,7 @@ impl Cursor {
     }
 }
 
-/// A comparison in progress.
+/// Merges the keys of one span from both stores into entries, in key order.
 pub(super) struct Diff {
     source: Cursor,
     target: Cursor,
@@ -88,7 +103,7 @@ impl Diff {
         Self { skips_missed: true, ..self }
     }
 
-    /// The next entries, or `None` at the end. Keys with a lease belong to their site and are omitted.
+    /// Returns the next entries, or `None` at the end. Keys with a lease belong to their site and are omitted.
     pub(super) async fn next(&mut self, link: &Link, rules: &Rules) -> Result<Option<Vec<Entry>>, Error> {
         if self.skips_missed {
             self.target.fill(link).await?;
@@ -97,22 +112,24 @@ impl Diff {
                 unread.start = unread.start.clone().max(next.key.clone());
             }
         }
+
         futures::try_join!(self.source.fill(link), self.target.fill(link))?;
         if self.source.items.is_empty() && self.target.items.is_empty() {
             return Ok(None);
         }
-        let replicated = |entry: &Entry| {
-            let (Entry::Missed(item) | Entry::Surplus(item) | Entry::Both { source: item, .. }) = entry;
-            item.lease == 0 && rules.copies(&item.key)
-        };
-        Ok(Some(std::iter::from_fn(|| self.pop()).filter(replicated).collect()))
+
+        let is_replicated = |entry: &Entry| entry.item().lease == 0 && rules.copies(entry.key());
+        Ok(Some(std::iter::from_fn(|| self.pop()).filter(is_replicated).collect()))
     }
 
+    /// Takes the entry with the lowest key. Returns `None` at the end, or if either cursor must fetch a page first.
     fn pop(&mut self) -> Option<Entry> {
         if self.source.needs_page() || self.target.needs_page() {
             return None;
         }
-        let (source, target) = (&mut self.source.items, &mut self.target.items);
+
+        let source = &mut self.source.items;
+        let target = &mut self.target.items;
         let order = match (source.front(), target.front()) {
             (Some(source), Some(target)) => source.key.cmp(&target.key),
             (Some(_), None) => Ordering::Less,

@@ -9,11 +9,11 @@ use coffer_store::kv::{KvError, Revision, WatchMessage, WatchRequest, WatchStrea
 use futures::{FutureExt as _, StreamExt as _};
 
 use super::Error;
-use super::batch::{Change, at_revision};
+use super::batch::{Change, revision_boundary};
 use super::checkpoint::Checkpoint;
 use super::history::Witness;
 use super::rules::{BUNDLES, CONFIG, MARKER};
-use super::volumes::Volumes;
+use super::volumes::VolumeGuard;
 use super::writer::Writer;
 
 /// Events are read ahead up to this size while earlier ones are written.
@@ -29,99 +29,114 @@ const RECHECK_INTERVAL: u32 = 10;
 #[derive(Default)]
 struct Backlog {
     changes: Vec<Change>,
-    /// One for each event, replicated or not.
+    /// The witnesses of the events, including those of keys that are not replicated.
     witnesses: VecDeque<Witness>,
     bytes: usize,
     /// The revision of the last event, replicated or not; 0 if there is none.
     revision: Revision,
+    /// Whether the source's EtcdEncryptionConfig has changed, so that its keys must be read again.
     keys_changed: bool,
     /// Ends the watch after the changes before it have been written.
     failure: Option<Error>,
 }
 
-struct Follower<'a> {
+/// Receives the source's events into a backlog.
+struct Watcher<'a> {
     writer: &'a Writer<'a>,
     watch: WatchStream,
     backlog: Backlog,
 }
 
+/// Applies the source's changes after `checkpoint` until something fails.
 pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Result<Infallible, Error> {
-    let (replicator, link) = (writer.replicator, writer.link);
-    // A watch of all keys reports every revision, so silence behind the source's revision proves a stall.
-    let all = Bytes::from_static(&[0]);
-    let request = WatchRequest {
-        start: all.clone(),
-        end: all,
-        from: checkpoint.revision + 1,
-        ..WatchRequest::default()
-    };
-    let watch = link.source.watch(request).await.map_err(Error::Source)?;
-    tracing::info!(revision = checkpoint.revision, "Start Sync update");
-    let mut follower = Follower { writer, watch, backlog: Backlog::default() };
-    let (mut reached, mut saved, mut alive) = (checkpoint.revision, Duration::ZERO, link.clock.monotonic());
-    let mut retried = alive;
+    let Writer { replicator, link, .. } = *writer;
+    let mut watcher = Watcher::start(writer, checkpoint.revision).await?;
+
+    let mut reached = checkpoint.revision;
+    let mut saved_at = Duration::ZERO;
+    let mut alive_at = link.clock.monotonic();
+    let mut rechecked_at = alive_at;
     loop {
-        let mut backlog = follower.next().await;
+        let mut backlog = watcher.next().await;
         if backlog.keys_changed {
             writer.refresh().await?;
         }
         tokio::select! {
             biased;
             applied = apply(writer, &mut backlog, &mut checkpoint) => applied?,
-            never = follower.read_ahead() => match never {},
+            never = watcher.read_ahead() => match never {},
         }
         reached = reached.max(backlog.revision);
         replicator.metrics.applied(reached);
+
         let now = link.clock.monotonic();
         // Ignored events advance the checkpoint too, or compaction would overtake it.
-        let due = backlog.failure.is_some() || now >= saved + replicator.options.poll_interval;
-        if due && checkpoint.revision < reached {
-            (checkpoint.revision, saved) = (reached, now);
+        let is_save_due = backlog.failure.is_some() || now >= saved_at + replicator.options.poll_interval;
+        if is_save_due && checkpoint.revision < reached {
+            checkpoint.revision = reached;
+            saved_at = now;
             writer.commit(&[], &checkpoint).await?;
         }
         if let Some(failure) = backlog.failure {
             return Err(failure);
         }
-        // A volume may also wait for a namespace or an owner.
-        if now >= retried + replicator.options.poll_interval * RECHECK_INTERVAL {
-            Volumes(writer).admit(None).await?;
+
+        // A volume is retried when its claim is written, but it may also wait for a namespace or an owner.
+        if now >= rechecked_at + replicator.options.poll_interval * RECHECK_INTERVAL {
+            VolumeGuard::new(writer).admit(None).await?;
             replicator.surplus.recheck(link, writer.rules).await?;
-            retried = link.clock.monotonic();
+            rechecked_at = link.clock.monotonic();
         }
-        if backlog.revision > 0 || link.source_revision(0).await? == reached {
-            alive = now;
+
+        let is_alive = backlog.revision > 0 || link.source_revision(0).await? == reached;
+        if is_alive {
+            alive_at = now;
             replicator.outages.succeeded(super::replicator::STORES);
-        } else if now > alive + replicator.options.stall_timeout {
+        } else if now > alive_at + replicator.options.stall_timeout {
             return Err(Error::Source(KvError::Unavailable("the watch has stalled".to_owned())));
         }
     }
 }
 
+/// Writes the backlog's changes in batches. A batch ends with a whole revision, and before a held value, if it can.
 async fn apply(writer: &Writer<'_>, backlog: &mut Backlog, checkpoint: &mut Checkpoint) -> Result<(), Error> {
     let mut changes = &backlog.changes[..];
     while !changes.is_empty() {
-        let fitting = writer.fitting(changes);
+        let fitting = writer.count_fitting(changes);
         let held = writer.gate().await?.first_held(writer.link, &changes[..fitting]);
-        let before_held = held.and_then(|(index, _)| at_revision(changes, index));
-        let (batch, rest) =
-            changes.split_at(before_held.or(at_revision(changes, fitting)).unwrap_or(fitting));
+        let before_held = held.and_then(|(index, _)| revision_boundary(changes, index));
+        let length = before_held.or(revision_boundary(changes, fitting)).unwrap_or(fitting);
+        let (batch, rest) = changes.split_at(length);
+
         // After part of an oversized revision, the checkpoint stays before that revision.
         checkpoint.revision = rest.first().map_or(backlog.revision, |next| next.revision - 1);
-        witness(&mut backlog.witnesses, checkpoint.revision, checkpoint);
+        record_witnesses(&mut backlog.witnesses, checkpoint.revision, checkpoint);
         writer.commit(batch, checkpoint).await?;
         writer.replicator.metrics.applied(checkpoint.revision);
         changes = rest;
     }
-    witness(&mut backlog.witnesses, backlog.revision, checkpoint);
+    record_witnesses(&mut backlog.witnesses, backlog.revision, checkpoint);
     Ok(())
 }
 
-fn witness(events: &mut VecDeque<Witness>, through: Revision, checkpoint: &mut Checkpoint) {
+/// Moves the witnesses up to the revision `through` into the checkpoint.
+fn record_witnesses(events: &mut VecDeque<Witness>, through: Revision, checkpoint: &mut Checkpoint) {
     let reached = events.partition_point(|event| event.revision <= through);
-    events.drain(..reached).for_each(|event| checkpoint.record().witnesses.add(event));
+    events.drain(..reached).for_each(|event| checkpoint.record_mut().witnesses.add(event));
 }
 
-impl Follower<'_> {
+impl<'a> Watcher<'a> {
+    /// Starts to watch the source for the changes after `revision`.
+    async fn start(writer: &'a Writer<'a>, revision: Revision) -> Result<Self, Error> {
+        // A watch of all keys reports every revision, so silence behind the source's revision proves a stall.
+        let all = Bytes::from_static(&[0]);
+        let request =
+            WatchRequest { start: all.clone(), end: all, from: revision + 1, ..WatchRequest::default() };
+        let watch = writer.link.source.watch(request).await.map_err(Error::Source)?;
+        tracing::info!(revision, "Start Sync update");
+        Ok(Self { writer, watch, backlog: Backlog::default() })
+    }
+
     /// Takes the events that have arrived, waiting at most one poll interval for the first.
     async fn next(&mut self) -> Backlog {
         let replicator = self.writer.replicator;
@@ -132,17 +147,21 @@ impl Follower<'_> {
             }
         }
         self.read_ahead().now_or_never();
-        if self.has_room() && (1..replicator.options.max_txn_ops).contains(&self.backlog.changes.len()) {
+
+        let is_small_batch = (1..replicator.options.max_txn_ops).contains(&self.backlog.changes.len());
+        if self.has_room() && is_small_batch {
             replicator.link.clock.sleep(LINGER).await;
             self.read_ahead().now_or_never();
         }
         std::mem::take(&mut self.backlog)
     }
 
+    /// Whether the backlog can take more events.
     fn has_room(&self) -> bool {
         self.backlog.bytes < READ_AHEAD && self.backlog.failure.is_none()
     }
 
+    /// Receives events until the backlog is full. It never completes, so that it can run alongside a write.
     async fn read_ahead(&mut self) -> Infallible {
         while self.has_room() {
             self.receive().await;
@@ -150,6 +169,7 @@ impl Follower<'_> {
         std::future::pending().await
     }
 
+    /// Waits for one message of the watch, and adds its events or its error to the backlog.
     async fn receive(&mut self) {
         let ended = || Err(KvError::Unavailable("the watch ended".to_owned()));
         let backlog = &mut self.backlog;
@@ -161,6 +181,7 @@ impl Follower<'_> {
                 return;
             }
         };
+
         for event in events {
             let path = event.kv.key.strip_prefix(self.writer.link.root.as_bytes()).unwrap_or_default();
             if path == MARKER.as_bytes() && event.created() {
@@ -172,15 +193,14 @@ impl Follower<'_> {
             backlog.revision = event.kv.mod_revision;
             // Ignored events count, because they share a buffer with the others.
             backlog.bytes += event.kv.key.len() + event.kv.value.len();
+
             let replicated = event.kv.lease == 0 && self.writer.rules.copies(&event.kv.key);
             backlog.witnesses.extend(Witness::of(&event.kv, event.deleted, replicated));
             // Stored values and backups may need the key that a deleted bundle yields.
-            if replicated && !(event.deleted && path.starts_with(BUNDLES.as_bytes())) {
-                backlog.changes.push(if event.deleted {
-                    Change::delete(event.kv)
-                } else {
-                    Change::put(event.kv)
-                });
+            let deletes_bundle = event.deleted && path.starts_with(BUNDLES.as_bytes());
+            if replicated && !deletes_bundle {
+                let change = if event.deleted { Change::delete(event.kv) } else { Change::put(event.kv) };
+                backlog.changes.push(change);
             }
         }
     }

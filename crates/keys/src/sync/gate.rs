@@ -24,16 +24,17 @@ pub enum KeyProof {
     Published,
     /// A trial decryption with the Standby's configuration, which the function loads.
     Decryption(Arc<dyn Fn() -> Result<Transformers, String> + Send + Sync>),
-    /// None: every value is copied.
+    /// No evidence: the user asserts that the sites have the same keys, and every value is copied.
     Assumed,
 }
 
-/// A view of both sites' keys.
+/// A snapshot of both sites' encryption keys, which decides whether a value may be written to the Standby.
 pub(super) struct Gate {
     pub(super) active: Option<Keyring>,
     pub(super) standby: Option<Keyring>,
-    /// The revision of the object that `standby` came from.
+    /// The revision of the Standby's EtcdEncryptionConfig, from which `standby` was read; 0 if there is none.
     revision: Revision,
+    /// The Standby's configuration or its error, if the proof is a trial decryption.
     transformers: Option<Result<Transformers, String>>,
 }
 
@@ -48,62 +49,77 @@ impl Gate {
         Ok(Self { active, standby, revision, transformers })
     }
 
-    /// Fails a transaction if the Standby has withdrawn a key since this view was read.
+    /// Returns the condition that fails a transaction if the Standby's keys may have changed since this snapshot.
     pub(super) fn unchanged(&self, link: &Link) -> Compare {
         Compare::ModRevision(link.key(CONFIG), self.revision)
     }
 
-    /// The index of the first change that must be held back, and why.
+    /// Returns the index of the first change that must be held back, and the reason.
     pub(super) fn first_held(&self, link: &Link, changes: &[Change]) -> Option<(usize, Problem)> {
         let held =
             |change: &Change| self.admit(link, Side::Source, &change.key, change.value.as_ref()?).err();
         changes.iter().enumerate().find_map(|(index, change)| Some((index, held(change)?)))
     }
 
-    /// Whether the Standby can read a value that an API server of the site `writer` stored.
+    /// Checks that the Standby can read a value that an API server of the site `writer` stored.
     pub(super) fn admit(&self, link: &Link, writer: Side, key: &[u8], value: &[u8]) -> Result<(), Problem> {
-        let unknown = |message| Err(Problem { reason: Reason::KeyUnknown, message });
         let Some(resource) = resource(link, key) else { return Ok(()) };
         match &self.transformers {
-            None if matches!(link.proof, KeyProof::Assumed) => return Ok(()),
-            None => {}
-            Some(Err(error)) => return unknown(error.clone()),
-            Some(Ok(_)) if self.decrypt(link, key, value).is_some() => return Ok(()),
+            None if matches!(link.proof, KeyProof::Assumed) => Ok(()),
+            None if value.starts_with(ENCRYPTED_PREFIX) => self.admit_ciphertext(writer, resource, value),
+            None => self.admit_plaintext(resource),
+            Some(Err(error)) => Err(key_unknown(error.clone())),
+            Some(Ok(_)) if self.decrypt(link, key, value).is_some() => Ok(()),
             Some(Ok(_)) => {
                 let label = key_label(value);
-                return unknown(format!("the Standby's configuration cannot read {resource} under {label}"));
+                Err(key_unknown(format!("the Standby's configuration cannot read {resource} under {label}")))
             }
         }
+    }
+
+    /// Checks by the published keys that the Standby can read an unencrypted value of this resource.
+    fn admit_plaintext(&self, resource: StoredResource<'_>) -> Result<(), Problem> {
+        let lacks_identity = |standby: &Keyring| encrypts(standby, resource) && !standby.holds("", "");
+        if self.standby.as_ref().is_some_and(lacks_identity) {
+            let message = format!("the Standby has no identity provider to read plaintext {resource}");
+            return Err(Problem { reason: Reason::KeyNotLoaded, message });
+        }
+        if self.awaits_standby(resource) {
+            return Err(key_unknown(format!(
+                "the Standby has not published whether it can read plaintext {resource}; \
+                 run `coffer keys run` and its agents there, or use --encryption-provider-config"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks by the published keys that the Standby has the key with which the site `writer` encrypted a value.
+    fn admit_ciphertext(
+        &self,
+        writer: Side,
+        resource: StoredResource<'_>,
+        value: &[u8],
+    ) -> Result<(), Problem> {
         let writer = match writer {
             Side::Source => &self.active,
             Side::Target => &self.standby,
         };
-        let (encrypted, reason) = (value.starts_with(ENCRYPTED_PREFIX), Reason::KeyNotLoaded);
         match (writer, &self.standby) {
-            (_, Some(standby)) if !encrypted && encrypts(standby, resource) && !standby.holds("", "") => {
-                let message = format!("the Standby has no identity provider to read plaintext {resource}");
-                Err(Problem { reason, message })
-            }
-            _ if !encrypted && self.awaits_standby(resource) => unknown(format!(
-                "the Standby has not published whether it can read plaintext {resource}; \
-                 run `coffer keys run` and its agents there, or use --encryption-provider-config"
-            )),
-            _ if !encrypted => Ok(()),
             (Some(writer), Some(standby)) if encrypts(standby, resource) => {
                 pair::admit(value, writer, standby)
             }
             (Some(_), Some(_)) => Err(self.mismatch().unwrap_or_else(|| Problem {
-                reason,
+                reason: Reason::KeyNotLoaded,
                 message: format!("the Standby's API servers do not decrypt {resource}"),
             })),
-            (_, standby) => unknown(format!(
+            (_, standby) => Err(key_unknown(format!(
                 "the {} publishes no keys; run `coffer keys run` on both sites, or use --encryption-provider-config",
                 if standby.is_none() { "Standby" } else { "Active" }
-            )),
+            ))),
         }
     }
 
-    /// Whether the Standby's file is still unknown and may lack an identity provider for the resource.
+    /// Whether the resource is probably encrypted, and the Standby has not yet published how it reads that resource.
     fn awaits_standby(&self, resource: StoredResource<'_>) -> bool {
         let managed = self.active.is_some() || self.standby.is_some();
         let likely_encrypted = (managed && resource == StoredResource::SECRETS)
@@ -111,21 +127,23 @@ impl Gate {
         likely_encrypted && self.standby.as_ref().is_none_or(|standby| standby.resources.is_empty())
     }
 
-    /// The plaintext, if the Standby's configuration is available and yields an object.
+    /// Decrypts a stored value with the Standby's configuration. Returns `None` without one, or if it lacks the key.
     pub(super) fn decrypt(&self, link: &Link, key: &[u8], value: &[u8]) -> Option<SecretBytes> {
-        let (of, transformers) = (resource(link, key)?, self.transformers.as_ref()?.as_ref().ok()?);
+        let of = resource(link, key)?;
+        let transformers = self.transformers.as_ref()?.as_ref().ok()?;
         let plain = transformers.transformer_for(of.group, of.resource).from_storage(value, key).ok()?.bytes;
+
         // With a wrong AES-CBC key, one value in 255 has valid padding.
         let unauthenticated = value.starts_with(coffer_crypto::Provider::AesCbc.prefix().as_bytes());
         (!unauthenticated || coffer_types::codec::identity::identity(plain.expose()).is_ok()).then_some(plain)
     }
 
-    /// The UIDs in a value that is not encrypted, or can be decrypted.
+    /// Reads the UIDs of an object and its owners, if the value is not encrypted or can be decrypted.
     pub(super) fn lineage(&self, link: &Link, key: &[u8], value: &[u8]) -> Option<Lineage> {
         Lineage::of(value).or_else(|| Lineage::of(self.decrypt(link, key, value)?.expose()))
     }
 
-    /// The revision of the Active's write key.
+    /// Returns the revision in the name of the Active's write key, such as 3 for `key_3`.
     pub(super) fn write_revision(&self) -> Option<u64> {
         key_revision(self.active.as_ref()?.write_prefix.as_bytes())
     }
@@ -135,10 +153,11 @@ impl Gate {
     }
 
     /// Finds a problem that will hold values back once the Active writes with a key that it has derived.
-    pub(super) async fn foresee(&self, link: &Link) -> Result<Option<Problem>, Error> {
+    pub(super) async fn predict_problem(&self, link: &Link) -> Result<Option<Problem>, Error> {
         let (Some(active), Some(standby), None) = (&self.active, &self.standby, self.mismatch()) else {
             return Ok(self.mismatch());
         };
+
         // An older key matters only while a stored value uses it, and that value is then held.
         let written = self.write_revision();
         for key in active.keys.iter().filter(|key| written <= key_revision(key.prefix.as_bytes())) {
@@ -170,6 +189,7 @@ impl Gate {
         if has_bundle(link, Side::Target, revision).await? {
             return Ok(problem);
         }
+
         let cause = if has_bundle(link, Side::Source, revision).await? {
             "check that replication runs and that no rule ignores the bundle"
         } else {
@@ -180,27 +200,35 @@ impl Gate {
     }
 }
 
-/// `None` for keys that no API server decrypts.
+fn key_unknown(message: String) -> Problem {
+    Problem { reason: Reason::KeyUnknown, message }
+}
+
+/// Returns the resource that an etcd key belongs to, or `None` for keys that no API server decrypts.
 fn resource<'k>(link: &Link, key: &'k [u8]) -> Option<StoredResource<'k>> {
     Some(stored_resource(&link.root, std::str::from_utf8(key).ok()?)?.0).filter(StoredResource::has_api)
 }
 
+/// Whether a site's configuration names the resource, directly or by a wildcard.
 fn encrypts(keyring: &Keyring, resource: StoredResource<'_>) -> bool {
     let wildcard =
         |name: &str| name.strip_prefix("*.").is_some_and(|group| group == "*" || group == resource.group);
     keyring.resources.iter().any(|name| resource.is(name) || wildcard(name))
 }
 
+/// Returns the revision in the name of the key that encrypted `value`, such as 3 for `key_3`.
 fn key_revision(value: &[u8]) -> Option<u64> {
     describe(value, &[])?.key_name.strip_prefix("key_")?.parse().ok()
 }
 
+/// Reads the keys that a site publishes in its EtcdEncryptionConfig, and that object's revision.
 async fn keyring(link: &Link, side: Side) -> Result<(Option<Keyring>, Revision), Error> {
     let Some(item) = link.get(side, link.key(CONFIG)).await? else { return Ok((None, 0)) };
     let config: Json = serde_json::from_slice(&item.value).unwrap_or_default();
     Ok((Keyring::deserialize(&config["status"]["keyring"]).ok(), item.mod_revision))
 }
 
+/// Whether a site stores the seed bundle from which the key of this revision is derived.
 async fn has_bundle(link: &Link, side: Side, revision: u64) -> Result<bool, Error> {
     let start = link.key(BUNDLES);
     let bundles =

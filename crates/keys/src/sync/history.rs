@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Error, Link, Side, printable};
 
-/// Witnesses among the replicated keys, and as many among the others, whose Leases change every few seconds.
+/// How many witnesses are kept of replicated keys. As many are kept of other keys, such as the ever-changing Leases.
 const WITNESSES: usize = 4;
-/// Every transaction carries the witnesses.
+/// A longer key is no witness, because every transaction carries the witnesses.
 const MAX_KEY_BYTES: usize = 512;
 
-/// A restore with `--bump-revision` usually adds ten times as many revisions. Writes need days or months for them.
+/// A jump of this many revisions suggests a restore. `--bump-revision` usually adds ten times as many, while
+/// ordinary writes need days or months for them.
 pub(super) const BUMP: Revision = 100_000_000;
 
 /// The last change of one key up to the checkpoint.
@@ -22,19 +23,21 @@ pub(super) struct Witness {
     key: String,
     pub(super) revision: Revision,
     created: Revision,
-    /// 0 for a deletion.
+    /// etcd's count of the writes since the key was created; 0 for a deletion.
     version: i64,
     replicated: bool,
 }
 
 impl Witness {
+    /// Returns the witness of a change, or `None` if its key is too long or not UTF-8.
     pub(super) fn of(item: &KeyValue, deleted: bool, replicated: bool) -> Option<Self> {
         let key = str::from_utf8(&item.key).ok().filter(|key| key.len() <= MAX_KEY_BYTES)?.to_owned();
         let (created, version) = if deleted { (0, 0) } else { (item.create_revision, item.version) };
         Some(Self { key, revision: item.mod_revision, created, version, replicated })
     }
 
-    fn is(&self, item: &KeyValue) -> bool {
+    /// Whether `item` is exactly the state that this change left.
+    fn matches(&self, item: &KeyValue) -> bool {
         (item.mod_revision, item.create_revision, item.version) == (self.revision, self.created, self.version)
     }
 
@@ -48,11 +51,11 @@ impl Witness {
 /// What the source shows of the history that was replicated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum History {
-    /// It still has the checkpoint's revision.
+    /// The source can still be read at the checkpoint's revision.
     Readable,
-    /// It has compacted that revision, but one of the last replicated changes is still current.
+    /// The source has compacted that revision, but one of the last replicated changes is still current.
     Confirmed,
-    /// It has compacted that revision, and the witnesses prove nothing.
+    /// The source has compacted that revision, and the witnesses prove nothing.
     Unknown,
 }
 
@@ -61,10 +64,12 @@ pub(super) enum History {
 pub(super) struct Witnesses(Vec<Witness>);
 
 impl Witnesses {
+    /// Adds a witness in place of an earlier one of its key, and drops the oldest of its kind if there are too many.
     pub(super) fn add(&mut self, witness: Witness) {
         let replicated = witness.replicated;
         self.0.retain(|known| known.key != witness.key);
         self.0.insert(self.0.partition_point(|known| known.revision <= witness.revision), witness);
+
         let mut alike = (0..self.0.len()).filter(|index| self.0[*index].replicated == replicated);
         if let (Some(oldest), WITNESSES..) = (alike.next(), alike.count()) {
             self.0.remove(oldest);
@@ -78,7 +83,9 @@ impl Witnesses {
         }
     }
 
-    /// Fails if the source contradicts a witness.
+    /// Compares the witnesses with the source, and fails with [`Error::NewSource`] if the source contradicts one.
+    ///
+    /// `checkpoint` is the source's revision that the target has reached, and `latest` the source's current one.
     pub(super) async fn verify(
         &self,
         link: &Link,
@@ -93,13 +100,15 @@ impl Witnesses {
             link.range(Side::Source, RangeRequest { keys_only: true, ..request })
         };
         let reads: Vec<_> = self.0.iter().map(read).collect();
-        let (mut confirmed, mut has_newest) = (false, false);
+
+        let mut confirmed = false;
+        let mut has_newest = false;
         for (witness, found) in self.0.iter().zip(try_join_all(reads).await?) {
             if witness.replicated {
-                has_newest = found.items.first().is_some_and(|item| witness.is(item));
+                has_newest = found.items.first().is_some_and(|item| witness.matches(item));
             }
             match found.items.first() {
-                Some(item) if witness.is(item) => confirmed |= witness.replicated,
+                Some(item) if witness.matches(item) => confirmed |= witness.replicated,
                 Some(item) if witness.precedes(item, checkpoint) => {}
                 None if witness.version == 0 || !readable => {}
                 _ => {
@@ -111,6 +120,7 @@ impl Witnesses {
                 }
             }
         }
+
         if !readable && !has_newest && BUMP <= latest - checkpoint {
             return Err(Error::NewSource(format!(
                 "the source was probably restored: its revision has jumped from {checkpoint} to {latest}"

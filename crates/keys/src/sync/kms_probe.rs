@@ -24,15 +24,16 @@ const READ_INTERVAL: u32 = 5;
 const FIRST_SCAN_PAUSE: u32 = 10;
 const LONGEST_SCAN_PAUSE: u32 = 600;
 
-/// The scans since the probe or the Standby's own key IDs last changed.
+/// The state of the scans for KMS key IDs in the target, since the probe or the Standby's write keys last changed.
 #[derive(Default)]
 struct Scans {
     probe_revision: Revision,
     writers: Option<Writers>,
     /// The monotonic time by which every write from before `writers` has arrived.
     settled_at: Duration,
+    /// The result of the last scan; `None` until one has run.
     key_ids: Option<BTreeSet<String>>,
-    /// In monotonic time.
+    /// The monotonic time at which the next scan is due.
     next_at: Duration,
     /// The pause after the next scan, in poll intervals.
     pause: u32,
@@ -55,7 +56,7 @@ impl Scans {
     }
 }
 
-/// Keeps `report` current. It is `None` while the Standby has no probe.
+/// Reads the probe periodically and stores the result in `report`, which is `None` while the Standby has no probe.
 pub(super) async fn run(
     replicator: &Replicator,
     standby: &Api,
@@ -72,6 +73,7 @@ pub(super) async fn run(
     }
 }
 
+/// Reads the probe through the Standby's API server once, and scans the target for key IDs if a scan is due.
 async fn observe(
     replicator: &Replicator,
     standby: &Api,
@@ -80,11 +82,13 @@ async fn observe(
 ) -> Result<(), Error> {
     let link = &replicator.link;
     let probe = stored_probe(link).await?;
-    let Some((key_id, revision)) = probe.and_then(|it| Some((kms_key_id(&it.value)?, it.mod_revision)))
+    let Some((key_id, revision)) =
+        probe.and_then(|probe| Some((kms_key_id(&probe.value)?, probe.mod_revision)))
     else {
         *report.lock() = None;
         return Ok(());
     };
+
     let writers = kms_writers(standby, link.clock.now()).await;
     let write_hashes = writers.as_ref().map(|writers| writers.key_id_hashes.clone());
     scans.observe(revision, writers, link.clock.monotonic());
@@ -110,6 +114,7 @@ async fn stored_probe(link: &Link) -> Result<Option<KeyValue>, Error> {
     link.get(Side::Target, link.key(&format!("secrets/kube-system/{KMS_PROBE}"))).await
 }
 
+/// Reads the probe through the Standby's API server, and returns a message with advice if that fails.
 async fn read_failure(standby: &Api) -> Option<String> {
     let probe = ObjectKey::new("kube-system", KMS_PROBE);
     match standby.get::<IgnoredAny>(&SECRETS, &probe).await {
@@ -125,6 +130,7 @@ async fn read_failure(standby: &Api) -> Option<String> {
     }
 }
 
+/// Collects the KMS v2 key IDs of all values in the target.
 async fn key_ids_in_use(replicator: &Replicator) -> Result<BTreeSet<String>, Error> {
     let link = &replicator.link;
     let mut cursor = Cursor::new(Side::Target, replicator.rules().span(""), link.target_revision().await?);

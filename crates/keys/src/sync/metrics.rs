@@ -13,7 +13,7 @@ use super::batch::Change;
 use super::pair::Problem;
 use super::stall::Lag;
 
-/// With more unapplied samples than this, the lag is overestimated.
+/// How many samples of the source's revision are kept. If the target is further behind, its lag is overestimated.
 const MAX_SAMPLES: usize = 4096;
 
 pub(super) struct Metrics {
@@ -30,7 +30,7 @@ pub(super) struct Metrics {
     differences: Arc<Family>,
     by_rule: Arc<Family>,
     checked: Arc<Family>,
-    /// When the source had which revision. The first is the latest that the target has reached.
+    /// Pairs of a monotonic time and the source's revision then. The first is the latest that the target has reached.
     samples: Mutex<VecDeque<(Duration, Revision)>>,
 }
 
@@ -81,7 +81,7 @@ impl Metrics {
         self.applied.set(&[], revision as f64);
     }
 
-    /// Updates the lag, which keeps growing while the source's revision is unknown, and returns it.
+    /// Records the source's revision, if it could be read, and returns the lag. The lag grows while it cannot be read.
     pub(super) fn sample(&self, now: Duration, source: Option<Revision>) -> Lag {
         let mut samples = self.samples.lock();
         if let Some(revision) = source {
@@ -89,10 +89,12 @@ impl Metrics {
             samples.truncate(MAX_SAMPLES);
             samples.push_back((now, revision));
         }
+
         let applied = self.applied.value(&[]) as Revision;
         while samples.get(1).is_some_and(|(_, revision)| *revision <= applied) {
             samples.pop_front();
         }
+
         let Some((reached, revision)) = samples.front() else { return Lag::default() };
         let age = now.saturating_sub(*reached);
         self.lag.set(&[], age.as_secs_f64());
@@ -111,6 +113,7 @@ impl Metrics {
         for (kind, finding) in differences.all_findings() {
             self.differences.set(&[kind], finding.count as f64);
         }
+
         let mut series = Counted::default();
         for (rule, keys) in &differences.keys_by_rule {
             series.number(&[rule], *keys as f64);

@@ -9,8 +9,8 @@ mod checkpoint;
 mod cluster;
 mod copy;
 mod diff;
+mod evidence;
 mod follow;
-mod footing;
 mod gate;
 mod history;
 mod kms_probe;
@@ -61,11 +61,11 @@ pub struct Link {
     pub source: Arc<dyn Kv>,
     /// The Standby's store.
     pub target: Arc<dyn Kv>,
-    /// The prefix of both, such as `/registry/`.
+    /// The `--etcd-prefix` of both sites, with a final slash, such as `/registry/`.
     pub root: String,
     /// The evidence that the Standby can decrypt a value.
     pub proof: KeyProof,
-    /// For intervals and deadlines.
+    /// The clock for intervals and deadlines.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -110,6 +110,7 @@ pub enum Error {
     Promoted,
 }
 
+/// One of the two stores of a [`Link`].
 #[derive(Clone, Copy)]
 enum Side {
     Source,
@@ -128,7 +129,7 @@ impl Link {
         Ok(self.range(side, RangeRequest { start: key, ..RangeRequest::default() }).await?.items.pop())
     }
 
-    /// The source's latest revision. Fails if revision `at` cannot be read; 0 always can.
+    /// Returns the source's latest revision. Fails if the source cannot be read at revision `at`, unless that is 0.
     async fn source_revision(&self, at: Revision) -> Result<Revision, Error> {
         let request = RangeRequest { start: self.key(""), revision: at, ..RangeRequest::default() };
         Ok(self.range(Side::Source, request).await?.revision)
@@ -139,12 +140,13 @@ impl Link {
         Ok(self.range(Side::Target, request).await?.revision)
     }
 
+    /// Returns the etcd key for a path below the root.
     fn key(&self, path: &str) -> Bytes {
         format!("{}{path}", self.root).into()
     }
 }
 
-/// A key as one printable line.
+/// Formats an etcd key as one line, with control characters escaped.
 fn printable(key: &[u8]) -> String {
     String::from_utf8_lossy(key).escape_debug().to_string()
 }

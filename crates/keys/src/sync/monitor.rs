@@ -21,7 +21,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// `registry` is the one that the replicator was created with.
+    /// Creates the handler. `registry` must be the one that the replicator was created with.
     pub fn new(replicator: Arc<Replicator>, registry: Arc<Registry>) -> Self {
         Self { replicator, registry, checking: tokio::sync::Mutex::default() }
     }

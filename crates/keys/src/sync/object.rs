@@ -7,7 +7,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
-/// Has no `Debug`, because it can be a Secret.
+/// A stored object, split into its metadata and the rest. It has no `Debug`, because it can be a Secret.
 #[derive(PartialEq)]
 pub(super) struct Object<'a> {
     pub(super) metadata: Metadata,
@@ -38,12 +38,14 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
+    /// Whether the object has owners, and all of them are Pods.
     pub(super) fn is_owned_by_pods(&self) -> bool {
         let is_pod = |owner: &Owner| owner.api_version == "v1" && owner.kind == "Pod";
         !self.owner_references.is_empty() && self.owner_references.iter().all(is_pod)
     }
 }
 
+/// An entry of `metadata.ownerReferences`.
 #[derive(PartialEq, prost::Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Owner {
@@ -60,12 +62,13 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Whether each site has its own objects of this kind.
+    /// Whether the owner is a Pod or a Node. Each site has its own, so the owner never exists on the other site.
     pub(super) fn is_local(&self) -> bool {
         self.api_version == "v1" && matches!(&*self.kind, "Pod" | "Node")
     }
 }
 
+/// An entry of `metadata.managedFields`.
 #[derive(PartialEq, prost::Message, Deserialize)]
 #[serde(default)]
 pub(super) struct Manager {
@@ -75,6 +78,7 @@ pub(super) struct Manager {
     pub(super) subresource: String,
 }
 
+/// Deserializes an optional timestamp, and keeps only whether it is set.
 fn presence<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<()>, D::Error> {
     Ok(Option::<String>::deserialize(input)?.map(drop))
 }
@@ -83,7 +87,7 @@ fn presence<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<()>, D:
 #[derive(Clone, Copy)]
 pub(super) struct Field(pub(super) &'static str, pub(super) u32);
 
-/// The fields of a message. For an object, all but its type and metadata.
+/// The fields of a message. For a whole object, these are all fields except its type and metadata.
 #[derive(PartialEq)]
 pub(super) enum Body<'a> {
     Protobuf(Vec<(u32, &'a [u8])>),
@@ -91,13 +95,14 @@ pub(super) enum Body<'a> {
 }
 
 impl<'a> Object<'a> {
-    /// `None` for ciphertext and anything else that is not an object.
+    /// Parses a stored value. Returns `None` for ciphertext and anything else that is not an object.
     pub(super) fn parse(stored: &'a [u8]) -> Option<Self> {
         if let Some(envelope) = stored.strip_prefix(b"k8s\0") {
             let mut fields = fields(take(&mut fields(envelope)?, 2)?)?;
             let metadata = Metadata::decode(take(&mut fields, 1)?).ok()?;
             return Some(Self { metadata, body: Body::Protobuf(fields) });
         }
+
         let mut fields: Map<String, Json> = serde_json::from_slice(stored).ok()?;
         let metadata = Metadata::deserialize(fields.remove("metadata")?).ok()?;
         fields.retain(|name, _| name != "apiVersion" && name != "kind");
@@ -113,7 +118,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// The number of values that a field has.
+    /// Counts the values of a field: 0 if it is absent, and the number of items if it is repeated.
     pub(super) fn count(&self, Field(name, number): Field) -> usize {
         match self {
             Self::Protobuf(fields) => fields.iter().filter(|field| field.0 == number).count(),
@@ -125,7 +130,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// The messages in a repeated field.
+    /// Returns the messages in a repeated field.
     pub(super) fn messages(&self, Field(name, number): Field) -> Vec<Self> {
         match self {
             Self::Protobuf(all) => {
@@ -157,7 +162,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// Removes one entry of a map.
+    /// Removes the entry `key` from a field that is a map.
     pub(super) fn remove_entry(&mut self, Field(name, number): Field, key: &str) {
         match self {
             Self::Protobuf(all) => all.retain(|&(found, entry)| {
@@ -168,7 +173,8 @@ impl<'a> Body<'a> {
     }
 }
 
-/// Splits a message into numbered values. Kubernetes uses no other wire types.
+/// Splits a protobuf message into field numbers and raw values. Returns `None` if it is malformed, or has a wire
+/// type that Kubernetes does not use.
 fn fields(mut message: &[u8]) -> Option<Vec<(u32, &[u8])>> {
     let mut found = Vec::new();
     while !message.is_empty() {

@@ -19,7 +19,7 @@ struct Object {
     metadata: Option<Lineage>,
 }
 
-/// The UIDs in `ObjectMeta`.
+/// The UIDs of an object and of its owners, from its `ObjectMeta`.
 #[derive(prost::Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Lineage {
@@ -39,7 +39,7 @@ struct Owner {
 }
 
 impl Lineage {
-    /// `None` for ciphertext and anything else that is not an object in protobuf or JSON.
+    /// Parses a stored value. Returns `None` for anything but an object in protobuf or JSON, such as ciphertext.
     pub(super) fn of(stored: &[u8]) -> Option<Self> {
         match stored {
             [b'k', b'8', b's', 0, envelope @ ..] => Envelope::decode(envelope).ok()?.raw?.metadata,
@@ -53,7 +53,7 @@ impl Lineage {
     }
 }
 
-/// Removes and returns the keys whose owners have been written.
+/// Removes from `waiting` the objects whose owners have been written, and returns their keys.
 ///
 /// ConfigMaps and Secrets belong to the last stage, so their dependents wait for it. So do cycles, which are
 /// then returned whole.
@@ -64,6 +64,7 @@ pub(super) fn next_generation(waiting: &mut Vec<(Bytes, Lineage)>, last_stage: b
     };
     let ready: Vec<bool> =
         waiting.iter().map(|(_, lineage)| !lineage.owner_references.iter().any(is_unwritten)).collect();
+
     let cycle = last_stage && !ready.contains(&true);
     let mut ready = ready.into_iter();
     waiting.extract_if(.., |_| cycle || ready.next() == Some(true)).map(|(key, _)| key).collect()

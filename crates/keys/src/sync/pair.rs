@@ -13,10 +13,11 @@ pub const NAMESPACE: &str = "kube-public";
 pub const MARKER: &str = "etcd-sync";
 /// The ConfigMap on the Active that contains the [`StandbyReport`].
 pub const REPORT: &str = "etcd-encryption-standby-status";
-/// The content of [`REPORT`] on a site that shares its keys with another, from which it has no report. Without it, a
-/// promoted site would take itself for the only one, and call a KMS key unneeded that the former Active still needs.
+/// The content of [`REPORT`] on a site that shares its keys with another site, but has no report from that site.
+/// Without it, a promoted site would assume that it is alone, and report a KMS key as unneeded that the former Active
+/// still needs.
 pub(crate) const NO_REPORT: &str = "{}";
-/// The data key of both ConfigMaps.
+/// The data key under which the marker and the report store their JSON.
 pub const DATA_KEY: &str = "status.json";
 /// The Lease of the replicator, in `kube-system`.
 pub const LEASE: &str = "etcd-sync-mirror";
@@ -51,7 +52,7 @@ pub struct Keyring {
 pub struct PublishedKey {
     /// The start of its stored values, such as `k8s:enc:aesgcm:v1:key_3:`; empty for identity.
     pub prefix: String,
-    /// Equal for equal keys; empty for identity and KMS.
+    /// A value that is equal for equal keys and does not reveal them; empty for identity and KMS.
     pub check_value: String,
     /// Whether every API server has loaded the key, and it is not about to be dropped.
     pub loaded: bool,
@@ -98,18 +99,19 @@ pub enum Reason {
     StandbyNotReady,
 }
 
-/// A reason with its details.
+/// A condition that holds values back or endangers a failover, with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason:?}: {message}")]
 #[serde(from = "PublishedProblem")]
 pub struct Problem {
-    /// The reason.
+    /// The kind of the problem, for programs and metrics.
     pub reason: Reason,
     /// The details, and what to do.
     pub message: String,
 }
 
-/// The first release discards a whole status whose reason it does not know, so later reasons are in `cause`.
+/// A [`Problem`] as it is stored. The first release discards a whole status whose reason it does not know, so a reason
+/// that was added later is stored in `cause`, with `KeyUnknown` in its place.
 #[derive(Serialize, Deserialize)]
 struct PublishedProblem {
     reason: Reason,
@@ -187,7 +189,8 @@ pub struct KmsReport {
 impl KmsReport {
     pub(super) const FIELD: &str = "kms";
 
-    /// Reads it from the JSON of a report. `None` if no probe has arrived, or the replicator is of an earlier release.
+    /// Extracts the KMS part from the JSON of a report. Returns `None` if no probe has arrived, or if the replicator is
+    /// of an earlier release.
     pub fn of(payload: &str) -> Option<Self> {
         let report: serde_json::Value = serde_json::from_str(payload).ok()?;
         Self::deserialize(&report[Self::FIELD]).ok()
@@ -210,6 +213,7 @@ pub fn mismatch(active: &Keyring, standby: &Keyring) -> Option<Problem> {
         );
         return Some(Problem { reason: Reason::GroupMismatch, message });
     }
+
     differ(&active.root_check_value, &standby.root_check_value).then(|| Problem {
         reason: Reason::KeyCheckMismatch,
         message: format!(
@@ -230,6 +234,7 @@ pub fn admit(value: &[u8], active: &Keyring, standby: &Keyring) -> Result<(), Pr
     if !value.starts_with(ENCRYPTED_PREFIX) {
         return Ok(());
     }
+
     let fits = |key: &&PublishedKey| !key.prefix.is_empty() && value.starts_with(key.prefix.as_bytes());
     let mut candidates = active.keys.iter().filter(fits).peekable();
     if candidates.peek().is_none() {
@@ -244,13 +249,15 @@ pub fn admit(value: &[u8], active: &Keyring, standby: &Keyring) -> Result<(), Pr
         );
         return Err(Problem { reason: Reason::KeyUnknown, message });
     }
+
     match candidates.find(|key| !standby.holds(&key.prefix, &key.check_value)) {
         None => Ok(()),
-        Some(key) => Err(mismatch(active, standby).unwrap_or_else(|| lacking(key, standby))),
+        Some(key) => Err(mismatch(active, standby).unwrap_or_else(|| missing_key_problem(key, standby))),
     }
 }
 
-fn lacking(key: &PublishedKey, standby: &Keyring) -> Problem {
+/// Explains why the Standby does not hold one of the Active's keys: it has another key of that name, or none yet.
+fn missing_key_problem(key: &PublishedKey, standby: &Keyring) -> Problem {
     let label = key_label(key.prefix.as_bytes());
     let mut named = standby.keys.iter().filter(|other| other.prefix == key.prefix);
     let loading = named.clone().any(|other| other.check_value == key.check_value);

@@ -9,15 +9,15 @@ use coffer_store::kv::Revision;
 use serde::Serialize;
 
 use super::checkpoint::{require_active, require_data};
-use super::footing::Footing;
+use super::evidence::PairEvidence;
 use super::pair::{Problem, Reason};
 use super::survey::{Approved, Survey};
 use super::{Error, Link, Options, Rules, printable};
 
-/// The keys of each kind that the text lists. The data lists all.
+/// How many keys of each kind the printed plan lists. Its JSON form lists all.
 const MAX_PRINTED: usize = 1000;
 
-/// Identifies the endangered keys of one plan. It can be used once.
+/// Identifies the endangered keys of one plan, for `--approve`. An ID approves only one copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanId {
     /// The revision of the source that was surveyed.
@@ -74,11 +74,12 @@ pub enum Harm {
 }
 
 impl Harm {
-    /// Whether it casts doubt on the direction, the history or the rules, so that the watch is unsafe too.
+    /// Whether replication must wait for approval, because this harm suggests a wrong direction, history or rules.
     pub(super) fn stops(self) -> bool {
         !matches!(self, Self::Revert | Self::Prune)
     }
 
+    /// Returns the verb that a plan's ID covers. An approval holds while the verb for a key stays the same.
     pub(super) fn action(self) -> &'static str {
         match self {
             Self::Overwrite | Self::RollBack | Self::Revert | Self::Update => "overwrite",
@@ -104,7 +105,7 @@ impl Harm {
     }
 }
 
-/// The result of a survey.
+/// What a full copy would overwrite or delete in the target, and whether that needs approval.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -113,7 +114,7 @@ pub struct Plan {
     pub id: String,
     /// The UID of the source's `kube-system` namespace.
     pub source: String,
-    /// The same for the target.
+    /// The UID of the target's `kube-system` namespace.
     pub target: String,
     /// Why the start needs `--accept-new-source`.
     pub new_source: Option<String>,
@@ -123,12 +124,13 @@ pub struct Plan {
     pub stops: bool,
     /// The keys that need approval.
     pub endangered: BTreeMap<Harm, Vec<String>>,
-    /// The rules and namespaces that apply because the opposite direction had them.
+    /// The rules and namespaces that apply because the source had them when it was the Standby.
     pub inherited: Vec<String>,
     /// What the opposite direction replicated and this one does not, as sentences.
     pub no_longer_replicated: Vec<String>,
     /// Whether the source was a Standby whose rules were not recorded.
     pub rules_unknown: bool,
+    /// A description of the last start's flags, which the plan prints if some are missing now.
     #[serde(skip)]
     pub(super) last_flags: String,
 }
@@ -140,13 +142,14 @@ pub struct Plan {
 pub async fn plan(link: &Link, rules: &Rules, options: &Options) -> Result<Plan, Error> {
     require_data(link).await?;
     require_active(link).await?;
-    let footing = Footing::read(link, rules, options.drop_inherited_rules).await?.starting(link).await?;
-    Ok(Survey::run(link, footing, options, Approved::default()).await?.plan())
+    let evidence =
+        PairEvidence::read(link, rules, options.drop_inherited_rules).await?.compare_flags(link).await?;
+    Ok(Survey::run(link, evidence, options, Approved::default()).await?.plan())
 }
 
 impl Plan {
     pub(super) fn new(
-        footing: &Footing,
+        evidence: &PairEvidence,
         id: String,
         keys: &BTreeMap<Bytes, Harm>,
         swapped: bool,
@@ -156,18 +159,19 @@ impl Plan {
         for (key, harm) in keys {
             endangered.entry(*harm).or_default().push(printable(key));
         }
+
         Self {
             id,
-            source: footing.source.clone(),
-            target: footing.target.clone(),
-            new_source: footing.rejected.clone(),
+            source: evidence.source.clone(),
+            target: evidence.target.clone(),
+            new_source: evidence.rejected.clone(),
             swapped,
             stops,
             endangered,
-            inherited: footing.rules.inherited(),
-            no_longer_replicated: footing.lost(),
-            rules_unknown: footing.rules_unknown && footing.established.is_none(),
-            last_flags: footing.last_flags.clone(),
+            inherited: evidence.rules.inherited(),
+            no_longer_replicated: evidence.no_longer_replicated(),
+            rules_unknown: evidence.rules_unknown && evidence.established.is_none(),
+            last_flags: evidence.last_flags.clone(),
         }
     }
 
@@ -176,11 +180,12 @@ impl Plan {
         self.stops || !self.endangered.is_empty()
     }
 
+    /// Whether something would no longer be replicated because a flag of the last start was omitted.
     pub(super) fn lacks_flags(&self) -> bool {
         self.endangered.contains_key(&Harm::Abandon)
     }
 
-    /// One line for the log, the status and the check.
+    /// Summarizes the plan in one line for the log, the status and the check.
     pub(super) fn problem(&self) -> Problem {
         let mut keys = self.endangered.values().flatten();
         let subject = match (keys.next(), keys.count()) {
@@ -212,9 +217,11 @@ impl fmt::Display for Plan {
         if self.rules_unknown {
             writeln!(out, "The source was a Standby whose rules are not recorded; repeat its rules.")?;
         }
+
         list(out, "Inherited from the opposite direction", &self.inherited)?;
         self.no_longer_replicated.iter().try_for_each(|message| writeln!(out, "{message}"))?;
         self.endangered.iter().try_for_each(|(harm, keys)| list(out, harm.heading(), keys))?;
+
         if !self.needs_approval() {
             return write!(out, "Nothing needs approval.");
         }
@@ -226,6 +233,7 @@ impl fmt::Display for Plan {
                  If you removed them on purpose, take a snapshot of the target and run with --approve {id}"
             );
         }
+
         let otherwise = if self.stops {
             "Check that source and target are not swapped. Nothing is copied without approval."
         } else {
@@ -236,6 +244,7 @@ impl fmt::Display for Plan {
     }
 }
 
+/// Writes a heading with a count and the indented lines, or nothing if there are no lines.
 fn list(out: &mut fmt::Formatter<'_>, heading: &str, lines: &[String]) -> fmt::Result {
     if !lines.is_empty() {
         writeln!(out, "{heading} ({}):", lines.len())?;

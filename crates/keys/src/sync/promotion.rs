@@ -10,24 +10,26 @@ use super::pair;
 /// A promotion that no later marker has superseded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Promotion {
-    /// The UID of the marker that it removes.
+    /// The UID of the marker that the promotion deletes.
     pub(super) marker: String,
     pub(super) finished: bool,
 }
 
 impl Promotion {
-    /// Every release of the replicator may read the ConfigMaps in `kube-system`.
+    /// The record's ConfigMap. It is in `kube-system`, where the role of every release's replicator may read it.
     pub(super) fn key() -> ObjectKey {
         ObjectKey::new("kube-system", "etcd-sync-promotion")
     }
 
+    /// Reads the site's record. Returns `None` if there is none, or if the site has been given a new marker since.
     pub(super) async fn read(api: &Api) -> Result<Option<Self>, ApiError> {
         let Some(record) = api.get::<Json>(&CONFIG_MAPS, &Self::key()).await? else { return Ok(None) };
-        let ended = record["data"]["marker"].as_str().unwrap_or_default();
+        let deleted_uid = record["data"]["marker"].as_str().unwrap_or_default();
         let marker = api.get::<Json>(&CONFIG_MAPS, &ObjectKey::new(pair::NAMESPACE, pair::MARKER)).await?;
-        Ok(marker
-            .is_none_or(|marker| marker["metadata"]["uid"] == ended)
-            .then(|| Self { marker: ended.to_owned(), finished: record["data"]["finished"] == "true" }))
+        if marker.is_some_and(|marker| marker["metadata"]["uid"] != deleted_uid) {
+            return Ok(None);
+        }
+        Ok(Some(Self { marker: deleted_uid.to_owned(), finished: record["data"]["finished"] == "true" }))
     }
 
     pub(super) fn content(&self) -> Json {

@@ -29,7 +29,7 @@ use crate::objects::get_request;
 const ATTEMPTS: usize = 3;
 /// How long a promotion without the Active waits for the list of Secrets.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for the check of the plugins, which takes their whole timeout if one is down.
+/// How long such a promotion waits for the check of the KMS plugins, which takes their whole timeout if one is down.
 const KMS_TIMEOUT: Duration = Duration::from_secs(15);
 
 const KMS_CHECK: &str = "/readyz/kms-providers";
@@ -40,30 +40,30 @@ const KMS_FAILURE: &str = "The Standby's KMS does not work, so its API server ca
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", tag = "result")]
 pub(super) enum Readability {
-    /// There was no API server to ask, or nothing to read.
+    /// There was no API server to query, or nothing to read.
     #[default]
     NotTested,
-    /// It has returned a value under each key.
+    /// The server has returned a value under each encryption key.
     Proven,
     /// The caller's role may not read the values, or the health of their KMS is unknown.
     NotChecked { cause: String },
-    /// It has failed to return these.
+    /// The server has failed to return these values.
     Failed { values: Vec<Unreadable> },
-    /// It has values under a KMS, and its check of the plugins fails.
+    /// The Standby has values under a KMS, and the server's check of its plugins fails.
     KmsUnavailable,
 }
 
 /// The newest value under a key that the Standby lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Unreadable {
-    /// Its key in etcd.
+    /// The value's key in etcd.
     pub(super) key: String,
-    /// The object, the encryption key and the API server's error.
+    /// A sentence that names the object, the encryption key and the API server's error.
     message: String,
 }
 
 impl Readability {
-    /// Why the Standby must not be promoted.
+    /// Returns the reason why the Standby must not be promoted, if the test has found one.
     pub(super) fn failure(&self) -> Option<String> {
         match self {
             Self::Failed { values } => {
@@ -85,7 +85,7 @@ impl Readability {
         }
     }
 
-    /// What the user must know if the proof was not possible.
+    /// Returns a note for the user if the test was not possible.
     pub(super) fn caveat(&self) -> Option<String> {
         let Self::NotChecked { cause } = self else { return None };
         Some(format!("Whether the Standby can read its Secrets was not checked: {cause}"))
@@ -95,7 +95,7 @@ impl Readability {
 /// One stored object that stands for all others of its resource under the same key.
 struct Sample {
     resource: &'static Resource,
-    /// As `NAMESPACE/NAME`.
+    /// The object, as `NAMESPACE/NAME`.
     name: String,
     key: Vec<u8>,
     revision: Revision,
@@ -119,7 +119,7 @@ pub(super) async fn prove(link: &Link, rules: &Rules, standby: &Api) -> Result<R
     Err(ApiError::unreachable("the Standby's newest Secrets were deleted before they could be read").into())
 }
 
-/// Asks the server whether its KMS plugins work.
+/// Queries the server's readiness check of its KMS plugins.
 async fn check_kms(standby: &Api) -> Result<Readability, ApiError> {
     // The body is no Status object, so only the HTTP status counts.
     let response = standby.client().send(get_request(KMS_CHECK)?.map(Body::from)).await?;
@@ -133,7 +133,9 @@ async fn check_kms(standby: &Api) -> Result<Readability, ApiError> {
     }
 }
 
-/// Returns `None` if a sample is gone, so that its key needs another.
+/// Reads each sample through the Standby's API server.
+///
+/// Returns `None` if a sample has changed or disappeared meanwhile, so that the store must be sampled again.
 async fn read_samples(
     link: &Link,
     standby: &Api,
@@ -158,6 +160,7 @@ async fn read_samples(
             Err(error) if error.code == 500 => error.to_string(),
             Err(error) => return Err(error.into()),
         };
+
         let kind = resource.kind;
         let message =
             format!("The Standby cannot read the {kind} {name}, which is under {encryption_key}: {cause}");
@@ -166,6 +169,7 @@ async fn read_samples(
     Ok(Some(if values.is_empty() { readability } else { Readability::Failed { values } }))
 }
 
+/// Finds the newest Secret and the newest encrypted ConfigMap under each encryption key in the target.
 async fn samples(link: &Link, rules: &Rules) -> Result<Vec<Sample>, Error> {
     let mut newest = BTreeMap::<_, Sample>::new();
     for (path, resource) in [("secrets/", &SECRETS), ("configmaps/", &CONFIG_MAPS)] {
@@ -178,6 +182,7 @@ async fn samples(link: &Link, rules: &Rules) -> Result<Vec<Sample>, Error> {
                 Some(id) => format!("{} with the key ID {id:?}", key_label(&value)),
                 None => key_label(&value),
             };
+
             // The sites can have different keys of one name, so the Standby's own values prove nothing for copies.
             let group = (path, rules.copies(&key), encryption_key.clone());
             if newest.get(&group).is_none_or(|sample| sample.revision < revision) {
@@ -193,12 +198,12 @@ async fn samples(link: &Link, rules: &Rules) -> Result<Vec<Sample>, Error> {
 
 /// The key ID of a value that a KMS v2 plugin has encrypted.
 pub(super) fn kms_key_id(value: &[u8]) -> Option<String> {
-    let stored_under = describe(value, &[]).filter(|it| it.provider == Provider::KmsV2)?;
+    let stored_under = describe(value, &[]).filter(|under| under.provider == Provider::KmsV2)?;
     let prefix_length = Provider::KmsV2.prefix().len() + stored_under.key_name.len() + 1;
     Some(EncryptedObject::decode(value.get(prefix_length..)?).ok()?.source.key_id)
 }
 
-/// A warning unless the Standby lists all its Secrets. This is the test for a command that has no access to etcd.
+/// Returns a warning unless the Standby lists all its Secrets. This test needs no access to etcd.
 pub(super) async fn list_warning(standby: &Api, clock: &dyn Clock) -> Option<String> {
     let list = async {
         let path = SECRETS.path("", "", "") + "?limit=500";
@@ -216,7 +221,7 @@ pub(super) async fn list_warning(standby: &Api, clock: &dyn Clock) -> Option<Str
     Some(format!("The Standby does not list its Secrets, so it may lack one of their keys: {cause}"))
 }
 
-/// A warning if the Standby says that its KMS does not work. Nothing here may stop a promotion without the Active.
+/// Returns a warning if the Standby's KMS does not work. It never fails, so it cannot stop an unplanned promotion.
 pub(super) async fn kms_warning(standby: &Api, clock: &dyn Clock) -> Option<String> {
     tokio::select! {
         result = check_kms(standby) => result.ok()?.failure(),

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::checkpoint::{self, Checkpoint};
-use super::footing::Footing;
+use super::evidence::PairEvidence;
 use super::gate::Gate;
 use super::history::History;
 use super::metrics::Metrics;
@@ -34,7 +34,7 @@ const REFUSAL_BACKOFF: u32 = 60;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// Different for every process.
+    /// The name under which the replicator claims the target. It must be different for every process.
     pub identity: String,
     /// Whether a full copy deletes replicated keys that the source lacks, once that is approved.
     pub prune: bool,
@@ -55,7 +55,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults.
+    /// Creates the default options for the process with this identity.
     pub fn new(identity: String) -> Self {
         Self {
             identity,
@@ -80,11 +80,11 @@ pub(super) struct Observation {
     pub(super) reachable: bool,
 }
 
-/// What one attempt leaves to the next.
+/// The state that one attempt at replication passes on to the next.
 pub(super) struct Progress {
     /// The revision of the latest claim.
     claim: Revision,
-    /// The survey from before the claim, and the rules that it had.
+    /// The permit from the survey before the first claim, and the rules that the survey used.
     surveyed: Option<(Permit, Arc<Rules>)>,
     /// Whether this process has yet to store a checkpoint.
     starting: bool,
@@ -105,7 +105,9 @@ pub struct Replicator {
     rules: watch::Sender<Arc<Rules>>,
     /// The rules of the last permitted copy, with the inherited ones.
     permitted: Mutex<Option<Rules>>,
+    /// Why the writer is waiting with a value that the Standby cannot read.
     held: Mutex<Option<Problem>>,
+    /// Why replication has stopped until a person approves or corrects something.
     refused: Mutex<Option<Problem>>,
     stall: Mutex<Stall>,
     pub(super) outages: Outages,
@@ -119,13 +121,13 @@ pub struct Replicator {
 impl Replicator {
     /// Registers the metrics. Nothing runs yet.
     pub fn new(link: Link, rules: Rules, options: Options, registry: &Registry) -> Self {
-        let (metrics, rules) = (Metrics::new(registry), watch::Sender::new(Arc::new(rules)));
+        let metrics = Metrics::new(registry);
         Self {
             outages: Outages::new("replication", link.clock.clone()).exported(registry),
             link,
             options,
             metrics,
-            rules,
+            rules: watch::Sender::new(Arc::new(rules)),
             permitted: Mutex::default(),
             held: Mutex::default(),
             refused: Mutex::default(),
@@ -137,21 +139,22 @@ impl Replicator {
         }
     }
 
-    /// The rules in effect. Once it runs, they include the inherited ones.
+    /// Returns the rules in effect. Once the replicator runs, they include the inherited ones.
     pub fn rules(&self) -> Arc<Rules> {
         match &*self.permitted.lock() {
-            Some(permitted) => Arc::new(Rules::clone(&self.given()).with_heritage_of(permitted)),
-            None => self.given(),
+            Some(permitted) => Arc::new(Rules::clone(&self.given_rules()).with_inherited_of(permitted)),
+            None => self.given_rules(),
         }
     }
 
-    fn given(&self) -> Arc<Rules> {
+    /// Returns the rules that were set on this site, without inherited ones.
+    fn given_rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
 
     /// Replaces the rules. A change starts a full copy.
     pub fn set_rules(&self, rules: Rules) {
-        if *self.given() != rules {
+        if *self.given_rules() != rules {
             self.rules.send_replace(Arc::new(rules));
         }
     }
@@ -166,7 +169,7 @@ impl Replicator {
     /// # Errors
     /// A store cannot be read.
     pub async fn check(&self) -> Result<Differences, Error> {
-        let differences = check(&self.link, &self.given(), Duration::ZERO).await?;
+        let differences = check(&self.link, &self.given_rules(), Duration::ZERO).await?;
         self.metrics.checked(&differences, self.link.clock.now().as_second());
         Ok(differences)
     }
@@ -185,8 +188,9 @@ impl Replicator {
     pub(super) async fn prepare(&self) -> Result<Progress, Error> {
         checkpoint::require_data(&self.link).await?;
         checkpoint::require_active(&self.link).await?;
+
         // A rejected start must not displace a replicator that works.
-        let rules = self.given();
+        let rules = self.given_rules();
         let permit = self.survey(&rules, true, Approved::default()).await?;
         Ok(Progress {
             claim: self.claim().await?,
@@ -201,23 +205,29 @@ impl Replicator {
         checkpoint::claim(&self.link, &self.options.identity).await
     }
 
+    /// Surveys the target, and returns the permit for a full copy.
+    ///
+    /// `starting` is true until this process has stored a checkpoint. `earlier` is the approval of an interrupted copy.
     async fn survey(&self, rules: &Rules, starting: bool, earlier: Approved) -> Result<Permit, Error> {
-        let mut footing = Footing::read(&self.link, rules, self.options.drop_inherited_rules).await?;
-        footing.record_restore(&self.link).await?;
+        let mut evidence = PairEvidence::read(&self.link, rules, self.options.drop_inherited_rules).await?;
+        evidence.record_restore(&self.link).await?;
         if starting {
-            footing = footing.starting(&self.link).await?;
+            evidence = evidence.compare_flags(&self.link).await?;
         }
+
         let accepting = starting && self.options.accept_new_source;
-        if let Some(cause) = footing.rejected.clone().filter(|_| !accepting) {
+        if let Some(cause) = evidence.rejected.clone().filter(|_| !accepting) {
             return Err(Error::NewSource(cause));
         }
-        let survey = Survey::run(&self.link, footing, &self.options, earlier).await?;
+
+        let survey = Survey::run(&self.link, evidence, &self.options, earlier).await?;
         let (permit, surplus) = survey.permit(self.options.approve.as_ref())?;
         self.surplus.replace(surplus);
-        *self.permitted.lock() = Some(permit.footing().rules.clone());
+        *self.permitted.lock() = Some(permit.evidence().rules.clone());
         Ok(permit)
     }
 
+    /// Replicates, observes both sites and runs the periodic checks, until an error that retrying cannot fix.
     pub(super) async fn run_from(&self, start: Progress) -> Error {
         self.metrics.leader.set(&[], 1.0);
         tokio::select! {
@@ -227,22 +237,22 @@ impl Replicator {
         }
     }
 
+    /// Starts a new attempt after each failure of a store and each change of the rules, and returns any other error.
     async fn supervise(&self, mut progress: Progress) -> Error {
+        let clock = &self.link.clock;
+        let mut changes = self.rules.subscribe();
         let mut backoff = 1;
-        let (mut changes, clock) = (self.rules.subscribe(), &self.link.clock);
         loop {
-            let (rules, began) = (changes.borrow_and_update().clone(), clock.monotonic());
+            let rules = changes.borrow_and_update().clone();
+            let began = clock.monotonic();
             let Err(error) = tokio::select! {
                 result = self.attempt(&rules, &mut progress) => result,
                 _ = changes.changed() => continue,
             };
+
             if let Some(problem) = refusal(&error) {
-                if self
-                    .refused
-                    .lock()
-                    .replace(problem.clone())
-                    .is_none_or(|last| last.reason != problem.reason)
-                {
+                let last = self.refused.lock().replace(problem.clone());
+                if last.is_none_or(|last| last.reason != problem.reason) {
                     tracing::error!("replication has stopped: {error}");
                 }
                 tokio::select! {
@@ -251,67 +261,85 @@ impl Replicator {
                 }
                 continue;
             }
+
             if !matches!(error, Error::Source(_) | Error::Target(_)) {
                 return error;
             }
             self.outages.failed_with(STORES, Cause::Other, &error.to_string());
             self.metrics.errors.increment(&[]);
             self.stall.lock().failed(&error);
-            let brief = clock.monotonic() < began + self.options.stall_timeout;
-            backoff = if brief { MAX_BACKOFF.min(backoff * 2) } else { 1 };
+
+            let failed_quickly = clock.monotonic() < began + self.options.stall_timeout;
+            backoff = if failed_quickly { MAX_BACKOFF.min(backoff * 2) } else { 1 };
             clock.sleep(self.options.poll_interval * backoff).await;
         }
     }
 
-    /// Runs under one claim.
+    /// Renews the claim and replicates under it. The watch resumes if it can; otherwise, a full copy comes first.
     async fn attempt(&self, rules: &Arc<Rules>, progress: &mut Progress) -> Result<Infallible, Error> {
         let surveyed = progress.surveyed.take();
         let link = &self.link;
         self.set_held(None);
+
         let owner = link.get(Side::Target, checkpoint::owner_key(link)).await?;
         if owner.as_ref().is_none_or(|owner| owner.value != self.options.identity) {
             return Err(checkpoint::lost_claim(owner.as_ref(), progress.claim));
         }
         let claim = self.claim().await?;
         progress.claim = claim;
-        let stored = Checkpoint::intact(link, Side::Target).await?;
+
+        let stored = Checkpoint::read_if_intact(link, Side::Target).await?;
         let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
         if let (Some((given, effective)), Some(checkpoint)) = (&progress.copied, &stored)
             && given == rules
             && checkpoint.complete
             && checkpoint.scope(link, Side::Target).await? == Some(effective.scope())
-            && is_readable(checkpoint.verify(link).await)?
+            && can_resume(checkpoint.verify(link).await)?
         {
             *self.refused.lock() = None;
             let mut checkpoint = checkpoint.clone();
             checkpoint.marked |= checkpoint::has_marker(link, Side::Target).await?;
-            self.withheld.lock().oversized.append(&mut checkpoint.record().oversized);
+            self.withheld.lock().oversized.append(&mut checkpoint.record_mut().oversized);
             return follow::run(&Writer::new(self, effective, claim, stored_at).await?, checkpoint).await;
         }
-        // The previous leader may have gone on writing until the claim.
+
+        // The first survey is outdated if the previous leader has written a checkpoint between it and the claim.
         let permit = match surveyed {
-            Some((permit, given)) if given == *rules && permit.footing().stored_at == stored_at => permit,
+            Some((permit, given)) if given == *rules && permit.evidence().stored_at == stored_at => permit,
             _ => self.survey(rules, progress.starting, progress.approved.clone()).await?,
         };
         *self.refused.lock() = None;
-        let footing = permit.footing();
-        announce(footing);
-        let writer = Writer::new(self, &footing.rules, claim, 0).await?;
-        (progress.copied, progress.approved) = (None, permit.approval());
-        let checkpoint = copy::begin(&writer, &permit).await?;
+        self.copy_and_watch(rules, &permit, progress).await
+    }
+
+    /// Performs the full copy that `permit` allows under the latest claim, and then applies the source's changes.
+    async fn copy_and_watch(
+        &self,
+        rules: &Arc<Rules>,
+        permit: &Permit,
+        progress: &mut Progress,
+    ) -> Result<Infallible, Error> {
+        let evidence = permit.evidence();
+        log_notices(evidence);
+        let writer = Writer::new(self, &evidence.rules, progress.claim, 0).await?;
+
+        progress.copied = None;
+        progress.approved = permit.approval();
+        let checkpoint = copy::begin(&writer, permit).await?;
         progress.starting = false;
-        let checkpoint = copy::run(&writer, &permit, checkpoint).await?;
-        progress.copied = Some((rules.clone(), footing.rules.clone()));
+        let checkpoint = copy::run(&writer, permit, checkpoint).await?;
+        progress.copied = Some((rules.clone(), evidence.rules.clone()));
         progress.approved = Approved::default();
         self.metrics.full_copies.increment(&[]);
-        let warn = async {
-            match check::left_out(link, &footing.rules).await {
+
+        let log_omissions = async {
+            match check::left_out(&self.link, &evidence.rules).await {
                 Ok(messages) => messages.iter().for_each(|message| tracing::warn!("{message}")),
                 Err(error) => tracing::warn!("cannot count what is not replicated: {error}"),
             }
             Ok(())
         };
-        futures::try_join!(follow::run(&writer, checkpoint), warn).map(|(never, ())| never)
+        futures::try_join!(follow::run(&writer, checkpoint), log_omissions).map(|(never, ())| never)
     }
 
     pub(super) fn set_held(&self, problem: Option<Problem>) {
@@ -319,14 +347,17 @@ impl Replicator {
         *self.held.lock() = problem;
     }
 
+    /// Sleeps for one poll interval.
     pub(super) async fn pause(&self) {
         self.link.clock.sleep(self.options.poll_interval).await;
     }
 
+    /// Updates the lag, the view of both sites' keys and the current problem once in each poll interval.
     async fn observe(&self) -> Infallible {
+        let clock = &self.link.clock;
         let mut suspected = None;
         loop {
-            let (revision, clock) = (self.link.source_revision(0).await.ok(), &self.link.clock);
+            let revision = self.link.source_revision(0).await.ok();
             let lag = self.metrics.sample(clock.monotonic(), revision);
             let stalled = self.stall.lock().observe(lag, &self.options, clock.now());
             if let Err(error) = self.observe_keys(&mut suspected, stalled.clone()).await {
@@ -338,34 +369,45 @@ impl Replicator {
         }
     }
 
+    /// Reads both sites' keys, and publishes them with the most urgent problem.
+    ///
+    /// `suspected` carries the predicted problem from one poll to the next.
     async fn observe_keys(
         &self,
         suspected: &mut Option<Problem>,
         stalled: Option<Problem>,
     ) -> Result<(), Error> {
-        let (mut gate, mut restored) = (Gate::read(&self.link).await?, None);
+        let mut gate = Gate::read(&self.link).await?;
+
         // The Standby follows the source's write key, and must not take a restored status for a rollback.
+        let mut restored = None;
         let last = self.observed.lock().gate.clone();
         if let Some(last) = last.filter(|last| gate.write_revision() < last.write_revision())
-            && let Some(cause) = Footing::read(&self.link, &self.given(), false).await?.rejected
+            && let Some(cause) = PairEvidence::read(&self.link, &self.given_rules(), false).await?.rejected
         {
             gate.active.clone_from(&last.active);
             restored = refusal(&Error::NewSource(cause));
         }
-        let foreseen = gate.foresee(&self.link).await?;
+
+        let predicted = gate.predict_problem(&self.link).await?;
         // A bundle may just be in transit, so it must be missing twice.
-        let repeated = std::mem::replace(suspected, foreseen.clone()) == foreseen;
-        let foreseen = foreseen.filter(|problem| repeated || problem.reason != Reason::BundleMissing);
+        let repeated = std::mem::replace(suspected, predicted.clone()) == predicted;
+        let predicted = predicted.filter(|problem| repeated || problem.reason != Reason::BundleMissing);
+
+        // Only one problem is reported, so the candidates are tried from the most urgent to the least.
         let problem =
-            self.refused.lock().clone().or(restored).or(foreseen).or_else(|| self.held.lock().clone());
+            self.refused.lock().clone().or(restored).or(predicted).or_else(|| self.held.lock().clone());
         let problem = problem.or(stalled).or_else(|| self.withheld.lock().problem());
         let problem = problem.or_else(|| self.invalid_rules.lock().clone());
         self.set_problem(problem.or_else(|| Some(self.surplus.summary()?.problem())));
+
         let mut observed = self.observed.lock();
-        (observed.gate, observed.reachable) = (Some(Arc::new(gate)), true);
+        observed.gate = Some(Arc::new(gate));
+        observed.reachable = true;
         Ok(())
     }
 
+    /// Stores the current problem, and logs it if it has changed.
     fn set_problem(&self, problem: Option<Problem>) {
         match (&problem, problem != self.problem()) {
             (Some(problem), true) => tracing::warn!("{problem}"),
@@ -389,28 +431,31 @@ impl Replicator {
     }
 }
 
-/// A source that has changed is left to the survey, which records a restore.
-fn is_readable(history: Result<History, Error>) -> Result<bool, Error> {
+/// Whether the watch can resume at a checkpoint with this result of its verification.
+///
+/// A source that has changed is no error here. It is left to the survey, which records a restore.
+fn can_resume(history: Result<History, Error>) -> Result<bool, Error> {
     match history {
         Err(Error::NewSource(_)) => Ok(false),
         other => Ok(other? == History::Readable),
     }
 }
 
-fn announce(footing: &Footing) {
-    if let Some(cause) = &footing.rejected {
+/// Logs what the operator should know about the checkpoint and the rules before a full copy.
+fn log_notices(evidence: &PairEvidence) {
+    if let Some(cause) = &evidence.rejected {
         tracing::warn!("discarding the checkpoint: {cause}");
     }
-    if footing.established.as_ref().is_some_and(|pair| pair.history != History::Readable) {
+    if evidence.established.as_ref().is_some_and(|pair| pair.history != History::Readable) {
         tracing::warn!("the source has compacted the checkpoint's revision; comparing all keys");
     }
-    for conflict in footing.rules.conflicts() {
+    for conflict in evidence.rules.conflicts() {
         tracing::warn!("{conflict}");
     }
-    for rule in footing.rules.inherited() {
+    for rule in evidence.rules.inherited() {
         tracing::info!("inherited from the opposite direction: {rule}");
     }
-    for message in footing.lost() {
+    for message in evidence.no_longer_replicated() {
         tracing::warn!("{message}");
     }
 }

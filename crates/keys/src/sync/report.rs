@@ -1,11 +1,11 @@
-//! Adds to a comparison what the replicator refuses or withholds.
+//! The check as users run it: repeats the comparison, and adds the reason why the replicator waits or withholds.
 
 use std::time::Duration;
 
 use coffer_runtime::api::Api;
 
 use super::check::{self, Differences};
-use super::footing::Footing;
+use super::evidence::PairEvidence;
 use super::pair::{Problem, Reason};
 use super::survey::{Approved, Survey};
 use super::withheld::{oversized_problem, volume_problem};
@@ -26,7 +26,7 @@ pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differe
     compare(link, rules, None, wait).await
 }
 
-/// Like [`check`], and also proves that the Standby's API server can read the Secrets in the target.
+/// Compares like [`check`], and also proves that the Standby's API server can read the Secrets in the target.
 ///
 /// # Errors
 /// As for [`check`], or that server cannot be reached. A role that may not read Secrets is no error.
@@ -48,30 +48,36 @@ async fn compare(
     let deadline = link.clock.monotonic().saturating_add(wait);
     let given = rules.scope().rules().describe_flags();
     loop {
-        let mut footing = Footing::read(link, rules, false).await?;
-        let mut found = check::check(link, &footing.rules).await?;
-        let recorded = footing.established.as_ref().and_then(|pair| pair.scope.as_ref());
-        if let Some(scope) = recorded.filter(|scope| found.consistent && **scope != footing.rules.scope()) {
-            footing.rules = scope.rules().clone();
-            found = Differences { recorded_rules: true, ..check::check(link, &footing.rules).await? };
+        let mut evidence = PairEvidence::read(link, rules, false).await?;
+        let mut found = check::check(link, &evidence.rules).await?;
+        let recorded = evidence.established.as_ref().and_then(|pair| pair.scope.as_ref());
+        if let Some(scope) = recorded.filter(|scope| found.consistent && **scope != evidence.rules.scope()) {
+            evidence.rules = scope.rules().clone();
+            found = Differences { recorded_rules: true, ..check::check(link, &evidence.rules).await? };
         }
-        found.left_out.extend(footing.lost());
-        let flags = recorded.map(|scope| scope.rules().describe_flags()).filter(|it| *it != given);
-        found.left_out.extend(flags.iter().map(|it| format!("Unlike this check, the replicator has {it}.")));
-        if let Some(cause) = footing.rejected.clone() {
-            (found.consistent, found.problem) = (false, refusal(&Error::NewSource(cause)));
+
+        found.left_out.extend(evidence.no_longer_replicated());
+        let other_flags =
+            recorded.map(|scope| scope.rules().describe_flags()).filter(|flags| *flags != given);
+        if let Some(flags) = &other_flags {
+            found.left_out.push(format!("Unlike this check, the replicator has {flags}."));
         }
+        if let Some(cause) = evidence.rejected.clone() {
+            found.consistent = false;
+            found.problem = refusal(&Error::NewSource(cause));
+        }
+
         let is_last_attempt = deadline <= link.clock.monotonic();
         if let Some(standby) = standby.filter(|_| found.consistent || is_last_attempt) {
-            found.record_readability(readability::prove(link, &footing.rules, standby).await?);
+            found.record_readability(readability::prove(link, &evidence.rules, standby).await?);
         }
         if found.consistent {
             return Ok(found);
         }
         if is_last_attempt {
             // With other flags, a survey says nothing about the replicator.
-            if found.problem.is_none() && (flags.is_none() || found.recorded_rules) {
-                found.problem = explain(link, footing, &found).await?;
+            if found.problem.is_none() && (other_flags.is_none() || found.recorded_rules) {
+                found.problem = explain(link, evidence, &found).await?;
             }
             return Ok(found);
         }
@@ -79,7 +85,7 @@ async fn compare(
     }
 }
 
-/// The problem, if only a person can resolve the error.
+/// Converts an error into the problem to report, if only a person can resolve it.
 pub(super) fn refusal(error: &Error) -> Option<Problem> {
     match error {
         Error::NewSource(_) => Some(Problem { reason: Reason::SourceChanged, message: error.to_string() }),
@@ -88,13 +94,16 @@ pub(super) fn refusal(error: &Error) -> Option<Problem> {
     }
 }
 
-async fn explain(link: &Link, footing: Footing, found: &Differences) -> Result<Option<Problem>, Error> {
-    let record = footing.established.as_ref().and_then(|pair| pair.checkpoint.record.as_ref());
+/// Finds out why differences remain: the copy waits for approval, a value is too large, or a volume lacks its claim.
+async fn explain(link: &Link, evidence: PairEvidence, found: &Differences) -> Result<Option<Problem>, Error> {
+    let record = evidence.established.as_ref().and_then(|pair| pair.checkpoint.record.as_ref());
     let oversized = record.and_then(|record| oversized_problem(record.oversized.iter().cloned()));
-    let plan = Survey::run(link, footing, &Options::new(String::new()), Approved::default()).await?.plan();
+
+    let plan = Survey::run(link, evidence, &Options::new(String::new()), Approved::default()).await?.plan();
     if plan.stops {
         return Ok(Some(plan.problem()));
     }
+
     let missed = found.missed.keys.iter().filter(|key| volumes::is_volume(link, key.as_bytes())).cloned();
     Ok(oversized.or_else(|| volume_problem(missed)))
 }

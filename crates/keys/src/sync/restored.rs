@@ -20,7 +20,7 @@ fn key(link: &Link) -> Bytes {
     format!("coffer-sync{}restored", link.root).into()
 }
 
-/// The recorded reason for which the checkpoint of this revision does not apply.
+/// Returns the recorded reason why the checkpoint that was stored at this revision does not apply.
 pub(super) async fn read(link: &Link, stored_at: Revision) -> Result<Option<String>, Error> {
     let Some(item) = link.get(Side::Target, key(link)).await? else { return Ok(None) };
     Ok(match serde_json::from_slice::<Note>(&item.value) {
@@ -29,6 +29,7 @@ pub(super) async fn read(link: &Link, stored_at: Revision) -> Result<Option<Stri
     })
 }
 
+/// Notes that the checkpoint that was stored at this revision does not apply, unless that is already noted.
 pub(super) async fn record(link: &Link, stored_at: Revision, cause: &str) -> Result<(), Error> {
     if read(link, stored_at).await?.is_some() {
         return Ok(());

@@ -21,17 +21,20 @@ pub async fn load_rules(api: &Api, rules: Rules) -> Result<Rules, Error> {
     Ok(add_maps(api, rules).await?.with_fence_of(api).await?)
 }
 
+/// Adds the rules of the ConfigMaps, sorted by their order annotation and name, and protects the root's Secret.
 pub(super) async fn add_maps(api: &Api, mut rules: Rules) -> Result<Rules, Error> {
     let config: Json = api.get(&CONFIGS, &ObjectKey::new("", "default")).await?.unwrap_or_default();
     if let Some(name) = config["spec"]["deterministic"]["rootSecretRef"]["name"].as_str() {
         rules.protect_root_secret(name);
     }
+
     let path = format!("{}?labelSelector={SELECTOR}", CONFIG_MAPS.path(NAMESPACE, "", ""));
     let request = http::Request::get(path).body(Vec::new());
     let list: Json = api.request(request.map_err(|error| ApiError::unreachable(error.to_string()))?).await?;
     let items =
         list["items"].as_array().ok_or_else(|| ApiError::unreachable("the response is not a list"))?;
     let unlabelled: Option<Json> = api.get(&CONFIG_MAPS, &ObjectKey::new(NAMESPACE, UNLABELLED)).await?;
+
     let mut providers = std::collections::BTreeMap::new();
     for map in items.iter().chain(&unlabelled) {
         let name = format!("{NAMESPACE}/{}", map["metadata"]["name"].as_str().unwrap_or_default());
@@ -42,6 +45,7 @@ pub(super) async fn add_maps(api: &Api, mut rules: Rules) -> Result<Rules, Error
         }
         providers.insert((order, name), &map["data"]);
     }
+
     for ((_, name), data) in providers {
         for (file, text) in data.as_object().into_iter().flatten() {
             rules = rules.with_mapped(&name, file, text.as_str().unwrap_or_default())?;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use super::pair::KMS_PROBE;
-use inherit::{Heritage, INHERITED};
+use inherit::{INHERITED, InheritedSettings};
 use kinds::{KINDS, Kind, Treatment};
 pub use preset::Preset;
 pub(super) use scope::Scope;
@@ -27,7 +27,7 @@ const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-sy
 pub(super) const BUNDLES: &str = "cluster.alauda.io/etcdkeyseedbundles/";
 pub(super) const CONFIG: &str = "cluster.alauda.io/etcdencryptionconfigs/default";
 pub(super) const MARKER: &str = "configmaps/kube-public/etcd-sync";
-/// Its UID identifies a cluster.
+/// The path of the namespace whose UID identifies a cluster.
 pub(super) const IDENTITY: &str = "namespaces/kube-system";
 pub(super) const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
 
@@ -48,9 +48,9 @@ const ROOT_CA: &str = "kube-root-ca.crt";
 /// Each API server maintains this Service, with an address of its own site.
 const API_SERVICE: &str = "services/specs/default/kubernetes";
 const BUILT_IN: &str = "built-in";
-/// Every change is matched against every rule.
+/// The limit on the number of rules, because every change is matched against every rule.
 const MAX_RULES: usize = 10_000;
-/// The rules are recorded in one etcd value.
+/// The limit on the total length of the patterns, because the rules are recorded in one etcd value.
 const MAX_RULE_BYTES: usize = 1 << 20;
 
 /// The kinds of rules, from the highest precedence to the lowest.
@@ -64,7 +64,8 @@ pub enum RuleKind {
     SyncEqual,
     /// Never copy keys with this prefix.
     IgnorePrefix,
-    /// Copy keys with this prefix. If they are copied by default, copy no keys that lack a sync rule.
+    /// Copy keys with this prefix. If they would be copied anyway, the rule starts an allow list: keys without a sync
+    /// rule are then left out.
     SyncPrefix,
 }
 
@@ -90,13 +91,13 @@ impl RuleKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Rule {
-    /// Its effect.
+    /// Whether the rule syncs or ignores, and whether it matches one key or a prefix.
     pub kind: RuleKind,
     /// The key or prefix, in which `*` stands for any characters.
     pub pattern: String,
     /// The provider, file and line.
     pub origin: String,
-    /// Whether it is in a ConfigMap, and so needs no flag.
+    /// Whether the rule comes from a ConfigMap, and not from a flag of the replicator.
     #[serde(skip)]
     mapped: bool,
 }
@@ -109,6 +110,7 @@ impl Rule {
     pub(super) fn matches(&self, key: &[u8]) -> bool {
         let is_prefix = matches!(self.kind, RuleKind::IgnorePrefix | RuleKind::SyncPrefix);
         let Some(mut rest) = key.strip_prefix(self.literal().as_bytes()) else { return false };
+
         let mut parts = self.pattern.split('*').skip(1).map(str::as_bytes).peekable();
         while let Some(part) = parts.next() {
             if !is_prefix && parts.peek().is_none() {
@@ -122,7 +124,7 @@ impl Rule {
         is_prefix || rest.is_empty()
     }
 
-    /// The pattern up to its first wildcard.
+    /// Returns the pattern up to its first wildcard.
     pub(super) fn literal(&self) -> &str {
         self.pattern.split_once('*').map_or(&self.pattern, |(start, _)| start)
     }
@@ -138,7 +140,7 @@ impl Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Decision<'a> {
-    /// Whether it is.
+    /// Whether the key is replicated.
     pub replicated: bool,
     /// The type of the deciding rule.
     pub reason: &'static str,
@@ -154,11 +156,12 @@ pub struct Rules {
     root: String,
     preset: Preset,
     defaults: Defaults,
+    /// The local namespaces in effect, including inherited ones.
     local_namespaces: Vec<String>,
     /// The local namespaces that this site was given.
     own_namespaces: Vec<String>,
     /// What `local_namespaces` and `rules` include from other sites.
-    heritage: Heritage,
+    inherited_settings: InheritedSettings,
     /// Whole keys below the root that no rule replicates.
     protected: Vec<String>,
     rules: Vec<Rule>,
@@ -168,16 +171,16 @@ pub struct Rules {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Defaults {
-    /// All that are not site-specific.
+    /// All kinds that are not site-specific, as in the first release.
     FirstRelease,
-    /// Those that are harmless on any Standby.
+    /// The kinds that are harmless on any Standby.
     Unfenced,
-    /// Also Jobs and CronJobs, because the Standby enforces the fence.
+    /// The kinds of `Unfenced`, and also Jobs and CronJobs, because the Standby enforces the fence.
     Fenced,
 }
 
 impl Defaults {
-    /// The reason for which `kind` is not copied.
+    /// Returns the reason why `kind` is not copied without a rule, or `None` if it is.
     fn excludes(self, kind: &Kind) -> Option<&'static str> {
         match (kind.treatment, self) {
             (Treatment::Site, _) => Some("site-specific"),
@@ -198,7 +201,7 @@ impl Rules {
         Self::new(root, LOCAL_NAMESPACES.split(','))
     }
 
-    /// The same with other local namespaces. Kubernetes' system namespaces are always local.
+    /// The rules of [`Preset::Legacy`] with other local namespaces. Kubernetes' system namespaces are always local.
     pub fn new<'a>(root: &str, local_namespaces: impl Iterator<Item = &'a str>) -> Self {
         let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
         let names: Vec<String> = names.map(str::to_owned).collect();
@@ -208,12 +211,13 @@ impl Rules {
             defaults: Defaults::Unfenced,
             local_namespaces: names.clone(),
             own_namespaces: names,
-            heritage: Heritage::new(),
+            inherited_settings: InheritedSettings::new(),
             protected: vec![MARKER.to_owned(), IDENTITY.to_owned()],
             rules: Vec::new(),
         }
     }
 
+    /// Keeps the Secret with this name in `kube-system` from being replicated, whatever the rules say.
     pub(super) fn protect_root_secret(&mut self, name: &str) {
         self.protected.push(format!("secrets/kube-system/{name}"));
     }
@@ -227,6 +231,7 @@ impl Rules {
             let known = RuleKind::ALL.map(RuleKind::file).join(", ");
             Error::Rules(format!("{provider}: {file:?} is not one of {known}"))
         })?;
+
         let mut bytes: usize = self.rules.iter().map(|rule| rule.pattern.len()).sum();
         let lines =
             text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')).map(str::trim);
@@ -242,6 +247,7 @@ impl Rules {
                     "{origin}: a rule starts with {root}, is in UTF-8, and contains no space or comma"
                 )));
             };
+
             let stored = stored_spelling(path).map(|path| format!("{}{path}", self.root));
             bytes += line.len() + stored.as_ref().map_or(0, String::len);
             if bytes > MAX_RULE_BYTES {
@@ -256,7 +262,7 @@ impl Rules {
         Ok(self)
     }
 
-    /// The same for a file in a ConfigMap.
+    /// Adds a rule file like [`Self::with`], and records that its rules come from a ConfigMap.
     pub(super) fn with_mapped(self, provider: &str, file: &str, text: &str) -> Result<Self, Error> {
         let given = self.rules.len();
         let mut all = self.with(provider, file, text)?;
@@ -264,7 +270,7 @@ impl Rules {
         Ok(all)
     }
 
-    /// The providers' rules, with both spellings of custom resources.
+    /// Returns the providers' rules. A rule for a custom resource appears as it was written, and as it is stored.
     pub fn provided(&self) -> &[Rule] {
         &self.rules
     }
@@ -296,15 +302,17 @@ impl Rules {
         let Some(path) = key.strip_prefix(self.root.as_bytes()) else {
             return built_in(false, "outside the prefix", self.root.as_str());
         };
-        let below = |all: &[&'static str]| all.iter().copied().find(|one| path.starts_with(one.as_bytes()));
-        let whole =
-            self.protected.iter().map(String::as_str).chain([API_SERVICE]).find(|one| one.as_bytes() == path);
-        if let Some(pattern) = whole.or(below(PROTECTED)) {
+
+        let protected_prefix = PROTECTED.iter().copied().find(|prefix| path.starts_with(prefix.as_bytes()));
+        let mut protected_keys = self.protected.iter().map(String::as_str).chain([API_SERVICE]);
+        if let Some(pattern) = protected_keys.find(|whole| whole.as_bytes() == path).or(protected_prefix) {
             return built_in(false, "protected", pattern);
         }
         if path.strip_prefix(b"secrets/kube-system/") == Some(KMS_PROBE.as_bytes()) {
             return built_in(true, "KMS probe", KMS_PROBE);
         }
+
+        // Every rule but a sync prefix overrides the local namespaces and the defaults for kinds.
         let matching = self.rules.iter().filter(|rule| rule.matches(key) && !self.overreaches(rule, key));
         let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.literal().len())));
         if let Some(rule) = rule.filter(|rule| rule.kind != RuleKind::SyncPrefix) {
@@ -315,6 +323,8 @@ impl Rules {
             let origin = if inherited { INHERITED } else { BUILT_IN };
             return Decision { origin, ..built_in(false, "local namespace", namespace) };
         }
+
+        // A sync prefix overrides the default for a kind only if it names that kind.
         let named = rule.map_or("", |rule| &rule.pattern[self.root.len()..]);
         if let Some(kind) = Kind::of(path).filter(|kind| !kind.is_named_by(named))
             && let Some(reason) = self.defaults.excludes(kind)
@@ -327,6 +337,7 @@ impl Rules {
         if let Some(pattern) = self.preset.excludes(path).filter(|_| named.is_empty()) {
             return built_in(false, "site-specific", pattern);
         }
+
         match rule {
             Some(rule) => rule.decision(),
             None if path.starts_with(BUNDLES.as_bytes()) => built_in(true, "seed bundle", BUNDLES),
@@ -335,9 +346,12 @@ impl Rules {
         }
     }
 
-    /// Whether only a wildcard takes a sync rule into something excluded, such as `kube-system`.
+    /// Whether a sync rule matches an excluded key, such as one in `kube-system`, only through a wildcard.
+    ///
+    /// Such a rule does not apply to that key, because its author has not named what is excluded.
     fn overreaches(&self, rule: &Rule, key: &[u8]) -> bool {
-        let (line, root) = (rule.pattern.as_bytes(), self.root.len());
+        let line = rule.pattern.as_bytes();
+        let root = self.root.len();
         let is_preset = |key: &[u8]| self.preset.excludes(&key[root..]).is_some();
         if rule.kind.copies() && line.contains(&b'*') && is_preset(key) && !is_preset(line) {
             return true;
@@ -345,20 +359,27 @@ impl Rules {
         if rule.kind != RuleKind::SyncEqual {
             return false;
         }
-        let kind = Kind::of(&key[root..]).filter(|kind| self.defaults.excludes(kind).is_some());
-        let mut ignored = self.rules.iter().filter(|it| it.kind == RuleKind::IgnorePrefix);
-        kind.is_some_and(|kind| !kind.is_named_by(&rule.pattern[root..]))
-            || (self.local_namespace(key).is_some() && self.local_namespace(line).is_none())
-            || (is_root_ca(&key[root..]) && !is_root_ca(&line[root..]))
-            || ignored.any(|it| it.matches(key) && !it.matches(line))
+
+        let excluded_kind = Kind::of(&key[root..]).filter(|kind| self.defaults.excludes(kind).is_some());
+        let reaches_excluded_kind =
+            excluded_kind.is_some_and(|kind| !kind.is_named_by(&rule.pattern[root..]));
+        let reaches_local_namespace =
+            || self.local_namespace(key).is_some() && self.local_namespace(line).is_none();
+        let reaches_root_ca = || is_root_ca(&key[root..]) && !is_root_ca(&line[root..]);
+        let reaches_ignored_prefix = || {
+            let mut ignored = self.rules.iter().filter(|other| other.kind == RuleKind::IgnorePrefix);
+            ignored.any(|other| other.matches(key) && !other.matches(line))
+        };
+        reaches_excluded_kind || reaches_local_namespace() || reaches_root_ca() || reaches_ignored_prefix()
     }
 
     /// Whether an ignore rule or a local namespace leaves the key to its site.
     pub(super) fn ignores(&self, key: &[u8]) -> bool {
         self.local_namespace(key).is_some()
-            || self.rules.iter().any(|it| !it.kind.copies() && it.matches(key))
+            || self.rules.iter().any(|rule| !rule.kind.copies() && rule.matches(key))
     }
 
+    /// Returns the local namespace that the key is in, or that it is the key of.
     fn local_namespace(&self, key: &[u8]) -> Option<&str> {
         let (resource, rest) = stored_resource(&self.root, std::str::from_utf8(key).ok()?)?;
         let namespace = if resource.is("namespaces") { rest } else { rest.split_once('/')?.0 };
@@ -375,24 +396,25 @@ impl Rules {
         prefixes.filter(|rule| !only_adds(&rule.pattern[self.root.len()..]))
     }
 
-    /// The first rule of an allow list that leaves something out.
+    /// Returns the first rule of the allow list, unless there is none or it includes the whole root.
     pub(super) fn allow_list(&self) -> Option<&Rule> {
         self.restricting().next().filter(|_| self.restricting().all(|rule| rule.pattern != self.root))
     }
 
-    /// The same rules, with a sync prefix for everything that an allow list leaves out.
+    /// Returns these rules with a sync prefix for everything that an allow list leaves out.
     pub(super) fn without_allow_list(&self) -> Self {
         let mut all = self.clone();
         all.rules.push(Rule::new(RuleKind::SyncPrefix, self.root.clone(), BUILT_IN));
         all
     }
 
+    /// Returns the range of the keys that start with `path` below the root.
     pub(super) fn span(&self, path: &str) -> Span {
         let start = Bytes::from(format!("{}{path}", self.root));
         Span { end: prefix_end(&start), start }
     }
 
-    /// Disjoint spans that cover all replicated keys, in the stages of a full copy.
+    /// Returns disjoint spans that cover all replicated keys, grouped into the two stages of a full copy.
     ///
     /// ConfigMaps and Secrets come last: they are usually encrypted, so their owners are unknown.
     pub(super) fn stages(&self) -> [Vec<Span>; 2] {
@@ -401,7 +423,11 @@ impl Rules {
             synced.map(|rule| rule.literal().get(self.root.len()..).unwrap_or_default()).collect();
         let wanted = |large: &&str| listed.iter().any(|path| path.starts_with(large.trim_end_matches('/')));
         let unread: Vec<&str> = ["events/", "pods/"].into_iter().filter(|large| !wanted(large)).collect();
-        listed.extend((!self.has_allow_list()).then_some(""));
+        if !self.has_allow_list() {
+            listed.push("");
+        }
+
+        // Each call of `take` returns the parts of its paths that no earlier call has covered.
         let mut covered: Vec<Span> = Vec::new();
         let mut take = |paths: &[&str]| {
             let mut taken = Vec::new();
@@ -411,8 +437,10 @@ impl Rules {
             }
             taken
         };
+
         take(&unread);
-        let (first, last) = (take(&[BUNDLES, CRDS, "namespaces/"]), take(&["configmaps/", "secrets/"]));
+        let first = take(&[BUNDLES, CRDS, "namespaces/"]);
+        let last = take(&["configmaps/", "secrets/"]);
         [[first, take(&listed)].concat(), last]
     }
 }
@@ -430,6 +458,7 @@ fn only_adds(path: &str) -> bool {
     names(path) || stored_spelling(path).is_some_and(|stored| names(&stored))
 }
 
+/// Removes the keys of `hole` from each of the spans.
 fn subtract(spans: Vec<Span>, hole: &Span) -> Vec<Span> {
     let around = |span: Span| {
         let before = span.start.clone()..span.end.clone().min(hole.start.clone());

@@ -1,4 +1,4 @@
-//! Users' text in printed commands.
+//! Quotes users' text in the commands that Coffer prints.
 
 /// Quotes a word for a POSIX shell.
 pub fn quote(word: &str) -> String {

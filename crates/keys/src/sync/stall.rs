@@ -1,4 +1,4 @@
-//! Tells a replicator that keeps failing from one that is only busy.
+//! Distinguishes a replicator that keeps failing from one that is only busy.
 
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ const TOLERATED_POLLS: u32 = 10;
 /// How far the target is behind.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Lag {
+    /// The time since the source had the latest state that the target is known to have.
     pub(super) age: Duration,
-    /// If not, `age` counts from the start of this process.
+    /// Whether the target has been current since this process started. If not, `age` counts from that start.
     pub(super) was_current: bool,
 }
 
@@ -23,21 +24,23 @@ pub(super) struct Lag {
 pub(super) struct Stall {
     failure: Option<String>,
     since_failure: Duration,
-    /// Its text stays the same, so that the marker is written once.
+    /// The reported problem. Its message is kept unchanged, so that the marker is written only once.
     problem: Option<Problem>,
 }
 
 impl Stall {
     pub(super) fn failed(&mut self, error: &Error) {
-        (self.failure, self.since_failure) = (Some(error.to_string()), Duration::ZERO);
+        self.failure = Some(error.to_string());
+        self.since_failure = Duration::ZERO;
     }
 
+    /// Accounts for one poll, and returns the problem if the target lags and a request has failed recently.
     pub(super) fn observe(&mut self, lag: Lag, options: &Options, now: Timestamp) -> Option<Problem> {
         self.since_failure += options.poll_interval;
         // Retries pause for several polls, and a silent watch fails once in each timeout.
-        // An older failure must not taint a long copy that goes on.
-        let memory = (options.poll_interval * 60).max(options.stall_timeout * 2);
-        if lag.age < options.poll_interval * TOLERATED_POLLS || memory < self.since_failure {
+        // A failure that is older than both must not make a long but healthy copy count as stalled.
+        let retention = (options.poll_interval * 60).max(options.stall_timeout * 2);
+        if lag.age < options.poll_interval * TOLERATED_POLLS || retention < self.since_failure {
             *self = Self::default();
         } else if let (Some(failure), None) = (&self.failure, &self.problem) {
             let message = match now.checked_sub(lag.age).ok().filter(|_| lag.was_current) {
@@ -61,7 +64,8 @@ mod tests {
     #[test]
     fn a_first_copy_claims_no_time_and_outlasts_one_failure() {
         for (poll_millis, remembered) in [(100, 600), (1000, 60), (10_000, 60)] {
-            let (mut stall, mut options) = (Stall::default(), Options::new(String::new()));
+            let mut stall = Stall::default();
+            let mut options = Options::new(String::new());
             options.poll_interval = Duration::from_millis(poll_millis);
             stall.failed(&Error::Source(KvError::Timeout));
             let lag = Lag { age: Duration::from_secs(1000), was_current: false };

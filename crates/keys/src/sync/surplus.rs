@@ -17,10 +17,10 @@ use super::{Error, Link, Rules, Side, printable};
 /// The field of the marker's status that has the [`Summary`]. Another problem can hide [`Reason::SurplusKeys`], as
 /// `Stalled` does once the Active is lost.
 pub(super) const FIELD: &str = "surplus";
-/// The keys that a summary names.
+/// How many keys a summary names.
 const MAX_NAMED: usize = 10;
 
-/// What the last survey has found, less the keys that were resolved since.
+/// The surplus keys that the last survey found, without those that have been resolved since.
 #[derive(Default)]
 pub(super) struct Surplus(Mutex<BTreeSet<Bytes>>);
 
@@ -76,7 +76,7 @@ impl Summary {
         Problem { reason: Reason::SurplusKeys, message }
     }
 
-    /// For a promotion without the Active.
+    /// Returns the warning that is shown before a promotion without the Active.
     pub(super) fn warning(&self) -> String {
         format!("The Standby has surplus keys, which the Active may have deleted: {}", self.names())
     }

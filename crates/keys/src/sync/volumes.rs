@@ -24,12 +24,14 @@ use stored::{Claim, Object, Volume};
 const VOLUMES: &str = "persistentvolumes/";
 const CLAIMS: &str = "persistentvolumeclaims/";
 const NAMESPACES: &str = "namespaces/";
+/// How many volumes are read from the target in one request.
 const PAGE: i64 = 500;
 
 pub(super) fn is_volume(link: &Link, key: &[u8]) -> bool {
     below(link, key, VOLUMES).is_some()
 }
 
+/// Returns the rest of the key, such as `NAMESPACE/NAME`, if it belongs to `resource`.
 fn below<'k>(link: &Link, key: &'k [u8], resource: &str) -> Option<&'k str> {
     str::from_utf8(key.strip_prefix(link.root.as_bytes())?.strip_prefix(resource.as_bytes())?).ok()
 }
@@ -49,6 +51,7 @@ pub(super) async fn is_ephemeral(link: &Link, gate: &Gate, entry: &Entry) -> Res
     serves_pod(link, gate, side, volume.as_ref()).await
 }
 
+/// Whether the volume is bound to a claim of `side` that only Pods own.
 async fn serves_pod(link: &Link, gate: &Gate, side: Side, volume: Option<&Volume>) -> Result<bool, Error> {
     let Some(wanted) = volume.and_then(Volume::claim) else { return Ok(false) };
     let Some(item) = link.get(side, claim_key(link, wanted)).await? else { return Ok(false) };
@@ -56,6 +59,7 @@ async fn serves_pod(link: &Link, gate: &Gate, side: Side, volume: Option<&Volume
     Ok(claim.is_some_and(|claim| claim.metadata.uid == wanted.uid && claim.metadata.is_owned_by_pods()))
 }
 
+/// Parses a stored value, after decrypting it if the Standby's configuration is available.
 fn parse<T>(link: &Link, gate: &Gate, key: &[u8], value: &[u8]) -> Option<T>
 where
     T: Message + Default + DeserializeOwned,
@@ -64,14 +68,25 @@ where
     stored::parse(plain.as_ref().map_or(value, |plain| plain.expose()))
 }
 
-/// The guard around the transactions of a writer.
-pub(super) struct Volumes<'a>(pub(super) &'a Writer<'a>);
+/// Adjusts the transactions of a writer so that the target never has a volume without its claim.
+pub(super) struct VolumeGuard<'a> {
+    writer: &'a Writer<'a>,
+}
 
-impl Volumes<'_> {
-    /// Removes the volumes whose claims the changes take away, and replaces those that must wait by deletions.
+impl<'a> VolumeGuard<'a> {
+    pub(super) fn new(writer: &'a Writer<'a>) -> Self {
+        Self { writer }
+    }
+
+    /// Returns the changes that are safe to write, in which a volume that must wait for its claim is a deletion.
+    ///
+    /// Volumes whose claims the changes take away are removed from the target before this returns.
     pub(super) async fn screen(&self, received: &[Change]) -> Result<Vec<Change>, Error> {
-        let Writer { link, replicator, .. } = self.0;
-        let (mut changes, mut leaving) = (Vec::with_capacity(received.len()), HashSet::new());
+        let Writer { link, replicator, .. } = self.writer;
+
+        // `leaving` collects the keys of the claims and namespaces that are deleted or replaced.
+        let mut changes = Vec::with_capacity(received.len());
+        let mut leaving = HashSet::new();
         for change in received {
             if self.hits_ephemeral_claim(change).await? && !leaving.contains(&change.key) {
                 continue;
@@ -81,22 +96,24 @@ impl Volumes<'_> {
             }
             changes.push(change.clone());
         }
-        let loses = |claim: &Claim| {
+
+        let is_leaving = |claim: &Claim| {
             leaving.contains(&claim_key(link, claim))
                 || leaving.contains(&link.key(&format!("{NAMESPACES}{}", claim.namespace)))
         };
         if !leaving.is_empty() {
             for (key, volume) in self.unreleased_on_target().await? {
-                if volume.claim().is_some_and(loses) {
+                if volume.claim().is_some_and(is_leaving) {
                     self.evict(key).await?;
                 }
             }
         }
+
         for change in changes.iter_mut().filter(|change| is_volume(link, &change.key)) {
             replicator.withheld.lock().volumes.remove(&change.key);
             let Some(value) = &change.value else { continue };
             let volume = self.parse::<Volume>(&change.key, value).await?;
-            if volume.as_ref().and_then(Volume::claim).is_some_and(loses)
+            if volume.as_ref().and_then(Volume::claim).is_some_and(is_leaving)
                 || !self.is_safe(volume.as_ref()).await?
             {
                 self.withhold(change, volume.as_ref()).await?;
@@ -106,9 +123,9 @@ impl Volumes<'_> {
         Ok(changes)
     }
 
-    /// Writes the waiting volumes whose claims are among `written`; with `None`, tries all.
+    /// Writes the waiting volumes that have become safe: those whose claims are among `written`, or all with `None`.
     pub(super) async fn admit(&self, written: Option<&[Change]>) -> Result<(), Error> {
-        let Writer { link, replicator, .. } = self.0;
+        let Writer { link, replicator, .. } = self.writer;
         let claims = written.map(|changes| {
             let keys = changes.iter().map(|change| &change.key);
             keys.filter(|key| below(link, key, CLAIMS).is_some()).collect::<HashSet<_>>()
@@ -116,6 +133,7 @@ impl Volumes<'_> {
         if claims.as_ref().is_some_and(HashSet::is_empty) {
             return Ok(());
         }
+
         let is_due = |waiting: &&Waiting| {
             claims
                 .as_ref()
@@ -125,7 +143,7 @@ impl Volumes<'_> {
         for Waiting { change, .. } in due {
             let volume = self.parse(&change.key, change.value.as_deref().unwrap_or_default()).await?;
             if self.is_safe(volume.as_ref()).await? {
-                self.0.store(vec![change.clone()], None).await?;
+                self.writer.store(vec![change.clone()], None).await?;
                 replicator.withheld.lock().volumes.remove(&change.key);
             }
         }
@@ -137,10 +155,7 @@ impl Volumes<'_> {
         for (key, volume) in self.unreleased_on_target().await? {
             if was_replicated(&key)
                 && !self.is_safe(Some(&volume)).await?
-                && self
-                    .metadata(Side::Source, key.clone())
-                    .await?
-                    .is_some_and(|it| it.uid == volume.metadata.uid)
+                && self.is_copy_of_source(&key, &volume).await?
             {
                 self.evict(key).await?;
             }
@@ -148,9 +163,15 @@ impl Volumes<'_> {
         Ok(())
     }
 
-    /// Whether the change concerns the source's Pod, while a Pod of the target has a claim of the same name.
+    /// Whether the source has a volume with this key and the same UID.
+    async fn is_copy_of_source(&self, key: &Bytes, volume: &Volume) -> Result<bool, Error> {
+        let original = self.metadata(Side::Source, key.clone()).await?;
+        Ok(original.is_some_and(|original| original.uid == volume.metadata.uid))
+    }
+
+    /// Whether the change would delete the claim of one of the target's Pods, or replace it with that of a source Pod.
     async fn hits_ephemeral_claim(&self, change: &Change) -> Result<bool, Error> {
-        if below(self.0.link, &change.key, CLAIMS).is_none() {
+        if below(self.writer.link, &change.key, CLAIMS).is_none() {
             return Ok(false);
         }
         let own = self.metadata(Side::Target, change.key.clone()).await?;
@@ -160,13 +181,15 @@ impl Volumes<'_> {
         Ok(new.is_some_and(|new| new.metadata.is_owned_by_pods() && new.metadata.uid != own.uid))
     }
 
+    /// Whether the change deletes or replaces a claim, or makes the Standby delete a claim or a namespace.
     async fn takes_claims_away(&self, change: &Change) -> Result<bool, Error> {
-        let link = self.0.link;
+        let link = self.writer.link;
         let claim = below(link, &change.key, CLAIMS);
         if claim.is_none() && below(link, &change.key, NAMESPACES).is_none() {
             return Ok(false);
         }
         let Some(value) = &change.value else { return Ok(true) };
+
         let new = self.parse::<Object>(&change.key, value).await?.map(|object| object.metadata);
         let Some((namespace, _)) = claim.and_then(|path| path.split_once('/')) else {
             return Ok(new.is_some_and(|namespace| namespace.deletion_timestamp.is_some()));
@@ -178,26 +201,28 @@ impl Volumes<'_> {
         })
     }
 
+    /// Whether the target may have the volume: it is already released, or its claim is there and will stay.
     async fn is_safe(&self, volume: Option<&Volume>) -> Result<bool, Error> {
         let Some(volume) = volume else { return Ok(false) };
         let Some(wanted) = volume.claim() else { return Ok(volume.is_released()) };
-        let link = self.0.link;
+        let link = self.writer.link;
         let claim = self.metadata(Side::Target, claim_key(link, wanted)).await?;
         let Some(claim) = claim.filter(|claim| claim.uid == wanted.uid) else { return Ok(false) };
+
         let namespace =
             self.metadata(Side::Target, link.key(&format!("{NAMESPACES}{}", wanted.namespace))).await?;
         Ok(namespace.is_none_or(|namespace| namespace.deletion_timestamp.is_none())
             && self.stays(&wanted.namespace, &claim).await?)
     }
 
-    /// Whether the Standby keeps the claim. No Pod protects it there, and it may lack the claim's owners.
+    /// Whether the Standby will keep the claim. No Pod protects it there, so it needs an owner if it names any.
     async fn stays(&self, namespace: &str, claim: &Metadata) -> Result<bool, Error> {
         if claim.deletion_timestamp.is_some() {
             return Ok(false);
         }
         for owner in &claim.owner_references {
             for path in owner.paths(namespace) {
-                let found = self.metadata(Side::Target, self.0.link.key(&path)).await?;
+                let found = self.metadata(Side::Target, self.writer.link.key(&path)).await?;
                 if found.is_some_and(|found| found.uid == owner.uid) {
                     return Ok(true);
                 }
@@ -206,43 +231,48 @@ impl Volumes<'_> {
         Ok(claim.owner_references.is_empty())
     }
 
+    /// Deletes a volume from the target. If the source still has it, it waits to be written again.
     async fn evict(&self, key: Bytes) -> Result<(), Error> {
         tracing::warn!("removing {} from the target, where it would have no claim", printable(&key));
-        if self.0.rules.copies(&key)
-            && let Some(item) = self.0.link.get(Side::Source, key.clone()).await?
+        if self.writer.rules.copies(&key)
+            && let Some(item) = self.writer.link.get(Side::Source, key.clone()).await?
         {
             let volume = self.parse(&key, &item.value).await?;
             self.withhold(&Change::put(item), volume.as_ref()).await?;
         }
-        self.0.store(vec![Change { key, value: None, revision: 0 }], None).await
+        self.writer.store(vec![Change { key, value: None, revision: 0 }], None).await
     }
 
+    /// Puts a volume on the list of those that wait for their claims.
     async fn withhold(&self, change: &Change, volume: Option<&Volume>) -> Result<(), Error> {
-        let claim = volume.and_then(Volume::claim).map(|claim| claim_key(self.0.link, claim));
-        // The claim will not come, so this is an omission that the rules explain.
+        let claim = volume.and_then(Volume::claim).map(|claim| claim_key(self.writer.link, claim));
+        // A volume without a replicated claim would wait forever. The check reports it as an omission instead.
         if volume.is_some_and(Volume::is_unbound)
-            || claim.as_ref().is_some_and(|key| !self.0.rules.copies(key))
+            || claim.as_ref().is_some_and(|key| !self.writer.rules.copies(key))
         {
             return Ok(());
         }
-        let gate = self.0.gate().await?;
-        let ephemeral = serves_pod(self.0.link, &gate, Side::Source, volume).await?;
+
+        let gate = self.writer.gate().await?;
+        let ephemeral = serves_pod(self.writer.link, &gate, Side::Source, volume).await?;
         let change = change.detached();
-        self.0
-            .replicator
-            .withheld
-            .lock()
-            .volumes
-            .insert(change.key.clone(), Waiting { change, claim, ephemeral });
+        let waiting = Waiting { change, claim, ephemeral };
+        self.writer.replicator.withheld.lock().volumes.insert(waiting.change.key.clone(), waiting);
         Ok(())
     }
 
+    /// Reads the target's volumes whose phase is neither Released nor Failed, with their keys.
     async fn unreleased_on_target(&self) -> Result<Vec<(Bytes, Volume)>, Error> {
-        let (mut span, mut found) = (self.0.rules.span(VOLUMES), Vec::new());
+        let mut span = self.writer.rules.span(VOLUMES);
+        let mut found = Vec::new();
         loop {
-            let (start, end) = (span.start, span.end.clone());
-            let request = RangeRequest { start, end, limit: PAGE, ..RangeRequest::default() };
-            let page = self.0.link.range(Side::Target, request).await?;
+            let request = RangeRequest {
+                start: span.start,
+                end: span.end.clone(),
+                limit: PAGE,
+                ..RangeRequest::default()
+            };
+            let page = self.writer.link.range(Side::Target, request).await?;
             for KeyValue { key, value, .. } in &page.items {
                 let volume = self.parse::<Volume>(key, value).await?.filter(|volume| !volume.is_released());
                 found.extend(volume.map(|volume| (Bytes::copy_from_slice(key), volume)));
@@ -253,7 +283,7 @@ impl Volumes<'_> {
     }
 
     async fn metadata(&self, side: Side, key: Bytes) -> Result<Option<Metadata>, Error> {
-        let Some(item) = self.0.link.get(side, key).await? else { return Ok(None) };
+        let Some(item) = self.writer.link.get(side, key).await? else { return Ok(None) };
         Ok(self.parse::<Object>(&item.key, &item.value).await?.map(|object| object.metadata))
     }
 
@@ -261,7 +291,7 @@ impl Volumes<'_> {
     where
         T: Message + Default + DeserializeOwned,
     {
-        let gate = self.0.gate().await?;
-        Ok(parse(self.0.link, &gate, key, value))
+        let gate = self.writer.gate().await?;
+        Ok(parse(self.writer.link, &gate, key, value))
     }
 }

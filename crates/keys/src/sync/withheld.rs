@@ -1,4 +1,4 @@
-//! Values that replication has passed without writing them.
+//! Values that replication has skipped: volumes that wait for their claims, and values that are too large.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::batch::Change;
 use super::pair::{Problem, Reason};
 use super::printable;
 
-/// The checkpoint names this many oversized keys. A full copy takes further ones for edits.
+/// How many oversized keys the checkpoint records. A full copy treats further ones as edits, which need approval.
 const MAX_RECORDED: usize = 32;
 
 /// A volume that waits for its claim.
@@ -21,7 +21,7 @@ pub(super) struct Waiting {
     pub(super) ephemeral: bool,
 }
 
-/// Outlives a connection. After a restart, the full copy finds the same values again.
+/// The skipped values. They outlive a connection; after a restart, the full copy finds the same values again.
 #[derive(Default)]
 pub(super) struct Withheld {
     pub(super) volumes: BTreeMap<Bytes, Waiting>,
@@ -30,6 +30,7 @@ pub(super) struct Withheld {
 }
 
 impl Withheld {
+    /// Returns the oversized keys to store in the checkpoint.
     pub(super) fn recorded(&self) -> impl Iterator<Item = String> {
         self.oversized.iter().take(MAX_RECORDED).cloned()
     }
@@ -59,6 +60,7 @@ pub(super) fn volume_problem(keys: impl Iterator<Item = String>) -> Option<Probl
     Some(Problem { reason: Reason::ClaimMissing, message })
 }
 
+/// Names the first key and counts the others. Returns `None` if there is no key.
 fn summary(mut keys: impl Iterator<Item = String>) -> Option<String> {
     let first = keys.next()?;
     Some(match keys.count() {

@@ -1,4 +1,6 @@
-//! The only code that writes data to the target. Each transaction passes the gate and is fenced.
+//! The only code that writes data to the target.
+//!
+//! Each transaction contains only values that the Standby can read, and fails if another replicator has taken over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +16,13 @@ use super::gate::Gate;
 use super::namesakes::Namesakes;
 use super::pair::Problem;
 use super::rules::BUNDLES;
-use super::volumes::Volumes;
+use super::volumes::VolumeGuard;
 use super::{Error, Link, Replicator, Rules, Side, printable};
 
-/// The comparisons of a transaction besides those of its keys. etcd limits their number as it does operations.
+/// How many comparisons a transaction has besides those of its keys. etcd limits them as it does operations.
 const GUARDS: usize = 3;
-/// A controller that always recreates its object first must not stop replication. A check reports what that leaves.
+/// How often a transaction is retried because a controller has recreated a namesake. After that, the object is
+/// overwritten, so that replication continues. A check reports what that leaves behind.
 const MAX_RACES: usize = 32;
 
 /// Writes under one claim and one set of rules.
@@ -56,12 +59,12 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// How many of the first changes fit into a transaction next to the checkpoint.
-    pub(super) fn fitting(&self, changes: &[Change]) -> usize {
-        batch::fitting(changes, self.replicator.options.max_txn_ops.saturating_sub(GUARDS))
+    /// Returns how many of the leading changes fit into one transaction together with the checkpoint.
+    pub(super) fn count_fitting(&self, changes: &[Change]) -> usize {
+        batch::count_fitting(changes, self.replicator.options.max_txn_ops.saturating_sub(GUARDS))
     }
 
-    /// A recent gate. A configuration file has no revision to compare, so the gate expires.
+    /// Returns a gate that is at most one poll interval old. It expires because a file has no revision to compare.
     pub(super) async fn gate(&self) -> Result<Arc<Gate>, Error> {
         let (gate, read) = self.gate.lock().clone();
         if self.link.clock.monotonic() < read + self.replicator.options.poll_interval {
@@ -70,6 +73,7 @@ impl<'a> Writer<'a> {
         self.refresh().await
     }
 
+    /// Reads the gate again, and caches it.
     pub(super) async fn refresh(&self) -> Result<Arc<Gate>, Error> {
         let gate = Arc::new(Gate::read(self.link).await?);
         *self.gate.lock() = (gate.clone(), self.link.clock.monotonic());
@@ -96,13 +100,14 @@ impl<'a> Writer<'a> {
     ///
     /// Volumes without their claims and oversized values are withheld.
     pub(super) async fn commit(&self, changes: &[Change], checkpoint: &Checkpoint) -> Result<(), Error> {
-        let screened = Volumes(self).screen(changes).await?;
+        let screened = VolumeGuard::new(self).screen(changes).await?;
         self.store(screened, Some(checkpoint)).await?;
         self.replicator.metrics.written(changes);
-        Volumes(self).admit(Some(changes)).await
+        VolumeGuard::new(self).admit(Some(changes)).await
     }
 
-    /// Uses one transaction unless the target rejects its size.
+    /// Writes the changes in one transaction. If the target rejects its size, they are written one by one, and those
+    /// that are still too large are skipped.
     pub(super) async fn store(
         &self,
         changes: Vec<Change>,
@@ -113,6 +118,7 @@ impl<'a> Writer<'a> {
             Err(Error::Target(KvError::TooLarge)) => {}
             other => return other,
         }
+
         for change in changes {
             let key = printable(&change.key);
             match self.transact(vec![change], None).await {
@@ -126,6 +132,7 @@ impl<'a> Writer<'a> {
         self.transact(Vec::new(), checkpoint).await
     }
 
+    /// Writes one transaction, after waiting for the gate and deleting namesakes. It retries until the write succeeds.
     async fn transact(&self, mut changes: Vec<Change>, checkpoint: Option<&Checkpoint>) -> Result<(), Error> {
         let mut races = 0;
         loop {
@@ -134,10 +141,12 @@ impl<'a> Writer<'a> {
                 self.hold(&mut changes).await?;
                 continue;
             }
+
             let Namesakes { deletions, mut absent } = Namesakes::find(self.link, &gate, &changes).await?;
             if !deletions.is_empty() && !self.write(&gate, &deletions, &[], None).await? {
                 continue;
             }
+
             if races == MAX_RACES {
                 absent.clear();
             }
@@ -148,7 +157,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns false if the gate was out of date, or a key of `absent` exists.
+    /// Sends one transaction. Returns false if the gate was out of date, or if a key of `absent` exists.
     async fn write(
         &self,
         gate: &Gate,
@@ -163,19 +172,20 @@ impl<'a> Writer<'a> {
             let keys = changes.iter().filter(|_| !withheld.oversized.is_empty());
             let resolved = keys.map(|change| printable(&change.key)).collect::<Vec<_>>();
             if let Some(mut checkpoint) = checkpoint.cloned() {
-                checkpoint
-                    .record()
-                    .oversized
-                    .extend(withheld.recorded().filter(|key| !resolved.contains(key)));
+                let still_oversized = withheld.recorded().filter(|key| !resolved.contains(key));
+                checkpoint.record_mut().oversized.extend(still_oversized);
                 success.push(checkpoint.put(link));
             }
             resolved
         };
+
         let mut compare = vec![Compare::ModRevision(owner_key(link), self.claim), gate.unchanged(link)];
         compare.extend(absent.iter().map(|key| Compare::ModRevision(key.clone(), 0)));
-        // A restored target can keep the claim. Only a full copy has concurrent transactions.
-        let follows = checkpoint.filter(|checkpoint| checkpoint.complete).map(|_| *self.stored_at.lock());
-        compare.extend(follows.map(|stored_at| Compare::ModRevision(Checkpoint::key(link), stored_at)));
+        // A restored target can still have the claim, so the previous checkpoint is compared too. That is not possible
+        // during a full copy, whose transactions are concurrent.
+        let expected_at = checkpoint.filter(|checkpoint| checkpoint.complete).map(|_| *self.stored_at.lock());
+        compare.extend(expected_at.map(|stored_at| Compare::ModRevision(Checkpoint::key(link), stored_at)));
+
         let response =
             link.target.txn(Txn { compare, success, failure: Vec::new() }).await.map_err(Error::Target)?;
         if response.succeeded {
@@ -186,18 +196,20 @@ impl<'a> Writer<'a> {
             self.replicator.withheld.lock().oversized.retain(|key| !resolved.contains(key));
             return Ok(true);
         }
+
+        // Find out which comparison has failed.
         let owner = link.get(Side::Target, owner_key(link)).await?;
         if owner.as_ref().is_none_or(|owner| owner.mod_revision != self.claim) {
             return Err(lost_claim(owner.as_ref(), self.claim));
         }
         let stored_at = link.get(Side::Target, Checkpoint::key(link)).await?.map(|item| item.mod_revision);
-        if follows.is_some() && follows != stored_at {
+        if expected_at.is_some() && expected_at != stored_at {
             return Err(Error::Target(KvError::Other("its checkpoint went back".to_owned())));
         }
         self.refresh().await.map(|_| false)
     }
 
-    /// Waits until the gate admits all changes.
+    /// Waits until the gate admits all changes. A held change that the source has since replaced is dropped.
     async fn hold(&self, changes: &mut Vec<Change>) -> Result<(), Error> {
         let _polling = self.polling.lock().await;
         let mut gate = self.refresh().await?;
@@ -208,6 +220,7 @@ impl<'a> Writer<'a> {
                 changes.remove(index);
                 continue;
             }
+
             self.forward_bundles(&gate).await?;
             let problem =
                 gate.diagnose(self.link, change.value.as_deref().unwrap_or_default(), problem).await?;
@@ -220,6 +233,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Whether the source has changed or deleted the key again since this change.
     async fn is_superseded(&self, change: &Change) -> Result<bool, Error> {
         let current = self.link.get(Side::Source, change.key.clone()).await?;
         Ok(current.is_none_or(|current| current.mod_revision > change.revision))

@@ -9,7 +9,7 @@ use super::super::{Error, Link, Rules, printable};
 use crate::pages::Pages;
 
 const JOBS: &[&str] = &["cronjobs/", "jobs/"];
-/// The other kinds that people create and the first release copied.
+/// The kinds besides Jobs and volumes that people create, and that the first release copied without a rule.
 const OTHER_KINDS: &[&str] = &[
     "devicetaintrules/",
     "groupsnapshot.storage.k8s.io/volumegroupsnapshotcontents/",
@@ -20,78 +20,96 @@ const OTHER_KINDS: &[&str] = &[
     "snapshot.storage.k8s.io/volumesnapshots/",
 ];
 
-/// The objects that are left out only to protect the Active.
+/// Counts of the objects that the built-in rules leave out only to protect the Active.
 #[derive(Default)]
-struct Count {
+struct Omitted {
+    /// How many of the objects the source has.
     source: usize,
+    /// How many of the objects the target has.
     target: usize,
-    /// Those that both sites have with one UID.
+    /// How many of the objects both sites have with the same UID, because an earlier release copied them.
     copies: usize,
-    /// Volumes that a rule asks for, but that cannot be copied.
+    /// How many volumes a rule selects in vain, because they have no replicated claim.
     unclaimed: usize,
 }
 
-/// One message for each omission, with its remedy.
+/// Returns one message for each group of objects that is not replicated, with the remedy.
 pub(in crate::sync) async fn left_out(link: &Link, rules: &Rules) -> Result<Vec<String>, Error> {
-    let jobs = count(link, rules, JOBS).await?;
-    let volumes = count(link, rules, &["persistentvolumes/"]).await?;
-    let messages = [
-        (jobs.source > 0).then(|| {
-            format!(
-                "Jobs and CronJobs that are not replicated, because the Standby has no fence: {}. \
-                 Apply deploy/sync/fence.yaml there. If you have, repeat this check with the permission to create \
-                 ConfigMaps in kube-public, and if that changes nothing, restart its API servers.",
-                jobs.source
-            )
-        }),
-        (jobs.target > 0).then(|| {
-            format!(
-                "Jobs and CronJobs that still run on the Standby, such as copies made by an earlier version: {}. \
-                 The fence stops them.",
-                jobs.target
-            )
-        }),
-        (volumes.source > 0).then(|| {
-            format!("PersistentVolumes that are not replicated, because no sync prefix names them: {}.", volumes.source)
-        }),
-        (volumes.unclaimed > 0).then(|| {
-            format!("PersistentVolumes that are not replicated, because they are unbound or because their claims are not: {}.", volumes.unclaimed)
-        }),
-        (volumes.copies > 0).then(|| {
-            format!(
-                "Earlier copies of PersistentVolumes, whose data the Standby can delete: {}. \
-                 Set their reclaim policy to Retain there.",
-                volumes.copies
-            )
-        }),
-        rules.allow_list().map(|first| {
-            format!(
-                "Only keys with a sync rule are replicated, because of {} at {}. \
-                 To replicate the rest, add the sync prefix {}.",
-                first.pattern, first.origin, link.root
-            )
-        }),
-    ];
-    let mut messages: Vec<String> = messages.into_iter().flatten().collect();
-    messages.extend(rules.ignored_but_fenced().map(|rule| {
-        format!(
+    let mut messages = job_messages(&count_omitted(link, rules, JOBS).await?);
+    messages.extend(volume_messages(&count_omitted(link, rules, &["persistentvolumes/"]).await?));
+
+    if let Some(first) = rules.allow_list() {
+        messages.push(format!(
+            "Only keys with a sync rule are replicated, because of {} at {}. \
+             To replicate the rest, add the sync prefix {}.",
+            first.pattern, first.origin, link.root
+        ));
+    }
+    for rule in rules.ignored_but_fenced() {
+        messages.push(format!(
             "The fence also holds the Standby's own Jobs below {}, which {} ignores. \
              To run them, add their namespace to --local-namespaces, which stops all its replication.",
             rule.pattern, rule.origin
-        )
-    }));
+        ));
+    }
+
+    let root = &link.root;
     for path in OTHER_KINDS {
-        let (root, keys) = (&link.root, count(link, rules, &[path]).await?.source);
-        messages.extend((keys > 0).then(|| {
-            format!(
+        let keys = count_omitted(link, rules, &[path]).await?.source;
+        if keys > 0 {
+            messages.push(format!(
                 "Keys below {root}{path} that are not replicated, because no sync prefix names them: {keys}."
-            )
-        }));
+            ));
+        }
     }
     Ok(messages)
 }
 
-/// The problem of an allow list that matches no key of the source and leaves some out, as after a typing error.
+fn job_messages(jobs: &Omitted) -> Vec<String> {
+    let mut messages = Vec::new();
+    if jobs.source > 0 {
+        messages.push(format!(
+            "Jobs and CronJobs that are not replicated, because the Standby has no fence: {}. \
+             Apply deploy/sync/fence.yaml there. If you have, repeat this check with the permission to create \
+             ConfigMaps in kube-public, and if that changes nothing, restart its API servers.",
+            jobs.source
+        ));
+    }
+    if jobs.target > 0 {
+        messages.push(format!(
+            "Jobs and CronJobs that still run on the Standby, such as copies made by an earlier version: {}. \
+             The fence stops them.",
+            jobs.target
+        ));
+    }
+    messages
+}
+
+fn volume_messages(volumes: &Omitted) -> Vec<String> {
+    let mut messages = Vec::new();
+    if volumes.source > 0 {
+        messages.push(format!(
+            "PersistentVolumes that are not replicated, because no sync prefix names them: {}.",
+            volumes.source
+        ));
+    }
+    if volumes.unclaimed > 0 {
+        messages.push(format!(
+            "PersistentVolumes that are not replicated, because they are unbound or because their claims are not: {}.",
+            volumes.unclaimed
+        ));
+    }
+    if volumes.copies > 0 {
+        messages.push(format!(
+            "Earlier copies of PersistentVolumes, whose data the Standby can delete: {}. \
+             Set their reclaim policy to Retain there.",
+            volumes.copies
+        ));
+    }
+    messages
+}
+
+/// Returns a problem if an allow list matches no key of the source but leaves some out, as after a typing error.
 pub(super) async fn nothing_selected(link: &Link, rules: &Rules) -> Result<Option<Problem>, Error> {
     let Some(first) = rules.allow_list() else { return Ok(None) };
     for rule in rules.restricting() {
@@ -102,6 +120,7 @@ pub(super) async fn nothing_selected(link: &Link, rules: &Rules) -> Result<Optio
             }
         }
     }
+
     let all = rules.without_allow_list();
     let is_left_out = |entry: &&Entry| !matches!(entry, Entry::Surplus(_)) && !rules.copies(entry.key());
     for span in all.stages().concat() {
@@ -122,33 +141,39 @@ pub(super) async fn nothing_selected(link: &Link, rules: &Rules) -> Result<Optio
     Ok(None)
 }
 
-/// The number of the source's Jobs and CronJobs that are left out for lack of the fence.
+/// Counts the source's Jobs and CronJobs that are left out because the Standby has no fence.
 pub(in crate::sync) async fn jobs_left_out(link: &Link, rules: &Rules) -> Result<usize, Error> {
-    Ok(count(link, rules, JOBS).await?.source)
+    Ok(count_omitted(link, rules, JOBS).await?.source)
 }
 
-async fn count(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Count, Error> {
-    let (unguarded, mut count) = (rules.unguarded(), Count::default());
+/// Counts the objects below `paths` that `rules` leave out, but would replicate without their protective defaults.
+async fn count_omitted(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Omitted, Error> {
+    let unguarded = rules.unguarded();
     let uid = |item: &KeyValue| Lineage::of(&item.value).map(|lineage| lineage.uid);
+
+    let mut count = Omitted::default();
     for path in paths {
         let mut diff = Diff::new(rules.span(path), 0, 0);
         while let Some(entries) = diff.next(link, &unguarded).await? {
             for entry in entries {
-                let (Entry::Missed(item) | Entry::Surplus(item) | Entry::Both { source: item, .. }) = &entry;
-                if rules.copies(&item.key) {
-                    count.unclaimed +=
-                        usize::from(matches!(entry, Entry::Missed(_)) && rules.lacks_claim(item));
+                let is_missed = matches!(entry, Entry::Missed(_));
+                if rules.copies(entry.key()) {
+                    count.unclaimed += usize::from(is_missed && rules.lacks_claim(entry.item()));
                     continue;
                 }
-                count.source += usize::from(match entry {
-                    Entry::Missed(_) => rules.lacks_claim(item) || !rules.left_to_controllers(&entry),
-                    Entry::Surplus(_) => false,
-                    Entry::Both { .. } => true,
-                });
-                count.target += usize::from(!matches!(entry, Entry::Missed(_)));
-                count.copies += usize::from(
-                    matches!(&entry, Entry::Both { source, target } if uid(source) == uid(target)),
-                );
+
+                match &entry {
+                    Entry::Missed(item) => {
+                        count.source +=
+                            usize::from(rules.lacks_claim(item) || !rules.left_to_controllers(&entry));
+                    }
+                    Entry::Surplus(_) => count.target += 1,
+                    Entry::Both { source, target } => {
+                        count.source += 1;
+                        count.target += 1;
+                        count.copies += usize::from(uid(source) == uid(target));
+                    }
+                }
             }
         }
     }

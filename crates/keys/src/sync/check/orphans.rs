@@ -12,16 +12,18 @@ use super::super::object::{Object, Owner};
 use super::super::{Error, Link, Rules, Side};
 use super::{CATCH_UP, Finding};
 
-/// The possible owners in the target.
+/// The objects in the target, any of which may be an owner.
 #[derive(Default)]
-struct Present {
+struct StoredObjects {
     uids: HashSet<String>,
     /// The names of the objects whose UID is encrypted.
     unreadable: HashSet<String>,
+    /// The API groups of which the target stores at least one object.
     groups: HashSet<String>,
 }
 
-impl Present {
+impl StoredObjects {
+    /// Whether the owner is certain to be gone from the target. Owners that are Pods or Nodes never count as gone.
     fn lacks(&self, owner: &Owner) -> bool {
         let group = owner.api_version.split_once('/').unwrap_or_default().0;
         // An aggregated API stores its objects elsewhere.
@@ -33,6 +35,9 @@ impl Present {
     }
 }
 
+/// Finds the objects that have no owner left at this revision of the target, and still exist a moment later.
+///
+/// Copies of the source's objects, and keys that the rules ignore, are not reported.
 pub(super) async fn find(
     link: &Link,
     rules: &Rules,
@@ -43,36 +48,44 @@ pub(super) async fn find(
         let parse = |value: &[u8]| Object::parse(value).map(|object| object.metadata);
         parse(&item.value).or_else(|| parse(gate.decrypt(link, &item.key, &item.value)?.expose()))
     };
-    let (mut present, mut dependents) = (Present::default(), Vec::new());
-    let (all, events) = (rules.span(""), rules.span("events/"));
+
+    let mut stored = StoredObjects::default();
+    let mut dependents = Vec::new();
+    let all = rules.span("");
+    let events = rules.span("events/");
     for span in [all.start..events.start, events.end..all.end] {
         let mut cursor = Cursor::new(Side::Target, span, revision);
         while let Some(item) = cursor.next(link).await? {
             let key = String::from_utf8_lossy(&item.key);
-            present.groups.extend(stored_resource(&link.root, &key).map(|(it, _)| it.group.to_owned()));
+            stored
+                .groups
+                .extend(stored_resource(&link.root, &key).map(|(resource, _)| resource.group.to_owned()));
             let Some(found) = metadata(&item) else {
-                present.unreadable.extend(key.rsplit('/').next().map(str::to_owned));
+                stored.unreadable.extend(key.rsplit('/').next().map(str::to_owned));
                 continue;
             };
             if !found.owner_references.is_empty() && !rules.ignores(&item.key) {
                 // A clone would keep the whole page in memory.
                 dependents.push((Bytes::copy_from_slice(&item.key), found.owner_references));
             }
-            present.uids.insert(found.uid);
+            stored.uids.insert(found.uid);
         }
     }
-    dependents.retain(|(_, owners)| owners.iter().all(|owner| present.lacks(owner)));
+
+    dependents.retain(|(_, owners)| owners.iter().all(|owner| stored.lacks(owner)));
     if !dependents.is_empty() {
-        // The garbage collector may be at work.
+        // The garbage collector may be about to delete them.
         link.clock.sleep(CATCH_UP).await;
     }
+
     let mut orphans = Finding::default();
     for (key, owners) in dependents {
         let Some(item) = link.get(Side::Target, key.clone()).await? else { continue };
-        let stays = metadata(&item)
-            .is_some_and(|it| it.deletion_timestamp.is_none() && it.owner_references == owners);
+        let is_unchanged = metadata(&item).is_some_and(|current| {
+            current.deletion_timestamp.is_none() && current.owner_references == owners
+        });
         let is_copy = rules.copies(&key) && link.get(Side::Source, key).await?.is_some();
-        if stays && !is_copy {
+        if is_unchanged && !is_copy {
             orphans.add(&item);
         }
     }

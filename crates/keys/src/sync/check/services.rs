@@ -26,10 +26,11 @@ enum Allocation {
 /// Two or more Services with the same allocation, of which at least one is replicated.
 pub(super) struct Conflict {
     allocation: Allocation,
-    /// Their keys in etcd.
+    /// The etcd keys of the Services.
     pub(super) keys: Vec<String>,
 }
 
+/// Finds the conflicts among the Services at this revision of the target. A Service that cannot be read is skipped.
 pub(super) async fn conflicts(
     link: &Link,
     rules: &Rules,
@@ -98,7 +99,7 @@ struct Port {
 }
 
 impl Spec {
-    /// `None` for ciphertext and anything else that is not a Service.
+    /// Reads the spec of a stored Service. Returns `None` for ciphertext and anything else that is not a Service.
     fn parse(stored: &[u8]) -> Option<Self> {
         match stored.strip_prefix(b"k8s\0") {
             Some(envelope) => Envelope::decode(envelope).ok()?.service?.spec,
@@ -106,7 +107,7 @@ impl Spec {
         }
     }
 
-    /// A set, because one Service may use a node port for both TCP and UDP.
+    /// Returns the Service's addresses and node ports as a set, because it may use one port for both TCP and UDP.
     fn allocations(self) -> BTreeSet<Allocation> {
         let addresses = self.cluster_ips.into_iter().chain([self.cluster_ip]);
         let addresses = addresses.filter(|address| !address.is_empty() && address != "None");

@@ -7,6 +7,7 @@ use super::step::Step;
 use crate::rotation::role::Role;
 use crate::sync::promotion::Promotion;
 
+/// The advice for a pair in which both sites have the marker.
 const TWO_STANDBYS: &str = "if a failover was interrupted, repeat it with the sites in the same order; otherwise, \
     promote the site with the newer data with `coffer sync failover --active-lost --force`. \
     If one site was restored from a snapshot, the other has the newer data";
@@ -14,11 +15,11 @@ const TWO_STANDBYS: &str = "if a failover was interrupted, repeat it with the si
 /// What the API server of one site shows.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Facts {
-    /// The UID of `kube-system`.
+    /// The UID of the `kube-system` namespace, which identifies the cluster.
     pub(super) uid: String,
     pub(super) marker: Option<Marker>,
     pub(super) promotion: Option<Promotion>,
-    /// `None` if rotation is not set up.
+    /// The state of key rotation; `None` if it is not set up.
     pub(super) rotation: Option<Rotation>,
     pub(super) fence: Fence,
     /// Whether the fence is in effect.
@@ -32,35 +33,37 @@ pub(super) struct Facts {
 pub(super) enum Fence {
     #[default]
     Stored,
-    /// It is absent, or of another version.
+    /// The fence is absent, or of another version.
     Outdated,
     /// The server does not have admission policies.
     Unsupported,
 }
 
+/// The ConfigMap that makes a site a Standby, with the progress that procedures record in its annotations.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Marker {
     pub(super) uid: String,
-    /// The Active with which a pairing has begun and not finished.
+    /// The UID of the Active with which a pairing has begun and not finished.
     pub(super) pairing: Option<String>,
-    /// The cluster to which this one has handed over, and the revision that the other was proven to have.
+    /// The UID of the cluster to which this one has handed over, and the revision of this one that the other had.
     pub(super) handover: Option<(String, Revision)>,
 }
 
+/// The state of a site's key rotation, from the report of its manager.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rotation {
-    /// The group and dimension; `None` with random keys.
+    /// The replication group and dimension from which keys are derived; `None` with random keys.
     pub(super) lineage: Option<(String, String)>,
     pub(super) paused: bool,
     pub(super) has_manager: bool,
     pub(super) has_agents: bool,
     /// The role with which the manager last ran.
     pub(super) role: Option<Role>,
-    /// Whether it has a write key of its own, and is not moving to another.
+    /// Whether the site has a write key of its own, and is not moving to another.
     pub(super) settled: bool,
 }
 
-/// What the replicator's checkpoints prove.
+/// What the checkpoints of both sites prove about earlier replication between them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Past {
     /// Whether the Standby's checkpoint applies to this Active.
@@ -85,41 +88,46 @@ pub(super) struct PairState {
     pub(super) past: Past,
     /// Whether the Standby has nothing but what a new cluster has.
     pub(super) empty: bool,
+    /// The value of `--group`.
     pub(super) group: Option<String>,
+    /// The value of `--demote`.
     pub(super) confirmation: Option<String>,
     /// Whether the sites share keys that Coffer does not manage.
     pub(super) unmanaged: bool,
     pub(super) lacks_root_file: bool,
+    /// The sites that do not have the root's Secret.
     pub(super) lacks_root: Vec<Role>,
     /// Whether a failover has paused the Active's rotation.
     pub(super) abandoned_pause: bool,
-    /// Whether this run has compared the sites.
+    /// Whether this run has compared the sites and found them consistent.
     pub(super) verified: bool,
 }
 
-/// How a failover treats the Active.
-pub(super) enum Departure<'a> {
-    /// `compared` and `confirmed` are the results of this run's comparisons before and after the handover.
+/// What a failover knows about the Active.
+pub(super) enum ActiveSite<'a> {
+    /// The Active is reachable, and becomes a Standby.
     Planned {
         active: &'a Facts,
         past: Past,
+        /// The Active's revision at which this run found the sites consistent, before the handover.
         compared: Option<Revision>,
+        /// Whether this run has confirmed, after the handover, that the Standby has the last changes.
         confirmed: bool,
         /// Whether the Active has Jobs or CronJobs that are neither replicated nor ignored.
         lacks_jobs: bool,
     },
-    Lost {
-        response: Response,
-        forced: bool,
-    },
+    /// The user has declared the Active lost, and it is left as it is.
+    Lost { response: Response, forced: bool },
 }
 
 /// How an Active that is said to be lost responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Response {
+    /// The request timed out, or failed on the way or in the server.
     None,
-    /// It has no marker.
+    /// The site responds and has no marker, so it still acts as the Active.
     AsActive,
+    /// The site has the marker, or rejects the request.
     Other,
 }
 
@@ -128,21 +136,21 @@ impl Facts {
         self.marker.as_ref().is_some_and(|marker| marker.pairing.as_ref() == Some(&active.uid))
     }
 
-    /// The revision that `heir` was proven to have, if this site has handed over to it.
-    pub(super) fn handover_to(&self, heir: &Self) -> Option<Revision> {
+    /// Returns the revision that `successor` was proven to have, if this site has handed over to that site.
+    pub(super) fn handover_to(&self, successor: &Self) -> Option<Revision> {
         let (uid, revision) = self.marker.as_ref()?.handover.as_ref()?;
-        (*uid == heir.uid).then_some(*revision)
+        (*uid == successor.uid).then_some(*revision)
     }
 }
 
 impl Past {
-    /// Whether a failback is due or under way. Its first checkpoint ends `reversed`.
+    /// Whether a failback is due or under way. Once it has stored a checkpoint, only the unfinished pairing shows that.
     pub(super) fn is_failback(self, active: &Facts, standby: &Facts) -> bool {
         self.reversed || (self.returning && standby.is_pairing_with(active))
     }
 }
 
-/// The proof that a site may become a Standby.
+/// The proof that a site may become a Standby. It holds the reason, as a clause of the printed step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Demotable(&'static str);
 
@@ -156,10 +164,11 @@ impl Demotable {
     }
 
     fn prove(active: &Facts, standby: &Facts, state: &PairState) -> Result<Self, Stopped> {
-        // Replication changes the name, so an old command confirms nothing after a failover.
+        // The name for `--demote` changes with each checkpoint, so an old command confirms nothing after a failover.
         let name = format!("{}@{}", standby.uid, state.past.copied_at);
         let promoted = standby.promotion.is_some() || state.past.copied_at != 0;
         let is_ours = !state.past.rejected || state.past.reversed || standby.is_pairing_with(active);
+
         let cause = match &standby.marker {
             Some(_) if is_ours => return Ok(Self("which has the marker already")),
             _ if state.confirmation.as_ref() == Some(&name) => return Ok(Self("as confirmed")),
@@ -175,7 +184,7 @@ impl Demotable {
             }
             None if state.past.reversed => return Ok(Self("from which the Active took over")),
             None if promoted => "has been promoted",
-            None if standby.rotation.as_ref().is_some_and(|it| it.role.is_some()) => {
+            None if standby.rotation.as_ref().is_some_and(|rotation| rotation.role.is_some()) => {
                 "manages keys of its own"
             }
             None if state.empty => return Ok(Self("which is empty")),
@@ -194,6 +203,7 @@ impl Promotable {
     }
 }
 
+/// Fails unless the two sites are known to be different clusters.
 pub(super) fn distinct(active: &Facts, standby: &Facts) -> Result<(), Stopped> {
     if active.uid == standby.uid || active.uid.is_empty() || standby.uid.is_empty() {
         let advice = "select the Standby with --kubeconfig, and the Active with --source-kubeconfig";
@@ -202,6 +212,7 @@ pub(super) fn distinct(active: &Facts, standby: &Facts) -> Result<(), Stopped> {
     Ok(())
 }
 
+/// Returns the steps of `coffer sync pair` that remain, or the reason why the sites must not be paired.
 pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result<Vec<Step>, Stopped> {
     distinct(active, standby)?;
     if active.marker.is_some() && standby.marker.is_some() {
@@ -213,12 +224,15 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
             "swap the sites; if a failover was interrupted, repeat it first",
         ));
     }
-    let ground = Demotable::prove(active, standby, state)?;
+
+    let proof = Demotable::prove(active, standby, state)?;
     let derives = check_lineages(active, standby, state.group.as_deref())?;
+
     let begun = standby.is_pairing_with(active);
     let is_standby =
         standby.marker.as_ref().is_some_and(|marker| marker.handover.is_none() && marker.pairing.is_none());
-    let is_new = !is_standby || !state.past.established || (!state.unmanaged && derives.contains(&false));
+    let needs_derived_keys = !state.unmanaged && derives.contains(&false);
+    let is_new = !is_standby || !state.past.established || needs_derived_keys;
 
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
@@ -227,8 +241,9 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     for (role, site) in sites {
         add(site.fence == Fence::Outdated, Step::Fence(role));
     }
-    add(is_new && !begun, Step::Mark(ground));
+    add(is_new && !begun, Step::Mark(proof));
     add(state.abandoned_pause, Step::EndPause);
+
     let awaits_replicator = !standby.replicating || state.past.rejected;
     let resumes = is_new && standby.rotation.as_ref().is_some_and(|rotation| rotation.paused);
     if state.unmanaged {
@@ -239,18 +254,21 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
         add(is_new, Step::RecordPairing);
         return Ok(steps);
     }
+
     add(state.lacks_root_file, Step::SaveRoot);
     for ((role, _), derives) in sites.into_iter().zip(derives) {
         add(state.lacks_root.contains(&role), Step::InstallRoot(role));
         add(!derives, Step::Configure(role));
     }
-    let [ours, theirs] = [active, standby].map(|site| site.rotation.clone().unwrap_or_default());
-    for (role, rotation) in [(Role::Active, &ours), (Role::Standby, &theirs)] {
+
+    let [active_keys, standby_keys] = [active, standby].map(|site| site.rotation.clone().unwrap_or_default());
+    for (role, rotation) in [(Role::Active, &active_keys), (Role::Standby, &standby_keys)] {
         add(!rotation.has_manager || !rotation.has_agents, Step::AwaitServices(role));
         add(rotation.has_manager && rotation.role != Some(role), Step::AwaitRole(role));
     }
+
     add(resumes, Step::Resume);
-    add(is_new && !standby.replicating && !ours.settled, Step::AwaitDerivedKey);
+    add(is_new && !standby.replicating && !active_keys.settled, Step::AwaitDerivedKey);
     add(awaits_replicator, Step::AwaitReplicator);
     add(!state.verified, Step::Verify);
     add(true, Step::Review);
@@ -258,9 +276,11 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     Ok(steps)
 }
 
-/// Returns whether the Active and the Standby derive keys. A lineage is never changed.
+/// Returns whether the Active and the Standby derive their keys.
+///
+/// Fails if their groups or dimensions differ, or if one has another group than `group`: a pairing changes neither.
 fn check_lineages(active: &Facts, standby: &Facts, group: Option<&str>) -> Result<[bool; 2], Stopped> {
-    let lineages = [active, standby].map(|site| site.rotation.as_ref().and_then(|it| it.lineage.as_ref()));
+    let lineages = [active, standby].map(|site| site.rotation.as_ref()?.lineage.as_ref());
     if let [Some(one), Some(other)] = lineages
         && one != other
     {
@@ -269,6 +289,7 @@ fn check_lineages(active: &Facts, standby: &Facts, group: Option<&str>) -> Resul
             "if these are the right sites, give the Standby the Active's with: coffer keys init",
         ));
     }
+
     match lineages.iter().flatten().find(|(set, _)| group.is_some_and(|group| group != set)) {
         Some((set, _)) => {
             Err(Stopped::refused(format!("a site has the group {set:?} already"), "omit --group"))
@@ -277,7 +298,8 @@ fn check_lineages(active: &Facts, standby: &Facts, group: Option<&str>) -> Resul
     }
 }
 
-pub(super) fn failover(standby: &Facts, departure: &Departure<'_>) -> Result<Vec<Step>, Stopped> {
+/// Returns the steps of `coffer sync failover` that remain, or the reason why the Standby must not be promoted.
+pub(super) fn failover(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<Vec<Step>, Stopped> {
     let mut steps = Vec::new();
     match (&standby.marker, &standby.promotion) {
         (None, None) => {
@@ -286,39 +308,48 @@ pub(super) fn failover(standby: &Facts, departure: &Departure<'_>) -> Result<Vec
             return Err(Stopped::refused("the cluster given as the Standby has no marker", advice));
         }
         (None, Some(promotion)) => {
-            require_one_active(standby, departure, promotion.finished)?;
+            require_one_active(standby, active_site, promotion.finished)?;
             if promotion.finished {
                 return Ok(steps);
             }
         }
         (Some(marker), promotion) => {
-            steps = leave(standby, departure)?;
+            steps = steps_before_promotion(standby, active_site)?;
             let proof = Promotable(marker.uid.clone());
             let unannounced = promotion.is_none() || steps.contains(&Step::Withdraw);
-            steps.extend(unannounced.then(|| Step::Announce(proof.clone())));
-            steps.extend(standby.replicating.then_some(Step::AwaitLease));
+            if unannounced {
+                steps.push(Step::Announce(proof.clone()));
+            }
+            if standby.replicating {
+                steps.push(Step::AwaitLease);
+            }
             steps.push(Step::Promote(proof));
         }
     }
+
     steps.push(Step::TakeOverKeys);
-    steps.extend(standby.fenced.then_some(Step::AwaitLifting));
+    if standby.fenced {
+        steps.push(Step::AwaitLifting);
+    }
     steps.push(Step::Wake);
-    // The manager may be down, and nothing else needs it.
-    let follows = standby.rotation.as_ref().is_some_and(|rotation| rotation.role != Some(Role::Active));
-    steps.extend(follows.then_some(Step::AwaitPromotion));
+    // The wait for the manager comes last, because it may be down and no other step needs it.
+    if standby.rotation.as_ref().is_some_and(|rotation| rotation.role != Some(Role::Active)) {
+        steps.push(Step::AwaitPromotion);
+    }
     steps.push(Step::FinishFailover);
     Ok(steps)
 }
 
-/// After the promotion, the former Active must be a Standby, silent, or declared lost by force.
-fn require_one_active(promoted: &Facts, departure: &Departure<'_>, finished: bool) -> Result<(), Stopped> {
-    let is_active = match *departure {
-        Departure::Planned { active, .. } => distinct(active, promoted).map(|()| active.marker.is_none())?,
-        Departure::Lost { response, forced } => response == Response::AsActive && !forced,
+/// Fails if the former Active still acts as one after the promotion, unless it was declared lost by force.
+fn require_one_active(promoted: &Facts, active_site: &ActiveSite<'_>, finished: bool) -> Result<(), Stopped> {
+    let is_active = match *active_site {
+        ActiveSite::Planned { active, .. } => distinct(active, promoted).map(|()| active.marker.is_none())?,
+        ActiveSite::Lost { response, forced } => response == Response::AsActive && !forced,
     };
     if !is_active {
         return Ok(());
     }
+
     let finish = if finished { "" } else { "finish the promotion with --active-lost --force, " };
     Err(Stopped::refused(
         "both sites are Active: the Standby has been promoted, and the former Active has no marker",
@@ -329,18 +360,19 @@ fn require_one_active(promoted: &Facts, departure: &Departure<'_>, finished: boo
     ))
 }
 
-/// The steps that must precede the promotion.
-fn leave(standby: &Facts, departure: &Departure<'_>) -> Result<Vec<Step>, Stopped> {
-    let (active, past, compared, confirmed, lacks_jobs) = match *departure {
-        Departure::Lost { response: Response::AsActive | Response::Other, forced: false } => {
+/// Returns the steps with which the Active hands over to the Standby. A lost Active has none.
+fn steps_before_promotion(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<Vec<Step>, Stopped> {
+    let (active, past, compared, confirmed, lacks_jobs) = match *active_site {
+        ActiveSite::Lost { response: Response::AsActive | Response::Other, forced: false } => {
             let advice = "omit --active-lost, or add --force to accept the loss of its latest changes";
             return Err(Stopped::refused("the Active responds", advice));
         }
-        Departure::Lost { .. } => return Ok(Vec::new()),
-        Departure::Planned { active, past, compared, confirmed, lacks_jobs } => {
+        ActiveSite::Lost { .. } => return Ok(Vec::new()),
+        ActiveSite::Planned { active, past, compared, confirmed, lacks_jobs } => {
             (active, past, compared, confirmed, lacks_jobs)
         }
     };
+
     distinct(active, standby)?;
     let handover = active.handover_to(standby);
     if active.marker.is_some() && handover.is_none() {
@@ -351,6 +383,7 @@ fn leave(standby: &Facts, departure: &Departure<'_>) -> Result<Vec<Step>, Stoppe
         return Err(Stopped::refused("the Standby is not a replica of this Active", advice));
     }
     require_fences(active, standby, lacks_jobs)?;
+
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
     let revision = handover.or(compared).unwrap_or_default();
@@ -367,7 +400,7 @@ fn leave(standby: &Facts, departure: &Departure<'_>) -> Result<Vec<Step>, Stoppe
     Ok(steps)
 }
 
-/// After the failover, Jobs and CronJobs must run on exactly one site.
+/// Fails unless Jobs and CronJobs will run on exactly one site after the failover.
 fn require_fences(active: &Facts, standby: &Facts, lacks_jobs: bool) -> Result<(), Stopped> {
     if standby.fenced && active.fence == Fence::Unsupported {
         return Err(Stopped::refused(

@@ -8,8 +8,8 @@ use coffer_types::time::Clock;
 use serde_json::json;
 
 use super::coverage::Coverage;
-use super::decide::{self, Departure, Facts, Past, Response};
-use super::secrets::Secrets;
+use super::decide::{self, ActiveSite, Facts, Past, Response};
+use super::secrets::SecretComparison;
 use super::site::{HANDOVER, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, pause, stores};
@@ -27,7 +27,7 @@ pub struct Failover {
     standby: Site,
     clock: Arc<dyn Clock>,
     mode: Mode,
-    /// The Standby at the last observation.
+    /// The state of the Standby at the last observation.
     facts: Facts,
 }
 
@@ -36,20 +36,25 @@ enum Mode {
     Lost { response: Response, forced: bool },
 }
 
+/// The state of a failover in which the Active takes part.
 struct Planned {
     active: Site,
     link: Link,
     rules: Rules,
+    /// The Active's revision at which this run found the sites consistent.
     compared: Option<Revision>,
+    /// Whether this run has confirmed, after the handover, that the Standby has the last changes.
     confirmed: bool,
     /// Whether the Active may have handed over.
     handed_over: bool,
-    /// The proof from the start of this run. Both comparisons repeat it.
+    /// The result of reading through the Standby's API server at the start of this run. Both comparisons read again.
     readability: Option<Readability>,
 }
 
 impl Failover {
-    /// Loses nothing, and makes the Active a Standby. `rules` apply if the replicator has recorded none.
+    /// Prepares a failover that loses nothing, and makes the Active a Standby.
+    ///
+    /// `rules` apply if the replicator has recorded none.
     pub fn planned([active, standby]: [Site; 2], link: Link, rules: Rules) -> Self {
         let clock = link.clock.clone();
         let planned = Planned {
@@ -64,7 +69,7 @@ impl Failover {
         Self { standby, clock, mode: Mode::Planned(Box::new(planned)), facts: Facts::default() }
     }
 
-    /// Leaves the Active as it is. Unless `forced`, it must not respond.
+    /// Prepares a failover that leaves the Active as it is. Unless `forced`, the Active must not respond.
     pub async fn unplanned([active, standby]: [Site; 2], clock: Arc<dyn Clock>, forced: bool) -> Self {
         let key = marker();
         let response = tokio::select! {
@@ -83,10 +88,10 @@ impl Failover {
     /// # Errors
     /// The Standby must not be promoted, a request failed, or the time ran out.
     pub async fn run(mut self, run: Run<'_>) -> Result<(), Stopped> {
-        run.follow(&mut self).await
+        run.drive(&mut self).await
     }
 
-    /// What the Standby is known to lack.
+    /// Describes what the Standby is known to lack, for a promotion without the Active.
     async fn losses(&self) -> Result<Vec<String>, Stopped> {
         let mut notes =
             vec!["Changes that were not replicated are lost; their number is unknown.".to_owned()];
@@ -100,23 +105,25 @@ impl Failover {
                 notes.push("No replicator has reported here, so the Standby may have no copy.".to_owned())
             }
         }
+
         notes.extend(self.standby.surplus().await?.map(|surplus| surplus.warning()));
         notes.extend(readability::list_warning(&self.standby.api, &*self.clock).await);
         notes.extend(readability::kms_warning(&self.standby.api, &*self.clock).await);
-        for (applies, note) in [
-            (
-                self.facts.marker.as_ref().is_some_and(|it| it.pairing.is_some()),
-                "The pairing has not finished, so the copy may be partial.",
-            ),
-            (!self.facts.replicating, "No replicator is running, so the copy may be old."),
-            (!self.facts.fenced, "The fence is not in effect, so Jobs and CronJobs may be missing."),
-            (true, "Make sure that the former Active cannot serve clients or run workloads."),
-        ] {
-            notes.extend(applies.then(|| note.to_owned()));
+
+        if self.facts.marker.as_ref().is_some_and(|marker| marker.pairing.is_some()) {
+            notes.push("The pairing has not finished, so the copy may be partial.".to_owned());
         }
+        if !self.facts.replicating {
+            notes.push("No replicator is running, so the copy may be old.".to_owned());
+        }
+        if !self.facts.fenced {
+            notes.push("The fence is not in effect, so Jobs and CronJobs may be missing.".to_owned());
+        }
+        notes.push("Make sure that the former Active cannot serve clients or run workloads.".to_owned());
         Ok(notes)
     }
 
+    /// Lets the promoted site rotate without waiting for a Standby, and ends a pause that a failover has set there.
     async fn take_over_keys(&self) -> Result<(), Stopped> {
         let api = &self.standby.api;
         let settings = self.standby.report().await?.and_then(|report| report.deterministic);
@@ -138,16 +145,23 @@ impl Planned {
         let active = &self.active.facts(&*self.link.clock).await?;
         decide::distinct(active, facts)?;
         self.handed_over = active.handover_to(facts).is_some();
-        let (mut past, mut lacks_jobs) = (Past::default(), false);
+
+        let mut past = Past::default();
+        let mut lacks_jobs = false;
         if facts.marker.is_some() {
             past = stores::past(&self.link, &self.rules, [&self.active, standby]).await?;
             lacks_jobs = self.coverage(standby).await?.lacks_jobs(&self.link).await?;
         }
-        let (compared, confirmed) = (self.compared, self.confirmed);
-        let steps =
-            decide::failover(facts, &Departure::Planned { active, past, compared, confirmed, lacks_jobs })?;
+        let active_site = ActiveSite::Planned {
+            active,
+            past,
+            compared: self.compared,
+            confirmed: self.confirmed,
+            lacks_jobs,
+        };
+        let steps = decide::failover(facts, &active_site)?;
 
-        // This precedes the first step, so that a refusal leaves both sites as they are.
+        // Readability is tested before the first step, so that a failure leaves both sites as they are.
         if self.readability.is_none() && steps.contains(&Step::Compare) {
             let readability = self.prove_readability(standby).await?;
             if let Some(cause) = readability.failure() {
@@ -167,8 +181,8 @@ impl Planned {
         Coverage::read(&self.link, &self.rules, standby).await
     }
 
-    /// The ways out of a pair of two Standbys.
-    fn exits(&self) -> [String; 2] {
+    /// Returns the two ways to continue if the command stops while both sites are Standby.
+    fn recovery_advice(&self) -> [String; 2] {
         let flags = &self.active.flags;
         [
             "To go forward, repeat the command.".to_owned(),
@@ -179,10 +193,11 @@ impl Planned {
         ]
     }
 
-    /// The Active's revision that the Standby has, or the obstacle.
+    /// Compares the sites. The inner result is the Active's revision that the Standby has, or the obstacle.
     async fn compare(&self, standby: &Site) -> Result<Result<Revision, String>, Stopped> {
         let coverage = self.coverage(standby).await?;
-        let found = Secrets::new(&self.link, &coverage.rules, [&self.active, standby]).check().await?;
+        let found =
+            SecretComparison::new(&self.link, &coverage.rules, [&self.active, standby]).check().await?;
         Ok(match found.obstacle() {
             Some(obstacle) => Err(obstacle),
             None if coverage.lacks_jobs(&self.link).await? => Err(found.left_out.join("\n")),
@@ -195,6 +210,7 @@ impl Planned {
         Ok(stores::late_change(&self.link, &rules, [&self.active, standby], revision).await?)
     }
 
+    /// Performs a step that needs the Active, and returns the reason for waiting if there is one.
     async fn perform(
         &mut self,
         step: &Step,
@@ -225,7 +241,10 @@ impl Planned {
         Ok(None)
     }
 
-    /// The replicator stops at the Active's marker, so a later write can arrive only if the handover is undone.
+    /// Confirms after the handover that the Standby has every change, and returns the reason for waiting if not.
+    ///
+    /// The replicator stops at the Active's marker. If it has stopped and a change is missing, the handover is undone,
+    /// because that change could not arrive otherwise.
     async fn confirm(
         &mut self,
         revision: Revision,
@@ -239,8 +258,9 @@ impl Planned {
             return Ok(failure);
         };
         if facts.replicating {
-            return Ok(Some(lacks(&key)));
+            return Ok(Some(missing_change_message(&key)));
         }
+
         standby.delete(&Promotion::key(), "").await?;
         self.active.delete(&marker(), "").await?;
         self.handed_over = false;
@@ -251,7 +271,7 @@ impl Planned {
     }
 }
 
-fn lacks(key: &str) -> String {
+fn missing_change_message(key: &str) -> String {
     format!("The Standby lacks the last change of {key}.")
 }
 
@@ -266,7 +286,7 @@ impl Procedure for Failover {
             Mode::Planned(planned) => return planned.steps(&self.standby, &self.facts).await,
             &mut Mode::Lost { response, forced } => (response, forced),
         };
-        decide::failover(&self.facts, &Departure::Lost { response, forced })
+        decide::failover(&self.facts, &ActiveSite::Lost { response, forced })
     }
 
     async fn describe(&self, step: &Step) -> Result<Entry, Stopped> {
@@ -276,14 +296,15 @@ impl Procedure for Failover {
             (Step::Compare, Mode::Planned(planned)) => {
                 entry.notes = planned.coverage(&self.standby).await?.omissions(&planned.link).await?;
                 entry.notes.extend(planned.readability.as_ref().and_then(Readability::caveat));
-                let advice = "No replicator is running. Start `coffer sync run` with its usual flags.";
-                entry.notes.extend((!self.facts.replicating).then(|| advice.to_owned()));
+                if !self.facts.replicating {
+                    let advice = "No replicator is running. Start `coffer sync run` with its usual flags.";
+                    entry.notes.push(advice.to_owned());
+                }
             }
             (Step::HandOver(_), Mode::Planned(planned)) => {
-                entry
-                    .notes
-                    .push("If the command stops before the promotion, both sites are Standby.".to_owned());
-                entry.notes.extend(planned.exits());
+                let note = "If the command stops before the promotion, both sites are Standby.";
+                entry.notes.push(note.to_owned());
+                entry.notes.extend(planned.recovery_advice());
             }
             (Step::AwaitLease, _) => {
                 entry.notes.push("Stop replicators of an earlier release yourself.".to_owned())
@@ -326,11 +347,11 @@ impl Procedure for Failover {
         Ok(None)
     }
 
-    async fn foresee(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
+    async fn predict_obstacle(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
         let Mode::Planned(planned) = &self.mode else { return Ok(None) };
         Ok(match steps.iter().find(|step| matches!(step, Step::Compare | Step::CompareAgain(_))) {
             Some(Step::CompareAgain(at)) => match planned.late_change(&self.standby, *at).await? {
-                Some(key) => Some(lacks(&key)),
+                Some(key) => Some(missing_change_message(&key)),
                 None => planned.prove_readability(&self.standby).await?.failure(),
             },
             Some(_) => planned.compare(&self.standby).await?.err(),
@@ -342,7 +363,7 @@ impl Procedure for Failover {
         let Mode::Planned(planned) = &self.mode else { return None };
         (planned.handed_over && self.facts.marker.is_some()).then(|| Entry {
             step: "Both sites are Standby, so neither runs Jobs or rotates keys.".to_owned(),
-            notes: planned.exits().into(),
+            notes: planned.recovery_advice().into(),
             ..Entry::default()
         })
     }

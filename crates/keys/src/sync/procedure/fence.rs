@@ -1,4 +1,4 @@
-//! Installs the fence, and wakes the workloads that it has held back.
+//! Installs the fence, which keeps a Standby from running Jobs, and wakes the workloads that it has held back.
 
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::pages::Pages;
@@ -10,7 +10,7 @@ use super::site::{MANAGER, SYSTEM_NAMESPACES, page, text};
 use crate::sync::Rules;
 
 const GROUP: &str = "admissionregistration.k8s.io";
-/// In the order of [`Rules::FENCE`].
+/// The resources of the documents in [`Rules::FENCE`], in their order.
 const PARTS: [Resource; 2] = [
     Resource::cluster(GROUP, "v1", "validatingadmissionpolicies", "ValidatingAdmissionPolicy"),
     Resource::cluster(GROUP, "v1", "validatingadmissionpolicybindings", "ValidatingAdmissionPolicyBinding"),
@@ -19,8 +19,10 @@ const WORKLOADS: [Resource; 2] = [
     Resource::namespaced("batch", "v1", "cronjobs", "CronJob"),
     Resource::namespaced("batch", "v1", "jobs", "Job"),
 ];
+/// The annotation that wakes a workload. Its value is the UID of the marker that the promotion has deleted.
 const PROMOTED: &str = "coffer.dev/promoted";
 
+/// Parses the fence's manifest into the objects to store.
 fn parts() -> Result<Vec<(Resource, ObjectKey, Json)>, ApiError> {
     let documents = PARTS.into_iter().zip(yaml::documents(Rules::FENCE.as_bytes()));
     let parts = documents.map(|(resource, document)| {
@@ -33,6 +35,7 @@ fn parts() -> Result<Vec<(Resource, ObjectKey, Json)>, ApiError> {
     parts.collect()
 }
 
+/// Compares the stored policy and binding with this release's fence.
 pub(super) async fn state(api: &Api) -> Result<Fence, ApiError> {
     for (resource, key, wanted) in parts()? {
         match api.get::<Json>(&resource, &key).await? {
@@ -46,7 +49,7 @@ pub(super) async fn state(api: &Api) -> Result<Fence, ApiError> {
     Ok(Fence::Stored)
 }
 
-/// The server adds defaults.
+/// Whether `stored` has everything in `wanted`. It may have more fields, because the server adds defaults.
 fn includes(stored: &Json, wanted: &Json) -> bool {
     match (stored, wanted) {
         (_, Json::Object(fields)) => fields.iter().all(|(name, value)| includes(&stored[name], value)),
@@ -57,7 +60,7 @@ fn includes(stored: &Json, wanted: &Json) -> bool {
     }
 }
 
-/// Updates in place: after a deletion, the API server would miss changes of the marker.
+/// Creates the fence, or updates it in place. After a deletion, the API server would miss changes of the marker.
 pub(super) async fn apply(api: &Api) -> Result<(), ApiError> {
     for (resource, key, wanted) in parts()? {
         let _: Json = match api.get::<Json>(&resource, &key).await? {
@@ -82,12 +85,11 @@ pub(super) async fn wake_workloads(api: &Api, promotion: &str) -> Result<(), Api
         while let Some(page) = pages.next_page::<Json>().await.or_else(unless_absent)? {
             for item in &page {
                 let key = ObjectKey::new(text(item, "/metadata/namespace"), text(item, "/metadata/name"));
-                if is_finished(item)
-                    || item["metadata"]["annotations"][PROMOTED] == promotion
-                    || SYSTEM_NAMESPACES.contains(&key.namespace.as_str())
-                {
+                let is_awake = item["metadata"]["annotations"][PROMOTED] == promotion;
+                if is_finished(item) || is_awake || SYSTEM_NAMESPACES.contains(&key.namespace.as_str()) {
                     continue;
                 }
+
                 // The back-off ends by itself, so a webhook's denial must not fail the failover.
                 match api.merge_patch::<Json>(resource, &key, "", &patch, MANAGER).await {
                     Err(error) if !error.is_not_found() => {
@@ -103,5 +105,7 @@ pub(super) async fn wake_workloads(api: &Api, promotion: &str) -> Result<(), Api
 
 fn is_finished(job: &Json) -> bool {
     let mut conditions = job["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|it| it["status"] == "True" && matches!(text(it, "/type"), "Complete" | "Failed"))
+    conditions.any(|condition| {
+        condition["status"] == "True" && matches!(text(condition, "/type"), "Complete" | "Failed")
+    })
 }

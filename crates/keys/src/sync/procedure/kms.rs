@@ -7,7 +7,9 @@ use super::{Stopped, pause};
 use crate::pages::Pages;
 use crate::sync::{Error, KeyProof, Link, Side, printable};
 
-/// Whether a KMS plugin encrypts the Active's Secrets, and is meant to stay. `None` if there is no Secret.
+/// Whether a KMS plugin encrypts the Active's Secrets, and is meant to stay. Returns `None` if there is no Secret.
+///
+/// Fails if one does and the user has not asserted that the sites share it.
 pub(super) async fn is_in_use(link: &Link, active: &Site) -> Result<Option<bool>, Stopped> {
     let Some(secret) = newest_secret(link).await? else { return Ok(None) };
     let in_use = secret.value.starts_with(b"k8s:enc:kms:")
@@ -23,9 +25,10 @@ pub(super) async fn is_in_use(link: &Link, active: &Site) -> Result<Option<bool>
 }
 
 async fn newest_secret(link: &Link) -> Result<Option<KeyValue>, Error> {
-    let (mut pages, mut newest) = (Pages::new(&format!("{}secrets/", link.root), true), None::<KeyValue>);
+    let mut pages = Pages::new(&format!("{}secrets/", link.root), true);
+    let mut newest = None::<KeyValue>;
     while let Some((page, _)) = pages.next(&*link.source).await.map_err(Error::Source)? {
-        newest = page.into_iter().chain(newest).max_by_key(|it| it.mod_revision);
+        newest = page.into_iter().chain(newest).max_by_key(|item| item.mod_revision);
     }
     let Some(newest) = newest else { return Ok(None) };
     link.get(Side::Source, newest.key).await

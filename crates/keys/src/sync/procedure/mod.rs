@@ -65,10 +65,10 @@ pub struct Run<'a> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Stopped {
-    /// The state of the sites does not allow it.
+    /// The state of the sites does not allow the procedure.
     #[error("{cause}")]
     Refused {
-        /// The evidence.
+        /// What was observed.
         cause: String,
         /// How to continue.
         advice: String,
@@ -86,7 +86,7 @@ impl Stopped {
         Self::Refused { cause: cause.into(), advice: advice.into() }
     }
 
-    /// API servers restart during a rotation, and other writers race with the steps.
+    /// Whether a retry may succeed. API servers restart during a rotation, and other writers race with the steps.
     fn is_transient(&self) -> bool {
         match self {
             Self::Failed(Error::Api(error)) => matches!(error.code, 0 | 409 | 429 | 500..),
@@ -111,34 +111,37 @@ impl From<rotation::Error> for Stopped {
     }
 }
 
+/// A sequence of steps that a [`Run`] drives to its end.
 trait Procedure {
     /// Observes the sites, and returns the remaining steps.
     async fn steps(&mut self) -> Result<Vec<Step>, Stopped>;
 
+    /// Returns what the user is shown before a step is performed.
     async fn describe(&self, step: &Step) -> Result<Entry, Stopped>;
 
-    /// Returns the reason for waiting, if the step has found one.
+    /// Performs a step, and returns the reason for waiting if it is not done yet.
     async fn perform(&mut self, step: &Step) -> Result<Option<String>, Stopped>;
 
-    /// What one of `steps` would wait for, and no earlier one removes. Changes nothing.
-    async fn foresee(&self, _steps: &[Step]) -> Result<Option<String>, Stopped> {
+    /// For a dry run: returns an obstacle that one of `steps` would wait for, and that no earlier step removes.
+    async fn predict_obstacle(&self, _steps: &[Step]) -> Result<Option<String>, Stopped> {
         Ok(None)
     }
 
-    /// What the user must know if the procedure stops now.
+    /// Returns what the user must know if the procedure stops now.
     fn warning(&self) -> Option<Entry> {
         None
     }
 }
 
-/// The step in progress.
+/// How far a run has come.
 #[derive(Default)]
 struct Position {
+    /// The step in progress; `None` until the sites have been read.
     step: Option<Step>,
     obstacle: Option<String>,
     /// The obstacle of this step that was last reported, and when.
     reported: Option<(String, Duration)>,
-    /// The steps of this run that the sites do not show as done.
+    /// The performed steps whose progress the sites do not store, so that this run does not repeat them.
     performed: Vec<Step>,
 }
 
@@ -148,7 +151,8 @@ impl<'a> Run<'a> {
         Self { dry_run: false, timeout, clock, show }
     }
 
-    async fn follow(mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
+    /// Runs the procedure, and shows its warning if it stops early.
+    async fn drive(mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
         let result = self.until_timeout(procedure).await;
         if let Some(warning) = procedure.warning().filter(|_| result.is_err()) {
             (self.show)(&warning);
@@ -157,26 +161,37 @@ impl<'a> Run<'a> {
     }
 
     async fn until_timeout(&mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
-        let (mut position, clock, timeout) = (Position::default(), self.clock, self.timeout);
+        let mut position = Position::default();
+        let clock = self.clock;
+        let timeout = self.timeout;
         tokio::select! {
             biased;
             result = Box::pin(self.rounds(procedure, &mut position)) => return result,
             () = clock.sleep(timeout) => {}
         }
+
         let step = position.step.map_or("Read both sites.".to_owned(), |step| step.to_string());
         Err(Stopped::TimedOut([step].into_iter().chain(position.obstacle).collect::<Vec<_>>().join("\n")))
     }
 
+    /// Shows the remaining steps without performing any, and fails if one of them would wait.
+    async fn preview(&mut self, procedure: &mut impl Procedure) -> Result<(), Stopped> {
+        let steps = procedure.steps().await?;
+        for step in &steps {
+            (self.show)(&procedure.describe(step).await?);
+        }
+
+        let Some(obstacle) = procedure.predict_obstacle(&steps).await? else { return Ok(()) };
+        let cause = format!("the command would wait:\n{obstacle}");
+        Err(Stopped::refused(cause, "remove the cause, and repeat the dry run"))
+    }
+
+    /// Repeats rounds until no step is left. After the first step has begun, a transient error is only an obstacle.
     async fn rounds(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<(), Stopped> {
         if self.dry_run {
-            let steps = procedure.steps().await?;
-            for step in &steps {
-                (self.show)(&procedure.describe(step).await?);
-            }
-            let Some(obstacle) = procedure.foresee(&steps).await? else { return Ok(()) };
-            let cause = format!("the command would wait:\n{obstacle}");
-            return Err(Stopped::refused(cause, "remove the cause, and repeat the dry run"));
+            return self.preview(procedure).await;
         }
+
         loop {
             let previous = at.step.clone();
             match self.round(procedure, at).await {
@@ -187,14 +202,15 @@ impl<'a> Run<'a> {
                 }
                 Err(error) => return Err(error),
             }
-            self.report(at);
+            self.report_obstacle(at);
             if at.step == previous {
                 self.clock.sleep(POLL).await;
             }
         }
     }
 
-    fn report(&mut self, at: &mut Position) {
+    /// Shows the current obstacle if it is the step's first, or if it has changed and [`REPORT_INTERVAL`] has passed.
+    fn report_obstacle(&mut self, at: &mut Position) {
         let (Some(step), Some(obstacle)) = (&at.step, &at.obstacle) else { return };
         let now = self.clock.monotonic();
         if at.reported.as_ref().is_none_or(|(last, then)| last != obstacle && *then + REPORT_INTERVAL <= now)
@@ -204,16 +220,21 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns whether no step is left.
+    /// Observes the sites and performs the first remaining step. Returns true if there was none.
     async fn round(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<bool, Stopped> {
         let steps = procedure.steps().await?;
         let Some(step) = steps.into_iter().find(|step| !at.performed.contains(step)) else { return Ok(true) };
         if at.step.as_ref() != Some(&step) {
             (self.show)(&procedure.describe(&step).await?);
-            (at.step, at.obstacle, at.reported) = (Some(step.clone()), None, None);
+            at.step = Some(step.clone());
+            at.obstacle = None;
+            at.reported = None;
         }
+
         at.obstacle = procedure.perform(&step).await?;
-        at.performed.extend(step.is_once_per_run().then_some(step));
+        if step.is_once_per_run() {
+            at.performed.push(step);
+        }
         Ok(false)
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::coverage::Coverage;
 use super::decide::{self, PairState};
-use super::secrets::Secrets;
+use super::secrets::SecretComparison;
 use super::site::{HANDOVER, MANAGER, PAIRING, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, quote, stores};
@@ -38,7 +38,7 @@ const REQUIRED: [Subject; 8] = [
 pub struct PairSettings {
     /// The file that has or receives the root. If it is empty or the Active uses a KMS, no keys are set up.
     pub root_file: PathBuf,
-    /// Its content, if it exists.
+    /// The content of the root file, if that exists.
     pub root: Option<SecretBytes>,
     /// The group of a new pair; defaults to the UID of the Active's `kube-system`.
     pub group: Option<String>,
@@ -56,25 +56,26 @@ pub struct Pairing<'a> {
     rules: Rules,
     settings: PairSettings,
     random: &'a dyn Random,
-    /// Whether the Standby may have keys from a time as an Active.
+    /// Whether the replicator needs `--prune`, because the Standby may have keys from its time as an Active.
     prunes: bool,
     /// The root that the file or a site has.
     root: Option<SecretBytes>,
+    /// The name of the Secret in which the root is installed.
     root_secret: String,
     /// Whether the Active uses a KMS, once that is known.
     kms: Option<bool>,
+    /// Whether this run has compared the sites and found no obstacle.
     verified: bool,
 }
 
 impl<'a> Pairing<'a> {
-    /// The Standby's rule ConfigMaps are added to `rules`.
+    /// Prepares the pairing. The rules in the Standby's ConfigMaps are added to `rules`.
     pub fn new(
         [active, standby]: [Site; 2],
         (link, rules): (Link, Rules),
         settings: PairSettings,
         random: &'a dyn Random,
     ) -> Self {
-        let (prunes, root, root_secret) = Default::default();
         Self {
             active,
             standby,
@@ -82,9 +83,9 @@ impl<'a> Pairing<'a> {
             rules,
             settings,
             random,
-            prunes,
-            root,
-            root_secret,
+            prunes: false,
+            root: None,
+            root_secret: String::new(),
             kms: None,
             verified: false,
         }
@@ -95,27 +96,31 @@ impl<'a> Pairing<'a> {
     /// # Errors
     /// The sites must not be paired in this direction, a request failed, or the time ran out.
     pub async fn run(mut self, run: Run<'_>) -> Result<(), Stopped> {
-        run.follow(&mut self).await
+        run.drive(&mut self).await
     }
 
     fn site(&self, role: Role) -> &Site {
         if role == Role::Active { &self.active } else { &self.standby }
     }
 
+    /// Whether the sites share keys that Coffer does not manage, so that the pairing sets up none.
     fn is_unmanaged(&self) -> bool {
         self.kms == Some(true) || self.settings.root_file.as_os_str().is_empty()
     }
 
-    /// Finds the one root, and returns the sites that lack it.
+    /// Reads the root from the file and from both sites, which must agree, and returns the sites that lack it.
     async fn find_root(&mut self) -> Result<Vec<Role>, Stopped> {
-        let (mut lacking, mut in_use) = (Vec::new(), false);
-        let (mut root, mut name) = (self.settings.root.clone(), ROOT_SECRET.to_owned());
+        let mut root = self.settings.root.clone();
+        let mut name = ROOT_SECRET.to_owned();
+        let mut in_use = false;
+        let mut lacking = Vec::new();
         for role in [Role::Active, Role::Standby] {
             let site = self.site(role);
             if let Some(report) = site.report().await?
                 && let Some(settings) = report.deterministic
             {
-                (name, in_use) = (settings.root_secret, in_use || 0 < report.revision);
+                name = settings.root_secret;
+                in_use |= 0 < report.revision;
             }
             match control::read_root(&site.api, &name).await? {
                 None => lacking.push((role, name.clone())),
@@ -128,14 +133,18 @@ impl<'a> Pairing<'a> {
                 }
             }
         }
+
         if root.is_none() && in_use {
             let advice = "name its file with --root-file, or see \"Lost root\" in docs/encryption/disaster-recovery.md";
             return Err(Stopped::refused("keys are derived from a root that neither site has", advice));
         }
-        (self.root, self.root_secret) = (root, lacking.first().map_or(name, |(_, name)| name.clone()));
+
+        self.root = root;
+        self.root_secret = lacking.first().map_or(name, |(_, name)| name.clone());
         Ok(lacking.into_iter().map(|(role, _)| role).collect())
     }
 
+    /// Writes the root file with the root that a site has, or else with a new one.
     fn save_root(&mut self) -> Result<(), Stopped> {
         let root = self.root.clone().map_or_else(|| generate(self.random), Ok)?;
         let file = &self.settings.root_file;
@@ -146,17 +155,19 @@ impl<'a> Pairing<'a> {
         Ok(())
     }
 
-    /// Gives a site the other's lineage, if that has one.
+    /// Sets up derived keys on one site, with the group, dimension and root Secret of the other site if that has them.
     async fn configure(&self, role: Role) -> Result<(), Stopped> {
-        let other = if role == Role::Active { &self.standby } else { &self.active };
-        let (site, other) = (self.site(role), other.report().await?);
+        let site = self.site(role);
+        let other_site = if role == Role::Active { &self.standby } else { &self.active };
+        let other = other_site.report().await?;
+        let other_settings = other.as_ref().and_then(|report| report.deterministic.as_ref());
+
         let mut spec = json!({"keyStrategy": "deterministic"});
-        spec["deterministic"] = match (
-            other.as_ref().and_then(|it| it.deterministic.as_ref()),
-            &self.settings.group,
-        ) {
-            (Some(its), _) => json!({
-                "replicationGroupID": its.group, "dimension": its.dimension, "rootSecretRef": {"name": its.root_secret},
+        spec["deterministic"] = match (other_settings, &self.settings.group) {
+            (Some(settings), _) => json!({
+                "replicationGroupID": settings.group,
+                "dimension": settings.dimension,
+                "rootSecretRef": {"name": settings.root_secret},
             }),
             (None, Some(group)) => json!({"replicationGroupID": group}),
             (None, None) => json!({"replicationGroupID": self.active.uid().await?}),
@@ -174,17 +185,21 @@ impl<'a> Pairing<'a> {
         if !site.nodes.is_empty() {
             spec["nodes"] = json!(site.nodes);
         }
+
         Ok(control::configure(&site.api, &*self.link.clock, &spec).await.map(drop)?)
     }
 
+    /// Adds to `entry` the commands that start the site's missing agents and its manager.
     async fn describe_services(&self, site: &Site, entry: &mut Entry) -> Result<(), Stopped> {
         let report = site.report().await?;
         let known = report.iter().flat_map(|report| &report.nodes);
-        let has_reported = |name: &str| known.clone().any(|it| it.name == name && !it.config_hash.is_empty());
+        let has_reported =
+            |name: &str| known.clone().any(|node| node.name == name && !node.config_hash.is_empty());
         let mut names = Vec::from_iter(known.clone().map(|node| node.name.as_str()));
         if names.is_empty() {
             names.extend(site.nodes.iter().map(String::as_str));
         }
+
         // The kubeconfig leads to one server, and each agent must read its own.
         let (server_flag, server_note) = match names.len() {
             1 => ("", ""),
@@ -193,9 +208,11 @@ impl<'a> Pairing<'a> {
         if names.is_empty() {
             names.push("NODE");
         }
+
         for name in names.into_iter().filter(|name| !has_reported(name)) {
             // A server without an agent is listed as `HOST (DETAIL)`.
-            let (flags, name) = (&site.flags, quote(name.split_once(" (").map_or(name, |(host, _)| host)));
+            let name = quote(name.split_once(" (").map_or(name, |(host, _)| host));
+            let flags = &site.flags;
             entry
                 .commands
                 .push(format!("coffer keys agent {flags} --node-name {name} --config FILE{server_flag}"));
@@ -203,24 +220,29 @@ impl<'a> Pairing<'a> {
                 "Run an agent on each node. FILE is its --encryption-provider-config.{server_note}"
             )];
         }
+
         if report.is_none_or(|report| !report.is_current(self.link.clock.now())) {
             entry.commands.push(site.manager_command());
-            let note =
-                "A manager that started before the marker exits within a minute, and must be restarted.";
-            entry.notes.extend(site.get(&marker()).await?.map(|_| note.to_owned()));
+            if site.get(&marker()).await?.is_some() {
+                let note =
+                    "A manager that started before the marker exits within a minute, and must be restarted.";
+                entry.notes.push(note.to_owned());
+            }
         }
         Ok(())
     }
 
-    /// The user approves a copy by starting the command that follows its plan.
+    /// Adds to `entry` the plan of the copy and the command that starts the replicator. Running it approves the plan.
     async fn describe_replicator(&self, entry: &mut Entry) -> Result<(), Stopped> {
-        // This refuses flags that would copy fewer namespaces than a replicator of the first release did.
+        // This call rejects flags that would copy fewer namespaces than a replicator of the first release did.
         self.coverage().await?;
+
         let mut options = Options::new(String::new());
         options.prune = self.prunes;
         let rules = load_rules(&self.standby.api, self.rules.clone()).await?;
         let plan = plan(&self.link, &rules, &options).await?;
         let flags = plan_flags(&plan, options.prune);
+
         if self.standby.facts(&*self.link.clock).await?.replicating {
             entry.notes.push("First stop the running replicator, whose copy does not apply.".to_owned());
         }
@@ -235,13 +257,16 @@ impl<'a> Pairing<'a> {
         Coverage::read(&self.link, &self.rules, &self.standby).await
     }
 
+    /// Compares the sites, and describes why they are not consistent.
     async fn difference(&self) -> Result<Option<String>, Stopped> {
         let coverage = self.coverage().await?;
-        let found = Secrets::new(&self.link, &coverage.rules, [&self.active, &self.standby]).check().await?;
+        let found =
+            SecretComparison::new(&self.link, &coverage.rules, [&self.active, &self.standby]).check().await?;
         let unstarted = (!coverage.established).then(|| "The replicator has not begun to copy.".to_owned());
         Ok(found.obstacle().or(unstarted))
     }
 
+    /// Returns the reason why the pair does not work yet: a difference, a failed check of the doctor, or no report.
     async fn obstacle(&self) -> Result<Option<String>, Stopped> {
         if let Some(difference) = self.difference().await? {
             return Ok(Some(difference));
@@ -249,6 +274,7 @@ impl<'a> Pairing<'a> {
         if self.is_unmanaged() {
             return Ok(None);
         }
+
         let clock = &*self.link.clock;
         let (active, standby) = tokio::join!(
             doctor::Site::read(&self.active.api, clock),
@@ -256,49 +282,57 @@ impl<'a> Pairing<'a> {
         );
         let mut checks = doctor::evaluate_pair(&active, &standby).checks.into_iter();
         if let Some(failed) =
-            checks.find(|it| REQUIRED.contains(&it.subject) && Outcome::Unknown <= it.outcome)
+            checks.find(|check| REQUIRED.contains(&check.subject) && Outcome::Unknown <= check.outcome)
         {
             return Ok(Some(format!("{}; {}", failed.message, failed.fix.unwrap_or_default())));
         }
+
         let silent = self.active.get(&standby_report()).await?.is_none();
         Ok(silent.then(|| "The Active has no report; add --source-kubeconfig to coffer sync run.".to_owned()))
     }
 
+    /// Makes the Active wait for the Standby before it uses a new key, and records that the pairing is complete.
     async fn finish(&self) -> Result<(), Stopped> {
         let settings = self.active.report().await?.and_then(|report| report.deterministic);
         if settings.is_some_and(|settings| settings.activation_policy == "timed-approval") {
             let spec = json!({"deterministic": {"activationPolicy": "ready-approval"}});
             control::configure(&self.active.api, &*self.link.clock, &spec).await?;
         }
-        // From now on, a failover to this Active is a mistake and no repetition.
+
+        // Once this record is gone, a failover to this Active is rejected instead of passing as a repeated command.
         self.active.delete(&Promotion::key(), "").await?;
+
         let patch = json!({"metadata": {"annotations": {PAIRING: null}}});
-        Ok(self
-            .standby
-            .api
-            .merge_patch::<Json>(&CONFIG_MAPS, &marker(), "", &patch, MANAGER)
-            .await
-            .map(drop)?)
+        self.standby.api.merge_patch::<Json>(&CONFIG_MAPS, &marker(), "", &patch, MANAGER).await?;
+        Ok(())
     }
 }
 
-/// The flags with which the replicator carries out `plan`.
+/// Returns the flags with which the replicator carries out `plan`, each with a leading space.
 pub(super) fn plan_flags(plan: &Plan, prune: bool) -> String {
-    // The command that was printed is started as it is, so it must not confirm what it has left out.
+    // Users run the printed command as it is, so it must not approve a plan that results from omitted flags.
     let approves = !plan.lacks_flags() && (plan.stops || (prune && plan.needs_approval()));
-    let flags = [
-        (plan.new_source.is_some(), " --accept-new-source".to_owned()),
-        (prune, " --prune".to_owned()),
-        (approves, format!(" --approve {}", plan.id)),
-    ];
-    flags.into_iter().filter_map(|(needed, flag)| needed.then_some(flag)).collect()
+
+    let mut flags = String::new();
+    if plan.new_source.is_some() {
+        flags.push_str(" --accept-new-source");
+    }
+    if prune {
+        flags.push_str(" --prune");
+    }
+    if approves {
+        flags.push_str(&format!(" --approve {}", plan.id));
+    }
+    flags
 }
 
 impl Procedure for Pairing<'_> {
     async fn steps(&mut self) -> Result<Vec<Step>, Stopped> {
         let clock = &*self.link.clock;
-        let (active, standby) = (self.active.facts(clock).await?, self.standby.facts(clock).await?);
+        let active = self.active.facts(clock).await?;
+        let standby = self.standby.facts(clock).await?;
         decide::distinct(&active, &standby)?;
+
         let past = stores::past(&self.link, &self.rules, [&self.active, &self.standby]).await?;
         self.prunes = past.promoted || past.pruning || past.is_failback(&active, &standby);
         let mut state = PairState {
@@ -314,6 +348,7 @@ impl Procedure for Pairing<'_> {
         };
         // A wrong direction explains different roots, so it is reported first.
         decide::pair(&active, &standby, &state)?;
+
         if self.kms.is_none() {
             self.kms = kms::is_in_use(&self.link, &self.active).await?;
         }
@@ -330,16 +365,17 @@ impl Procedure for Pairing<'_> {
         let mut entry = step.entry();
         match step {
             Step::AwaitServices(role) => self.describe_services(self.site(*role), &mut entry).await?,
-            Step::AwaitRole(role) if self.site(*role).report().await?.is_some_and(|it| it.role.is_some()) => {
+            Step::AwaitRole(role)
+                if self.site(*role).report().await?.is_some_and(|report| report.role.is_some()) =>
+            {
                 entry.notes.push(RESTART_MANAGER.to_owned());
             }
             Step::AwaitReplicator => self.describe_replicator(&mut entry).await?,
             Step::Review => {
                 let coverage = self.coverage().await?;
                 entry.notes = coverage.omissions(&self.link).await?;
-                entry.notes.extend(
-                    readability::prove(&self.link, &coverage.rules, &self.standby.api).await?.caveat(),
-                );
+                let readability = readability::prove(&self.link, &coverage.rules, &self.standby.api).await?;
+                entry.notes.extend(readability.caveat());
                 if self.standby.get(&marker()).await?.is_none() {
                     entry.notes.push("The fence can take effect only once the Standby is marked.".to_owned());
                 }
@@ -349,11 +385,13 @@ impl Procedure for Pairing<'_> {
         Ok(entry)
     }
 
-    async fn foresee(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
+    async fn predict_obstacle(&self, steps: &[Step]) -> Result<Option<String>, Stopped> {
         match steps.first() {
             Some(Step::Verify | Step::Compare) => Box::pin(self.obstacle()).await,
             Some(Step::AwaitDerivedKey) => self.active.activity().await,
-            _ if steps.iter().any(|it| matches!(it, Step::Configure(_) | Step::AwaitReplicator)) => Ok(None),
+            _ if steps.iter().any(|step| matches!(step, Step::Configure(_) | Step::AwaitReplicator)) => {
+                Ok(None)
+            }
             _ => Box::pin(self.difference()).await,
         }
     }

@@ -8,7 +8,8 @@ use super::site::MANAGER;
 const CONFIGS: Resource =
     Resource::cluster("cluster.alauda.io", "v1alpha1", "etcdencryptionconfigs", "EtcdEncryptionConfig");
 const PAUSE: &str = "coffer.dev/pause";
-/// Managers of every release pause at this value. `coffer keys pause` replaces it.
+/// The value of the annotation when a failover has paused rotation. Managers of every release pause at it, and
+/// `coffer keys pause` replaces it.
 const FAILOVER: &str = "failover";
 
 fn key() -> ObjectKey {
@@ -20,11 +21,12 @@ pub(super) async fn set(api: &Api, paused: bool) -> Result<(), ApiError> {
     api.merge_patch::<Json>(&CONFIGS, &key(), "", &patch, MANAGER).await.map(drop)
 }
 
-/// The site's EtcdEncryptionConfig; null if it has none.
+/// Reads the site's EtcdEncryptionConfig, or returns null if it has none.
 pub(super) async fn config(api: &Api) -> Result<Json, ApiError> {
     Ok(api.get(&CONFIGS, &key()).await?.unwrap_or_default())
 }
 
+/// Whether rotation is paused because a failover has paused it.
 pub(super) async fn is_set(api: &Api) -> Result<bool, ApiError> {
     Ok(config(api).await?["metadata"]["annotations"][PAUSE] == FAILOVER)
 }

@@ -6,19 +6,19 @@ use serde_json::Value as Json;
 use super::site::Site;
 use crate::sync::{Differences, Error, Link, Rules, readability};
 
-/// Each Secret costs two requests. Further ones count as different.
+/// How many Secrets are compared, at two requests each. Further ones count as different.
 const MAX_COMPARED: usize = 1000;
 
-/// One comparison of the sites.
-pub(super) struct Secrets<'a> {
+/// One comparison of the sites, which counts the Secrets that it has read through their API servers.
+pub(super) struct SecretComparison<'a> {
     link: &'a Link,
     rules: &'a Rules,
     sites: [&'a Site; 2],
     compared: usize,
 }
 
-impl<'a> Secrets<'a> {
-    /// The Active comes first in `sites`.
+impl<'a> SecretComparison<'a> {
+    /// Prepares a comparison. `sites` is the Active, followed by the Standby.
     pub(super) fn new(link: &'a Link, rules: &'a Rules, sites: [&'a Site; 2]) -> Self {
         Self { link, rules, sites, compared: 0 }
     }
@@ -29,6 +29,7 @@ impl<'a> Secrets<'a> {
         let names = path.and_then(|path| path.split_once('/')).filter(|_| self.compared < MAX_COMPARED);
         let Some((namespace, name)) = names else { return Ok(false) };
         self.compared += 1;
+
         let object = ObjectKey::new(namespace, name);
         let [active, standby] = self.sites.map(|site| site.api.get::<Json>(&SECRETS, &object));
         let (Some(source), Some(target)) = futures::try_join!(active, standby)? else { return Ok(false) };
@@ -50,6 +51,7 @@ impl<'a> Secrets<'a> {
         }
         found.lacks_keys &= 0 < found.different.count;
         found.conclude();
+
         if found.consistent {
             let [_, standby] = self.sites;
             found.record_readability(readability::prove(self.link, self.rules, &standby.api).await?);

@@ -16,11 +16,11 @@ use crate::sync::promotion::Promotion;
 use crate::sync::{Rules, pair, surplus};
 
 pub(super) const MANAGER: &str = "coffer-sync";
-/// On the marker while a pairing is unfinished: the Active's UID.
+/// The annotation on the marker while a pairing is unfinished. Its value is the Active's UID.
 pub(super) const PAIRING: &str = "coffer.dev/pairing";
-/// On the marker of an Active that has handed over: `CLUSTER@REVISION`.
+/// The annotation on the marker of an Active that has handed over. Its value is `CLUSTER@REVISION`.
 pub(super) const HANDOVER: &str = "coffer.dev/handover";
-/// A procedure does not know the flags of a running manager.
+/// The note for a manager that must change its role. It gives no command, because the manager's flags are unknown.
 pub(super) const RESTART_MANAGER: &str =
     "It exits within a minute. Unless it is supervised, restart `coffer keys run` with the same flags.";
 pub(super) const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
@@ -36,11 +36,11 @@ const SIGNS_OF_USE: [Resource; 5] = [
 /// One cluster of a pair.
 #[non_exhaustive]
 pub struct Site {
-    /// Its API server.
+    /// The site's API server.
     pub api: Api,
-    /// The flags that select it in printed commands, quoted for a shell.
+    /// The flags that select the site in printed commands, quoted for a shell.
     pub flags: String,
-    /// The same for its etcd, as `coffer keys run` takes them.
+    /// The flags that select the site's etcd in a printed `coffer keys run`, quoted for a shell.
     pub etcd_flags: String,
     /// The agents that must report if rotation is not set up yet; defaults to the control-plane Nodes.
     pub nodes: Vec<String>,
@@ -55,6 +55,7 @@ pub(super) fn standby_report() -> ObjectKey {
     ObjectKey::new(pair::NAMESPACE, pair::REPORT)
 }
 
+/// Returns the string at a JSON pointer, or an empty one.
 pub(super) fn text<'a>(object: &'a Json, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Json::as_str).unwrap_or_default()
 }
@@ -83,7 +84,7 @@ impl Site {
         })
     }
 
-    /// What a replicator has last reported in the marker.
+    /// Reads the status that a replicator has last published in the marker.
     pub(super) async fn marker_status(&self) -> Result<Option<pair::MarkerStatus>, ApiError> {
         Ok(pair::MarkerStatus::deserialize(self.marker_json().await?).ok())
     }
@@ -103,15 +104,13 @@ impl Site {
         Ok(report::status(&self.api).await?)
     }
 
-    /// The manager's phase, as a reason for waiting.
+    /// Describes the phase of the site's manager, as the reason why a step waits.
     pub(super) async fn activity(&self) -> Result<Option<String>, Stopped> {
-        Ok(self
-            .report()
-            .await?
-            .map(|report| format!("The manager reports {:?} {}", report.phase, report.message)))
+        let report = self.report().await?;
+        Ok(report.map(|report| format!("The manager reports {:?} {}", report.phase, report.message)))
     }
 
-    /// Whether it has only the namespaces of a new cluster, and nothing in `default`.
+    /// Whether the site has only the namespaces of a new cluster, and no sign of use in `default`.
     pub(super) async fn is_empty(&self) -> Result<bool, ApiError> {
         let is_builtin = |name: &str| name == "default" || SYSTEM_NAMESPACES.contains(&name);
         let mut empty = self.has_only(&NAMESPACES, is_builtin).await?;
@@ -121,6 +120,7 @@ impl Site {
         Ok(empty)
     }
 
+    /// Whether the first few objects of a resource all have expected names. Namespaced ones are listed in `default`.
     async fn has_only(&self, resource: &Resource, expected: impl Fn(&str) -> bool) -> Result<bool, ApiError> {
         let Some(page) = page(&self.api, resource.path("default", "", "") + "?limit=5").await? else {
             return Ok(true);
@@ -137,7 +137,9 @@ impl Site {
         if self.get(key).await?.is_some() {
             return self.api.merge_patch::<Json>(&CONFIG_MAPS, key, "", &content, MANAGER).await.map(drop);
         }
-        (content["apiVersion"], content["kind"]) = (json!("v1"), json!("ConfigMap"));
+
+        content["apiVersion"] = json!("v1");
+        content["kind"] = json!("ConfigMap");
         content["metadata"]["name"] = json!(key.name);
         if let Some(annotations) = content.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut)
         {
@@ -161,7 +163,7 @@ impl Site {
     }
 }
 
-/// A page of a list; `None` if the server does not have the resource.
+/// Reads one page of a list. Returns `None` if the server does not have the resource.
 pub(super) async fn page(api: &Api, path: String) -> Result<Option<Json>, ApiError> {
     let request = http::Request::get(path).body(Vec::new());
     match api.request(request.map_err(|error| ApiError::unreachable(error.to_string()))?).await {
@@ -180,7 +182,8 @@ fn read_marker(marker: &Json) -> Marker {
     Marker {
         uid: text(marker, "/metadata/uid").to_owned(),
         pairing: annotations[PAIRING].as_str().map(str::to_owned),
-        handover: handover.and_then(|(heir, revision)| Some((heir.to_owned(), revision.parse().ok()?))),
+        handover: handover
+            .and_then(|(successor, revision)| Some((successor.to_owned(), revision.parse().ok()?))),
     }
 }
 
@@ -190,7 +193,10 @@ fn rotation(report: &Report, now: Timestamp) -> Rotation {
         Phase::Pending | Phase::Adopting | Phase::Preparing | Phase::Promoting | Phase::Migrating
     );
     Rotation {
-        lineage: report.deterministic.as_ref().map(|it| (it.group.clone(), it.dimension.clone())),
+        lineage: report
+            .deterministic
+            .as_ref()
+            .map(|settings| (settings.group.clone(), settings.dimension.clone())),
         paused: report.paused,
         has_manager: report.is_current(now),
         has_agents: !report.nodes.is_empty() && report.nodes.iter().all(|node| !node.config_hash.is_empty()),
@@ -199,7 +205,7 @@ fn rotation(report: &Report, now: Timestamp) -> Rotation {
     }
 }
 
-/// A renewal in the future counts, because the holder's clock may be ahead.
+/// Whether a Lease has a holder and has not expired. A renewal in the future counts, because clocks can differ.
 fn is_held(lease: &Json, now: Timestamp) -> bool {
     let duration = Duration::from_secs(lease["spec"]["leaseDurationSeconds"].as_u64().unwrap_or(0));
     let renewed = text(lease, "/spec/renewTime").parse::<Timestamp>();

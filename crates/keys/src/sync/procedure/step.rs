@@ -6,6 +6,7 @@ use super::decide::{Demotable, Promotable};
 use super::{Entry, site};
 use crate::rotation::role::Role;
 
+/// One step of a pairing or a failover. The `Display` implementation below says what each one does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Fence(Role),
@@ -27,7 +28,7 @@ pub(super) enum Step {
     Withdraw,
     Pause,
     Compare,
-    /// The Standby was equal to this revision of the Active.
+    /// Marks the Active as a Standby. The number is the Active's revision at which the sites were consistent.
     HandOver(i64),
     AwaitFence,
     CompareAgain(i64),
@@ -56,7 +57,7 @@ impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fence(site) => write!(out, "Apply the fence on the {site:?}."),
-            Self::Mark(ground) => write!(out, "Mark the Standby, {}.", ground.reason()),
+            Self::Mark(proof) => write!(out, "Mark the Standby, {}.", proof.reason()),
             Self::EndPause => write!(out, "End the pause that an abandoned failover set on the Active."),
             Self::SaveRoot => write!(out, "Write the root file. Back it up outside both clusters."),
             Self::InstallRoot(site) => write!(out, "Install the root on the {site:?}."),

@@ -47,6 +47,7 @@ const BOOKKEEPING: &[&str] = &[
     "volume.kubernetes.io/storage-provisioner",
 ];
 
+/// The finalizers that Kubernetes' own controllers add and remove.
 const FINALIZERS: &[&str] = &[
     "customresourcecleanup.apiextensions.k8s.io",
     "foregroundDeletion",
@@ -59,26 +60,26 @@ const FINALIZERS: &[&str] = &[
 ];
 
 impl Rules {
-    /// Whether the Standby's controllers or its bootstrap explain the entry. False if a value is encrypted.
+    /// Whether the Standby's controllers or its bootstrap explain the difference. False if a value is encrypted.
     ///
-    /// A target that controllers created, but that lacks the source's content, is not explained. To learn whether
-    /// overwriting it loses anything, pass it as `Entry::Surplus`.
+    /// An object that controllers created in the target, but that lacks the source's content, is a real difference.
+    /// To learn whether overwriting that object loses anything, pass it as `Entry::Surplus`.
     pub(in crate::sync) fn left_to_controllers(&self, entry: &Entry) -> bool {
         match entry {
             Entry::Missed(item) | Entry::Surplus(item) if self.lacks_claim(item) => true,
             Entry::Missed(item) => {
-                self.object(&item.key, &item.value).is_some_and(|(_, it)| is_collected(&it.metadata))
+                self.object(&item.key, &item.value).is_some_and(|(_, object)| is_collected(&object.metadata))
             }
             Entry::Surplus(item) => self
                 .object(&item.key, &item.value)
-                .is_some_and(|(path, it)| is_generated(path, &it) || is_ephemeral(path, &it)),
+                .is_some_and(|(path, object)| is_generated(path, &object) || is_ephemeral(path, &object)),
             Entry::Both { source, target } => {
                 self.differ_by_controllers(&source.key, &source.value, &target.value)
             }
         }
     }
 
-    /// The same for two values that are not encrypted, or were decrypted.
+    /// Whether two unencrypted or decrypted values of one key differ only in what controllers maintain.
     pub(in crate::sync) fn differ_by_controllers(&self, key: &[u8], source: &[u8], target: &[u8]) -> bool {
         let both = self.object(key, source).zip(Object::parse(target));
         both.is_some_and(|((path, source), target)| {
@@ -86,9 +87,9 @@ impl Rules {
         })
     }
 
-    /// Whether each site has installed the same definition, or has a Pod's claim of this name.
+    /// Whether each site has created this object for itself: an equal CRD or cluster role or binding, or a Pod's claim.
     ///
-    /// The target's stays, because local objects may depend on it.
+    /// The target's object is not replaced, because local objects may depend on its UID.
     pub(in crate::sync) fn is_twin(&self, source: &KeyValue, target: &KeyValue) -> bool {
         let both = self.object(&source.key, &source.value).zip(Object::parse(&target.value));
         both.is_some_and(|((path, source), target)| {
@@ -102,8 +103,8 @@ impl Rules {
     pub(in crate::sync) fn is_scheduled_job(&self, item: &KeyValue) -> bool {
         let schedules =
             |owner: &Owner| owner.controller && owner.api_version == "batch/v1" && owner.kind == "CronJob";
-        self.object(&item.key, &item.value).is_some_and(|(path, it)| {
-            path.starts_with("jobs/") && it.metadata.owner_references.iter().any(schedules)
+        self.object(&item.key, &item.value).is_some_and(|(path, object)| {
+            path.starts_with("jobs/") && object.metadata.owner_references.iter().any(schedules)
         })
     }
 
@@ -115,12 +116,16 @@ impl Rules {
         let Some(claim) = body.remove(SPEC).and_then(|mut spec| spec.remove(CLAIM)) else { return true };
         let [namespace, name, uid] =
             [CLAIM_NAMESPACE, CLAIM_NAME, CLAIM_UID].map(|field| claim.string(field).unwrap_or_default());
-        body.remove(STATUS).is_some_and(|status| matches!(status.string(PHASE), Some("Released" | "Failed")))
+
+        let is_released = body
+            .remove(STATUS)
+            .is_some_and(|status| matches!(status.string(PHASE), Some("Released" | "Failed")));
+        is_released
             || uid.is_empty()
             || !self.copies(format!("{}persistentvolumeclaims/{namespace}/{name}", self.root).as_bytes())
     }
 
-    /// The key below the root, and the object, unless it is a seed bundle.
+    /// Returns the key's path below the root and the parsed object. Returns `None` for seed bundles and ciphertext.
     fn object<'a>(&self, key: &'a [u8], value: &'a [u8]) -> Option<(&'a str, Object<'a>)> {
         let path =
             str::from_utf8(key).ok()?.strip_prefix(&self.root).filter(|path| !path.starts_with(BUNDLES))?;
@@ -155,15 +160,17 @@ fn is_generated(path: &str, Object { metadata, body }: &Object<'_>) -> bool {
         && metadata.finalizers.is_empty()
         && metadata.labels.keys().all(|label| label == "kubernetes.io/metadata.name");
     let is_default_rbac =
-        metadata.labels.get("kubernetes.io/bootstrapping").is_some_and(|is| is == "rbac-defaults");
+        metadata.labels.get("kubernetes.io/bootstrapping").is_some_and(|value| value == "rbac-defaults");
     let is_controlled_by = |kinds: &[&str]| {
         let controls = |owner: &Owner| owner.controller && owner.api_version == "apps/v1";
         metadata.owner_references.iter().any(|owner| controls(owner) && kinds.contains(&&*owner.kind))
     };
+
     let is_untouched = metadata
         .managed_fields
         .iter()
         .all(|entry| MANAGERS.iter().any(|name| entry.manager.starts_with(name)));
+
     is_untouched
         && match path.split_once('/').unwrap_or_default() {
             ("serviceaccounts", _) => metadata.name == "default" && is_bare && body.is_empty(),
@@ -187,6 +194,8 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
     };
     let is_scaled = is_autoscaled(&target) || (resource == "replicasets" && is_generated);
     let has_status = Kind::of(path.as_bytes()).is_some_and(|kind| kind.has_status);
+
+    // Strip from both objects what controllers maintain. The `rest` is what was taken out but must still be equal.
     let [source_rest, target_rest] = [&mut source, &mut target].map(|Object { metadata, body }| {
         metadata.managed_fields.clear();
         metadata.finalizers.retain(|name| !FINALIZERS.contains(&&**name));
@@ -196,9 +205,11 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
         if is_generated || is_definition(path) {
             metadata.uid.clear();
         }
+
         let status = if has_status || matches!(body, Body::Json(_)) { body.remove(STATUS) } else { None };
-        // A Job whose end did not arrive would run again.
+        // Whether a Job has finished must be equal, because it would run again on a site that missed its end.
         let is_finished = resource == "jobs" && status.is_some_and(|status| is_finished(&status));
+
         match resource {
             "clusterroles" if body.count(AGGREGATION_RULE) > 0 => drop(body.remove(RULES)),
             "controllerrevisions" if is_generated => drop(body.remove(REVISION)),

@@ -7,11 +7,13 @@ use serde_json::json;
 use super::super::pair;
 use super::{Defaults, Rule, RuleKind, Rules};
 
+/// The name of the ConfigMap whose creation the fence denies, so that a dry run can detect the fence.
 const PROBE: &str = "coffer-standby-probe";
 const DENIAL: &str = "ValidatingAdmissionPolicy 'coffer-standby'";
 /// An API server that has just started denies everything with one of these messages, whether or not it is a Standby.
 const STARTING: [&str; 2] = ["not yet ready to handle request", "not yet synced to use for admission"];
-/// Dry runs that something else must deny before the fence counts as absent, because that starts a full copy.
+/// How often something other than the fence must deny the dry run before the fence counts as absent. A wrong result
+/// would change the rules, and so start a full copy.
 const ATTEMPTS: usize = 3;
 
 impl Rules {
@@ -43,13 +45,13 @@ impl Rules {
         Ok(false)
     }
 
-    /// Copies Jobs and CronJobs if `api` enforces the fence.
+    /// Returns these rules with Jobs and CronJobs included if `api` enforces the fence, and left out if not.
     pub(in crate::sync) async fn with_fence_of(self, api: &Api) -> Result<Self, ApiError> {
         let defaults = if Self::is_fenced(api).await? { Defaults::Fenced } else { Defaults::Unfenced };
         Ok(Self { defaults, ..self })
     }
 
-    /// The ignore prefixes for Jobs or CronJobs in namespaces where the fence holds the Standby's own.
+    /// Returns the ignore prefixes for Jobs or CronJobs in namespaces where the fence also stops the Standby's own.
     pub(in crate::sync) fn ignored_but_fenced(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter().filter(|rule| {
             let path = &rule.pattern[self.root.len()..];
@@ -60,7 +62,7 @@ impl Rules {
         })
     }
 
-    /// The same rules, but with every kind that is left out only to protect the Active.
+    /// Returns these rules with every kind included that is left out only to protect the Active.
     pub(in crate::sync) fn unguarded(&self) -> Self {
         Self { defaults: Defaults::FirstRelease, ..self.clone() }
     }

@@ -10,19 +10,20 @@ use crate::sync::shell::quote;
 /// The origin of a rule that was written on another site.
 pub(super) const INHERITED: &str = "inherited";
 
-/// What was configured on one site.
+/// The local namespaces and rules that were configured on one site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Settings {
-    /// `None` for the default list, which is no decision.
+    /// The local namespaces; `None` if they are the preset's default, which another site does not inherit.
     local_namespaces: Option<BTreeSet<String>>,
     rules: BTreeSet<(RuleKind, String)>,
 }
 
 /// The settings of other sites, by the UID of their `kube-system` namespace.
-pub(super) type Heritage = BTreeMap<String, Settings>;
+pub(super) type InheritedSettings = BTreeMap<String, Settings>;
 
 impl Rules {
+    /// Returns the rules that were configured on this site.
     pub(super) fn own_rules(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter().filter(|rule| rule.origin != INHERITED)
     }
@@ -42,20 +43,24 @@ impl Rules {
 
     /// Adds the settings in `scope`, which cluster `source` recorded, except those that came from `target`.
     ///
-    /// An own sync rule with the same pattern, or for the same Namespace object, cancels an inherited exclusion.
-    /// In any other conflict, the key stays local.
+    /// A sync rule of this site with the same pattern, or for the same Namespace object, cancels an inherited
+    /// exclusion. In any other conflict, the key stays local.
     pub(in crate::sync) fn inheriting(self, scope: &Scope, source: &str, target: &str) -> Self {
-        let (before, rules) = (scope.rules(), self.with_heritage(Heritage::new()));
-        let mut heritage = before.heritage.clone();
-        heritage.remove(target);
-        heritage.insert(source.to_owned(), before.own_settings());
-        let (own, known, root) = (rules.own_settings(), before.patterns(), &rules.root);
+        let before = scope.rules();
+        let rules = self.with_inherited(InheritedSettings::new());
+        let mut inherited_settings = before.inherited_settings.clone();
+        inherited_settings.remove(target);
+        inherited_settings.insert(source.to_owned(), before.own_settings());
+
+        let own = rules.own_settings();
+        let known = before.patterns();
+        let root = &rules.root;
         let is_synced = |pattern: &str| {
             [RuleKind::SyncEqual, RuleKind::SyncPrefix]
                 .iter()
                 .any(|kind| own.rules.contains(&(*kind, pattern.into())))
         };
-        // An exception to an exclusion that both sites have is no conflict.
+        // An inherited sync rule yields only to new exclusions. It stays an exception to one that both sites have.
         let is_new =
             |rule: &&Rule| !rule.kind.copies() && !known.contains(&(rule.kind, rule.pattern.as_str()));
         let ignored: Vec<&Rule> = rules.rules.iter().filter(is_new).collect();
@@ -70,25 +75,28 @@ impl Rules {
             RuleKind::SyncEqual => !is_kept_local(pattern.as_bytes()),
             RuleKind::SyncPrefix => !has_allow_list || pattern.strip_prefix(root).is_some_and(only_adds),
         };
-        for settings in heritage.values_mut() {
+
+        for settings in inherited_settings.values_mut() {
             settings.rules.retain(|rule| !own.rules.contains(rule) && applies(rule));
             if let Some(names) = &mut settings.local_namespaces {
                 names.retain(|name| !is_synced(&format!("{root}namespaces/{name}")));
             }
         }
-        heritage.retain(|_, settings| settings.local_namespaces.is_some() || !settings.rules.is_empty());
-        rules.with_heritage(heritage)
+        inherited_settings
+            .retain(|_, settings| settings.local_namespaces.is_some() || !settings.rules.is_empty());
+        rules.with_inherited(inherited_settings)
     }
 
-    /// Replaces what is inherited.
-    pub(super) fn with_heritage(mut self, heritage: Heritage) -> Self {
+    /// Replaces the inherited settings, and recomputes the rules and local namespaces that are in effect.
+    pub(super) fn with_inherited(mut self, inherited_settings: InheritedSettings) -> Self {
         self.rules.retain(|rule| rule.origin != INHERITED);
-        let rules: BTreeSet<_> = heritage.values().flat_map(|settings| &settings.rules).collect();
+        let rules: BTreeSet<_> = inherited_settings.values().flat_map(|settings| &settings.rules).collect();
         for (kind, pattern) in rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&self.root)) {
             self.rules.push(Rule::new(*kind, pattern.clone(), INHERITED));
         }
+
         let lists: Vec<_> =
-            heritage.values().filter_map(|settings| settings.local_namespaces.as_ref()).collect();
+            inherited_settings.values().filter_map(|settings| settings.local_namespaces.as_ref()).collect();
         self.local_namespaces = if lists.is_empty() || self.own_settings().local_namespaces.is_some() {
             self.own_namespaces.clone()
         } else {
@@ -99,43 +107,51 @@ impl Rules {
                 self.local_namespaces.push(name.clone());
             }
         }
-        Self { heritage, ..self }
+        Self { inherited_settings, ..self }
     }
 
-    /// The same own settings, with what `other` has inherited.
-    pub(in crate::sync) fn with_heritage_of(self, other: &Self) -> Self {
-        self.with_heritage(other.heritage.clone())
+    /// Keeps this site's own settings, and replaces the inherited ones with those of `other`.
+    pub(in crate::sync) fn with_inherited_of(self, other: &Self) -> Self {
+        self.with_inherited(other.inherited_settings.clone())
     }
 
     /// Describes each inherited setting that has an effect.
     pub(in crate::sync) fn inherited(&self) -> Vec<String> {
         let rules = self.rules.iter().filter(|rule| rule.origin == INHERITED).map(Rule::describe);
-        let (own, all) = (&self.own_namespaces, &self.local_namespaces);
+        let own = &self.own_namespaces;
+        let all = &self.local_namespaces;
         let local = all.iter().filter(|name| !own.contains(name)).map(|name| format!("namespace {name}"));
         let shared = own.iter().filter(|name| !all.contains(name));
         let shared = shared.map(|name| format!("namespace {name} (replicated)"));
         rules.chain(local).chain(shared).collect()
     }
 
-    /// The namespaces and patterns that only flags selected in this site's last `scope`, and that nothing selects now.
+    /// Returns the namespaces and patterns that flags selected in this site's last `scope`, and nothing selects now.
     ///
-    /// An omitted flag is no decision, unlike an ignore rule or a list of namespaces.
+    /// A flag may have been omitted by mistake. An ignore rule or a list of namespaces is deliberate, so it is skipped.
     pub(in crate::sync) fn dropped_since(&self, scope: &Scope) -> Vec<String> {
-        let (before, kept) = (scope.rules(), self.patterns());
+        let before = scope.rules();
+        let kept = self.patterns();
         let had_list = before.own_settings().local_namespaces.is_some();
         let names =
             self.local_by_default().filter(|name| had_list && !before.local_namespaces.contains(name));
+
         let is_dropped = |rule: &&Rule| {
             let key = rule.pattern.as_bytes();
-            (rule.kind.copies() && !rule.mapped && !kept.contains(&(rule.kind, rule.pattern.as_str())))
-                && (before.copies(key) && !self.copies(key))
-                && !self.rules.iter().any(|own| !own.kind.copies() && own.pattern == rule.pattern)
+            let was_sync_flag = rule.kind.copies() && !rule.mapped;
+            let is_ignored =
+                || self.rules.iter().any(|own| !own.kind.copies() && own.pattern == rule.pattern);
+            was_sync_flag
+                && !kept.contains(&(rule.kind, rule.pattern.as_str()))
+                && before.copies(key)
+                && !self.copies(key)
+                && !is_ignored()
         };
         let patterns = before.own_rules().filter(is_dropped).map(|rule| rule.pattern.clone());
         names.map(|name| format!("{}namespaces/{name}", self.root)).chain(patterns).collect()
     }
 
-    /// The namespaces that are local only because no list was given.
+    /// Returns the namespaces that are local only because `--local-namespaces` was not given.
     pub(in crate::sync) fn local_by_default(&self) -> impl Iterator<Item = &String> {
         let omitted = self.own_settings().local_namespaces.is_none();
         self.local_namespaces.iter().filter(move |name| omitted && !self.preset.reserves(name))
@@ -150,6 +166,7 @@ impl Rules {
         let mut given = self.own_rules().filter(|rule| !rule.mapped).map(Rule::describe);
         let directory =
             given.next().map(|first| format!("--rules-dir with {first} and {} more", given.count()));
+
         let flags = Vec::from_iter(names.into_iter().chain(directory));
         if flags.is_empty() {
             "neither --local-namespaces nor --rules-dir".to_owned()
@@ -158,36 +175,39 @@ impl Rules {
         }
     }
 
-    /// One sentence for each setting that stops the replication of something in `scope`.
+    /// Returns one sentence for each setting that leaves out something which the opposite direction's `scope` copied.
     pub(in crate::sync) fn lost_since(&self, scope: &Scope, target: &str) -> Vec<String> {
         let before = scope.rules();
-        let (old, new) = (before.patterns(), self.patterns());
+        let old = before.patterns();
+        let new = self.patterns();
+
         let names = self.local_namespaces.iter().filter(|name| !before.local_namespaces.contains(name));
         let mut lost: Vec<String> =
             names.map(|name| format!("namespace {name}, which is local here")).collect();
+
         let synced: Vec<&Rule> = before.rules.iter().filter(|rule| rule.kind.copies()).collect();
         for rule in self.rules.iter().filter(|rule| !rule.kind.copies()) {
-            if !old.contains(&(rule.kind, rule.pattern.as_str()))
-                && (before.copies(rule.pattern.as_bytes())
-                    || synced.iter().any(|sync| rule.matches(sync.pattern.as_bytes())))
-            {
+            let is_new = !old.contains(&(rule.kind, rule.pattern.as_str()));
+            let covers_sync_rule = || synced.iter().any(|sync| rule.matches(sync.pattern.as_bytes()));
+            if is_new && (before.copies(rule.pattern.as_bytes()) || covers_sync_rule()) {
                 lost.push(format!("{}, which {} ignores", rule.pattern, rule.origin));
             }
         }
+
         let was_own = |rule: &Rule| {
-            before
-                .heritage
-                .get(target)
-                .is_some_and(|it| it.rules.contains(&(rule.kind, rule.pattern.clone())))
+            let own_before = before.inherited_settings.get(target);
+            own_before.is_some_and(|settings| settings.rules.contains(&(rule.kind, rule.pattern.clone())))
         };
         for rule in synced.into_iter().filter(|rule| !new.contains(&(rule.kind, rule.pattern.as_str()))) {
             if !was_own(rule) && !self.copies(rule.pattern.as_bytes()) {
                 lost.push(format!("keys that only {} selected", rule.describe()));
             }
         }
+
         if let Some(first) = self.allow_list().filter(|_| before.allow_list().is_none()) {
             lost.push(format!("keys outside the allow list at {}", first.origin));
         }
+
         lost.iter()
             .map(|what| format!("No longer replicated, unlike in the opposite direction: {what}."))
             .collect()

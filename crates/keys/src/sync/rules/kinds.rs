@@ -5,35 +5,35 @@
 /// What happens to a kind unless a rule says otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Treatment {
-    /// Copied.
+    /// The kind is replicated.
     Copied,
-    /// Describes a site's own machines and control plane.
+    /// The kind describes a site's own machines and control plane, and is not replicated.
     Site,
-    /// Like `Site`, but the first release copied it.
+    /// The kind is not replicated, like `Site`, but the first release copied it.
     Withdrawn,
-    /// The Standby's controllers could delete the data that it refers to.
+    /// The kind is not replicated, because the Standby's controllers could delete the data that it refers to.
     Storage,
-    /// Starts work that must not run twice, so it is copied only to a Standby with the fence.
+    /// The kind starts work that must not run twice, so it is copied only to a Standby with the fence.
     Fenced,
 }
 
-/// Keys that are treated alike.
+/// A row of [`KINDS`]: the keys below one prefix, and how they are treated.
 #[derive(Debug)]
 pub(super) struct Kind {
-    /// Their prefix below the root.
+    /// The prefix of the keys, below the root.
     pub(super) path: &'static str,
     pub(super) treatment: Treatment,
-    /// Whether field 3 of its protobuf message is a status.
+    /// Whether field 3 of the kind's protobuf message is its status.
     pub(super) has_status: bool,
 }
 
 impl Kind {
-    /// The first row that covers `path`.
+    /// Returns the first row of [`KINDS`] whose prefix matches a path below the root.
     pub(super) fn of(path: &[u8]) -> Option<&'static Self> {
         KINDS.iter().find(|kind| path.starts_with(kind.path.as_bytes()))
     }
 
-    /// Whether the sync prefix `path` asks for this kind in particular.
+    /// Whether the sync prefix `path` selects this kind in particular, and not as part of a wider prefix.
     pub(super) fn is_named_by(&self, path: &str) -> bool {
         path.starts_with(self.path) || self.path.strip_suffix('/') == Some(path)
     }
@@ -49,7 +49,7 @@ const fn with_status(path: &'static str, treatment: Treatment) -> Kind {
 
 use Treatment::{Copied, Fenced, Site, Storage, Withdrawn};
 
-/// A row for some objects of a kind precedes the row for the rest.
+/// The treatment of each kind. The first match applies, so a row for some objects precedes the row for their kind.
 pub(super) const KINDS: &[Kind] = &[
     row("apiextensions.k8s.io/customresourcedefinitions/etcdencryptionconfigs.cluster.alauda.io", Site),
     row("apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundles.cluster.alauda.io", Site),

@@ -22,7 +22,7 @@ const PLUGIN_NAMESPACES: &[&str] = &[
     "tigera-operator",
 ];
 
-/// Prefixes of the addresses, nodes and settings of a site's network. Its policies are the team's.
+/// The prefixes of the addresses, nodes and settings of a site's network. Network policies are replicated.
 const PLUGIN_STATE: &[&str] = &[
     "cilium.io/ciliumendpoint",
     "cilium.io/ciliumidentities/",
@@ -41,7 +41,7 @@ const PLUGIN_STATE: &[&str] = &[
 
 /// Istio publishes its site's CA under this name in every namespace.
 const MESH_CA: &str = "istio-ca-root-cert";
-/// The field of the marker's status and of the scope.
+/// The JSON field that names the preset, in the marker's status and in the recorded scope.
 const FIELD: &str = "preset";
 
 /// What stays local without a rule, besides Kubernetes' own state.
@@ -56,15 +56,17 @@ pub enum Preset {
 }
 
 impl Preset {
-    /// The preset that either site recorded last, or the standard one for a new pair.
+    /// Returns the preset that either site recorded last, or the standard one for a new pair.
     ///
     /// # Errors
     /// A store cannot be read.
     pub async fn of_pair(link: &Link) -> Result<Self, Error> {
-        let own = Checkpoint::intact(link, Side::Target).await?;
+        let own = Checkpoint::read_if_intact(link, Side::Target).await?;
         let known = own.and_then(|own| own.record).map_or(0, |record| record.peer_at);
         let peer = link.get(Side::Source, Checkpoint::key(link)).await?;
-        let side = if peer.is_some_and(|it| known < it.mod_revision) { Side::Source } else { Side::Target };
+        let peer_is_newer = peer.is_some_and(|checkpoint| known < checkpoint.mod_revision);
+        let side = if peer_is_newer { Side::Source } else { Side::Target };
+
         if link.get(side, Checkpoint::key(link)).await?.is_none() {
             return Ok(Self::Standard);
         }
@@ -72,14 +74,15 @@ impl Preset {
         Ok(Self::named_in(&scope.map(|item| item.value).unwrap_or_default()))
     }
 
-    /// The same without etcd: the preset that a replicator has published in the Standby's marker.
+    /// Returns the preset that a replicator has published in the Standby's marker, for commands without etcd access.
     ///
     /// # Errors
     /// The request failed.
     pub async fn of_standby(api: &Api) -> Result<Self, Error> {
         let key = ObjectKey::new(pair::NAMESPACE, pair::MARKER);
         let marker: Json = api.get(&CONFIG_MAPS, &key).await?.unwrap_or_default();
-        Ok(marker["data"][pair::DATA_KEY].as_str().map_or(Self::Standard, |it| Self::named_in(it.as_bytes())))
+        let status = marker["data"][pair::DATA_KEY].as_str();
+        Ok(status.map_or(Self::Standard, |status| Self::named_in(status.as_bytes())))
     }
 
     fn named_in(record: &[u8]) -> Self {
@@ -87,10 +90,11 @@ impl Preset {
         Self::deserialize(&record[FIELD]).unwrap_or(Self::Legacy)
     }
 
-    /// Its rules for the prefix `root`, with the comma-separated list of local namespaces if one was given.
+    /// Returns the preset's rules for the prefix `root`, with a comma-separated list of local namespaces if given.
     pub fn rules(self, root: &str, local_namespaces: Option<&str>) -> Rules {
         let default = if self == Self::Legacy { LOCAL_NAMESPACES } else { "" };
-        let given = local_namespaces.unwrap_or(default).split(',').filter(|it| !self.plugins().contains(it));
+        let given =
+            local_namespaces.unwrap_or(default).split(',').filter(|name| !self.plugins().contains(name));
         Rules { preset: self, ..Rules::new(root, given.chain(self.plugins().iter().copied())) }
     }
 
@@ -98,12 +102,12 @@ impl Preset {
         if self == Self::Standard { PLUGIN_NAMESPACES } else { &[] }
     }
 
-    /// Whether the namespace is local with any list.
+    /// Whether the namespace is local whatever `--local-namespaces` says.
     pub(super) fn reserves(self, namespace: &str) -> bool {
         SYSTEM_NAMESPACES.contains(&namespace) || self.plugins().contains(&namespace)
     }
 
-    /// The prefix or name for which a key below the root stays local.
+    /// Returns the prefix or name because of which the preset keeps a path below the root local, if it does.
     pub(super) fn excludes(self, path: &[u8]) -> Option<&'static str> {
         let name = path.rsplit(|byte| *byte == b'/').next();
         match self {
@@ -111,13 +115,13 @@ impl Preset {
             Self::Standard if path.starts_with(b"configmaps/") && name == Some(MESH_CA.as_bytes()) => {
                 Some(MESH_CA)
             }
-            Self::Standard => PLUGIN_STATE.iter().copied().find(|it| path.starts_with(it.as_bytes())),
+            Self::Standard => PLUGIN_STATE.iter().copied().find(|prefix| path.starts_with(prefix.as_bytes())),
         }
     }
 }
 
 impl Rules {
-    /// The content of the marker: `status` with the local namespaces, which the fence spares, and the preset.
+    /// Returns the content of the marker: `status` with the preset, and the local namespaces, which the fence exempts.
     pub(in crate::sync) fn published(&self, status: MarkerStatus) -> Json {
         let mut status = json!(MarkerStatus { local_namespaces: self.local_namespaces.clone(), ..status });
         status[FIELD] = json!(self.preset);

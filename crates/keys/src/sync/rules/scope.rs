@@ -1,10 +1,10 @@
-//! A record of the rules that outlives the process.
+//! The rules as they are recorded in the target, so that a later process can compare its own with them.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::inherit::Heritage;
+use super::inherit::InheritedSettings;
 use super::{Defaults, Preset, Rule, RuleKind, Rules};
 
 /// The origin of a recorded rule.
@@ -14,39 +14,40 @@ const RECORDED: &str = "a recorded rule";
 ///
 /// Its patterns take at most 1 MiB, and as much again for each scope that was inherited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Record", into = "Record")]
+#[serde(from = "StoredScope", into = "StoredScope")]
 pub(in crate::sync) struct Scope(Rules);
 
+/// The JSON form of a [`Scope`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Record {
+struct StoredScope {
     root: String,
     preset: Option<Preset>,
     defaults: Defaults,
     local_namespaces: BTreeSet<String>,
     protected: BTreeSet<String>,
     rules: BTreeSet<(RuleKind, String)>,
-    /// Those of `rules` that are only in ConfigMaps.
+    /// The entries of `rules` that came only from ConfigMaps, and not from flags.
     #[serde(default)]
     mapped: BTreeSet<(RuleKind, String)>,
     #[serde(default)]
-    inherited: Heritage,
+    inherited: InheritedSettings,
 }
 
 impl Scope {
     /// The built-in scope of the first release, whose checkpoints record none.
-    pub(in crate::sync) fn released(root: &str) -> Self {
+    pub(in crate::sync) fn of_first_release(root: &str) -> Self {
         Rules { defaults: Defaults::FirstRelease, ..Rules::builtin(root) }.scope()
     }
 
-    /// Rules that replicate the same keys.
+    /// Returns rules that replicate exactly the keys of this scope.
     pub(in crate::sync) fn rules(&self) -> &Rules {
         &self.0
     }
 
-    /// The rules that the replicator's flags gave it.
+    /// Returns only the rules that the replicator's flags gave it, without inherited ones and those of ConfigMaps.
     pub(in crate::sync) fn flags(&self) -> Rules {
-        let mut rules = self.0.clone().with_heritage(Heritage::new());
+        let mut rules = self.0.clone().with_inherited(InheritedSettings::new());
         rules.rules.retain(|rule| !rule.mapped);
         rules
     }
@@ -59,11 +60,11 @@ impl Scope {
 
 impl Rules {
     pub(in crate::sync) fn scope(&self) -> Scope {
-        Record::from(Scope(self.clone())).into()
+        StoredScope::from(Scope(self.clone())).into()
     }
 }
 
-impl From<Scope> for Record {
+impl From<Scope> for StoredScope {
     fn from(Scope(rules): Scope) -> Self {
         let [given, mapped]: [BTreeSet<_>; 2] = [false, true].map(|mapped| {
             let own = rules.own_rules().filter(|rule| rule.mapped == mapped);
@@ -77,29 +78,31 @@ impl From<Scope> for Record {
             defaults: rules.defaults,
             local_namespaces: rules.own_namespaces.into_iter().collect(),
             protected: rules.protected.into_iter().collect(),
-            inherited: rules.heritage,
+            inherited: rules.inherited_settings,
         }
     }
 }
 
-impl From<Record> for Scope {
-    fn from(
-        Record { root, preset, defaults, local_namespaces, protected, rules, mapped, inherited }: Record,
-    ) -> Self {
+impl From<StoredScope> for Scope {
+    fn from(stored: StoredScope) -> Self {
+        let StoredScope { root, preset, defaults, local_namespaces, protected, rules, mapped, inherited } =
+            stored;
         let rules = rules.into_iter().filter(|(_, pattern)| pattern.starts_with(&root));
-        let rule =
-            |it: (RuleKind, String)| Rule { mapped: mapped.contains(&it), ..Rule::new(it.0, it.1, RECORDED) };
+        let rule = |entry: (RuleKind, String)| Rule {
+            mapped: mapped.contains(&entry),
+            ..Rule::new(entry.0, entry.1, RECORDED)
+        };
         let own = Rules {
             rules: rules.map(rule).collect(),
             local_namespaces: Vec::new(),
             own_namespaces: local_namespaces.into_iter().collect(),
-            heritage: Heritage::new(),
+            inherited_settings: InheritedSettings::new(),
             protected: protected.into_iter().collect(),
             preset: preset.unwrap_or(Preset::Legacy),
             defaults,
             root,
         };
-        Self(own.with_heritage(inherited))
+        Self(own.with_inherited(inherited))
     }
 }
 
@@ -116,6 +119,7 @@ mod tests {
         let scope = rules("one", "/registry/roles/a/x\n/registry/roles/a/y").scope();
         assert_eq!(scope, rules("other", "/registry/roles/a/y\n/registry/roles/a/x").scope());
         assert_ne!(scope, rules("one", "/registry/roles/a/x").scope());
+
         let stored: Scope = serde_json::from_slice(&serde_json::to_vec(&scope).unwrap()).unwrap();
         assert_eq!(stored, scope);
         assert!(!stored.copies(b"/registry/roles/a/x") && stored.copies(b"/registry/roles/a/z"));
@@ -123,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_rule_that_was_deleted_from_a_config_map_is_no_omitted_flag() {
-        let (key, plain) = ("/registry/secrets/default/a", Rules::builtin(ROOT));
+        let key = "/registry/secrets/default/a";
+        let plain = Rules::builtin(ROOT);
         let given = plain.clone().with("directory", "sync-equal.txt", key).unwrap();
         for (rules, dropped) in [(&plain, vec![]), (&given, vec![key])] {
             let scope = rules.clone().with_mapped("map", "sync-equal.txt", key).unwrap().scope();
@@ -134,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_first_release_copied_volumes_and_jobs() {
-        let copies = |key: &str| Scope::released(ROOT).copies(format!("{ROOT}{key}").as_bytes());
+        let copies = |key: &str| Scope::of_first_release(ROOT).copies(format!("{ROOT}{key}").as_bytes());
         let keys = ["persistentvolumes/pv", "jobs/shop/a", "pods/shop/a", "secrets/default/a"];
         assert_eq!(keys.map(copies), [true, true, false, false]);
     }
@@ -146,10 +151,11 @@ mod tests {
         let rules = Rules::builtin(ROOT).inheriting(&old, "b", "a");
         let keys: [&[u8]; 2] = [b"/registry/secrets/shop/site", b"/registry/secrets/site/a"];
         assert_eq!(
-            keys.map(|key| rules.explain(key)).map(|it| (it.replicated, it.origin)),
+            keys.map(|key| rules.explain(key)).map(|decision| (decision.replicated, decision.origin)),
             [(false, INHERITED); 2]
         );
         assert_eq!(rules.clone().inheriting(&old, "b", "a"), rules);
+
         let rules =
             rules.with("test", "sync-equal.txt", "/registry/secrets/shop/site\n/registry/namespaces/site");
         let rules = rules.unwrap().inheriting(&old, "b", "a");

@@ -6,14 +6,14 @@ use serde::de::DeserializeOwned;
 
 use crate::sync::object::{Metadata, Owner};
 
-/// `runtime.Unknown`.
+/// `runtime.Unknown`, which follows `k8s\0` in a value that is stored as protobuf.
 #[derive(Message)]
 struct Envelope {
     #[prost(bytes = "vec", tag = "2")]
     raw: Vec<u8>,
 }
 
-/// `None` for ciphertext and anything else that is not an object in protobuf or JSON.
+/// Parses a stored value. Returns `None` for ciphertext and anything else that is not an object in protobuf or JSON.
 pub(super) fn parse<T: Message + Default + DeserializeOwned>(stored: &[u8]) -> Option<T> {
     match stored.strip_prefix(b"k8s\0") {
         Some(envelope) => T::decode(&*Envelope::decode(envelope).ok()?.raw).ok(),
@@ -29,14 +29,16 @@ pub(super) struct Object {
 }
 
 impl Owner {
-    /// Where the owner may be stored. A kind with an irregular plural is not found.
+    /// Returns the paths below the root at which the owner may be stored. A kind with an irregular plural is missed.
     pub(super) fn paths(&self, namespace: &str) -> Vec<String> {
-        let (kind, name) = (self.kind.to_lowercase(), &self.name);
+        let kind = self.kind.to_lowercase();
+        let name = &self.name;
         let plural = match kind.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u'])) {
             Some(stem) => format!("{stem}ies"),
             None if ["s", "x", "ch", "sh"].iter().any(|end| kind.ends_with(end)) => format!("{kind}es"),
             None => format!("{kind}s"),
         };
+
         let grouped = self.api_version.split_once('/').map(|(group, _)| format!("{group}/{plural}"));
         let paths = |resource| [format!("{resource}/{namespace}/{name}"), format!("{resource}/{name}")];
         [plural].into_iter().chain(grouped).flat_map(paths).collect()
@@ -55,7 +57,7 @@ pub(super) struct Volume {
 }
 
 impl Volume {
-    /// The claim without which a controller would reclaim the volume, unless that has already begun.
+    /// Returns the claim that the volume is bound to, unless the volume has already been released.
     pub(super) fn claim(&self) -> Option<&Claim> {
         self.spec.claim_ref.as_ref().filter(|claim| !claim.uid.is_empty() && !self.is_released())
     }
@@ -84,6 +86,7 @@ struct Status {
     phase: String,
 }
 
+/// A volume's `spec.claimRef`.
 #[derive(Message, Deserialize)]
 #[serde(default)]
 pub(super) struct Claim {

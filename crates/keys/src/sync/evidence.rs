@@ -2,7 +2,7 @@
 
 use coffer_store::kv::{KeyValue, Revision};
 
-use super::checkpoint::{self, Checkpoint, Record, cluster_id, uid};
+use super::checkpoint::{self, Checkpoint, CopyRecord, cluster_id, uid};
 use super::history::History;
 use super::rules::Scope;
 use super::volumes::is_volume;
@@ -12,24 +12,27 @@ use super::{Error, Link, Rules, Side, printable, restored};
 pub(super) struct Established {
     pub(super) checkpoint: Checkpoint,
     pub(super) history: History,
-    /// `None` if the first release wrote the checkpoint.
+    /// The rules under which the checkpoint was written; `None` if the first release wrote it.
     pub(super) scope: Option<Scope>,
 }
 
-/// The state in which a replicator finds the pair.
-pub(super) struct Footing {
+/// What the checkpoints and markers of both sites show about the pair, before anything is copied.
+pub(super) struct PairEvidence {
+    /// The target's checkpoint, if it applies to this source.
     pub(super) established: Option<Established>,
     /// Why the target's checkpoint does not apply.
     pub(super) rejected: Option<String>,
-    /// Whether that is because the checkpoint's own source has gone back.
+    /// Whether the checkpoint was rejected although it names this source, which has therefore been restored.
     is_restored: bool,
-    /// The rules with those that the source passes on.
+    /// The given rules, together with those that are inherited from the source's time as a Standby.
     pub(super) rules: Rules,
-    /// What the source received as a Standby.
-    before: Option<Scope>,
+    /// The rules under which the source received data when it was a Standby.
+    source_scope: Option<Scope>,
     /// Before a failback: the source's checkpoint of the target, if the target's history confirms it.
     received: Option<Checkpoint>,
+    /// The UID of the source's `kube-system` namespace.
     pub(super) source: String,
+    /// The UID of the target's `kube-system` namespace.
     pub(super) target: String,
     pub(super) target_revision: Revision,
     /// The target's revision of its checkpoint, even a rejected one; 0 if there is none.
@@ -40,62 +43,72 @@ pub(super) struct Footing {
     pub(super) reversed: bool,
     /// Whether the source was a Standby whose rules were not recorded.
     pub(super) rules_unknown: bool,
-    /// What the last start's flags selected, and this one's do not. Empty unless [`Self::starting`] has run.
+    /// What the last start's flags selected, and this one's do not. [`Self::compare_flags`] fills it in.
     pub(super) dropped: Vec<String>,
-    /// Those flags, in words.
+    /// A description of the last start's flags, for the plan.
     pub(super) last_flags: String,
-    /// What a new checkpoint keeps of the stored one, even a rejected one.
-    pub(super) carried: Record,
+    /// The fields that a new checkpoint takes over from the stored one, even if that was rejected.
+    pub(super) carried: CopyRecord,
 }
 
-impl Footing {
+impl PairEvidence {
+    /// Reads and verifies the checkpoints of both sites. With `drop_inherited`, the source's rules are not inherited.
     pub(super) async fn read(link: &Link, rules: &Rules, drop_inherited: bool) -> Result<Self, Error> {
         let (stored, target_revision, mut rejected) = match Checkpoint::read(link).await {
             Ok((stored, revision)) => (stored, revision, None),
             Err(Error::NewSource(cause)) => (None, link.target_revision().await?, Some(cause)),
             Err(error) => return Err(error),
         };
-        let peer = Checkpoint::intact(link, Side::Source).await?;
-        let (source, target) = (cluster_id(link, Side::Source).await?, cluster_id(link, Side::Target).await?);
+        let peer = Checkpoint::read_if_intact(link, Side::Source).await?;
+        let source = cluster_id(link, Side::Source).await?;
+        let target = cluster_id(link, Side::Target).await?;
+
         let reversed = peer.as_ref().is_some_and(|peer| !target.is_empty() && peer.source == target);
         let peer_at = peer.as_ref().map_or(0, |peer| peer.stored_at);
         let record = stored.as_ref().and_then(|stored| stored.record.as_ref());
-        let carried = Record {
+        let has_dropped_rules =
+            record.is_some_and(|record| record.dropped_rules && record.peer_at == peer_at);
+        let carried = CopyRecord {
             approvals: record.map_or(0, |record| record.approvals),
-            dropped_rules: drop_inherited
-                || record.is_some_and(|record| record.dropped_rules && record.peer_at == peer_at),
+            dropped_rules: drop_inherited || has_dropped_rules,
             peer_at,
-            ..Record::default()
+            ..CopyRecord::default()
         };
-        let served = reversed && record.is_some_and(|record| record.peer_at < peer_at);
+        let was_active_since = reversed && record.is_some_and(|record| record.peer_at < peer_at);
         let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
-        let (mut established, mut is_restored) = (None, false);
+
+        let mut established = None;
+        let mut is_restored = false;
         if let Some(checkpoint) = stored {
             let is_own_source = checkpoint.source == source;
-            match Established::prove(link, checkpoint, served).await {
+            match Established::prove(link, checkpoint, was_active_since).await {
                 Ok(None) => rejected = Some("the target was promoted after the last run".to_owned()),
                 Ok(proven) => established = proven,
                 Err(Error::NewSource(cause)) => {
-                    (is_restored, rejected) = (is_own_source, Some(cause));
+                    is_restored = is_own_source;
+                    rejected = Some(cause);
                 }
                 Err(error) => return Err(error),
             }
         }
-        let before = match &peer {
+
+        let source_scope = match &peer {
             Some(peer) => peer.scope(link, Side::Source).await?,
             None => None,
         };
-        let rules_unknown = peer.is_some() && before.is_none() && !carried.dropped_rules;
-        let effective = match before.as_ref().filter(|_| !carried.dropped_rules) {
+        let rules_unknown = peer.is_some() && source_scope.is_none() && !carried.dropped_rules;
+        let effective = match source_scope.as_ref().filter(|_| !carried.dropped_rules) {
             Some(scope) => rules.clone().inheriting(scope, &source, &target),
             None => rules.clone(),
         };
+
         let received = match peer.filter(|peer| reversed && peer.complete && established.is_none()) {
-            Some(peer) => confirm(link, peer).await?,
+            Some(peer) => verify_opposite(link, peer).await?,
             None => None,
         };
+
         Ok(Self {
-            before,
+            source_scope,
             received,
             rules: effective,
             rules_unknown,
@@ -115,8 +128,8 @@ impl Footing {
     }
 
     /// Compares the flags of a new process with those that the target recorded, even before a promotion.
-    pub(super) async fn starting(mut self, link: &Link) -> Result<Self, Error> {
-        let Some(stored) = Checkpoint::intact(link, Side::Target).await? else { return Ok(self) };
+    pub(super) async fn compare_flags(mut self, link: &Link) -> Result<Self, Error> {
+        let Some(stored) = Checkpoint::read_if_intact(link, Side::Target).await? else { return Ok(self) };
         if let Some(scope) = stored.scope(link, Side::Target).await? {
             self.dropped = self.rules.dropped_since(&scope);
             self.last_flags = scope.rules().describe_flags();
@@ -134,7 +147,7 @@ impl Footing {
         Ok(self)
     }
 
-    /// Makes the finding that the source was restored outlast its evidence.
+    /// Notes in the target that the source was restored, if it was. Later writes to the source could hide that.
     pub(super) async fn record_restore(&self, link: &Link) -> Result<(), Error> {
         match self.rejected.as_ref().filter(|_| self.is_restored) {
             Some(cause) => restored::record(link, self.stored_at, cause).await,
@@ -142,26 +155,29 @@ impl Footing {
         }
     }
 
-    /// Whether a failback is expected to replace this key of the target: it has no work that the source missed.
+    /// Whether a failback is expected to replace this item of the target, because the source received it before the
+    /// failover, or because it is a run of a CronJob.
     pub(super) fn is_outdated(&self, link: &Link, item: &KeyValue) -> bool {
-        let (Some(received), Some(scope)) = (&self.received, &self.before) else { return false };
-        // A former Active goes on writing the status of its Jobs.
-        let written =
-            if item.key.starts_with(&link.key("jobs/")) { item.create_revision } else { item.mod_revision };
-        let may_lag = is_volume(link, &item.key)
-            || received.record.as_ref().is_some_and(|it| it.oversized.contains(&printable(&item.key)));
-        (written <= received.revision && scope.copies(&item.key) && !may_lag)
-            || self.rules.is_scheduled_job(item)
+        let (Some(received), Some(scope)) = (&self.received, &self.source_scope) else { return false };
+
+        // A former Active continues to write the status of its Jobs.
+        let is_job = item.key.starts_with(&link.key("jobs/"));
+        let written = if is_job { item.create_revision } else { item.mod_revision };
+        let was_oversized = |record: &CopyRecord| record.oversized.contains(&printable(&item.key));
+        let may_lag = is_volume(link, &item.key) || received.record.as_ref().is_some_and(was_oversized);
+
+        let was_received = written <= received.revision && scope.copies(&item.key) && !may_lag;
+        was_received || self.rules.is_scheduled_job(item)
     }
 
     /// Describes what the source received as a Standby, but the rules leave out.
-    pub(super) fn lost(&self) -> Vec<String> {
-        self.before.iter().flat_map(|scope| self.rules.lost_since(scope, &self.target)).collect()
+    pub(super) fn no_longer_replicated(&self) -> Vec<String> {
+        self.source_scope.iter().flat_map(|scope| self.rules.lost_since(scope, &self.target)).collect()
     }
 }
 
-/// Verifies a checkpoint of the opposite direction.
-async fn confirm(link: &Link, peer: Checkpoint) -> Result<Option<Checkpoint>, Error> {
+/// Returns the source's own checkpoint, from its time as a Standby, if it still applies to the target's history.
+async fn verify_opposite(link: &Link, peer: Checkpoint) -> Result<Option<Checkpoint>, Error> {
     let opposite = Link { source: link.target.clone(), target: link.source.clone(), ..link.clone() };
     match peer.verify(&opposite).await {
         Ok(_) => Ok(Some(peer)),
@@ -172,12 +188,16 @@ async fn confirm(link: &Link, peer: Checkpoint) -> Result<Option<Checkpoint>, Er
 }
 
 impl Established {
-    /// `served` says that the target has been replicated to the source since the checkpoint.
+    /// Verifies the target's checkpoint against the source. Returns `None` if the target has been promoted since.
     ///
-    /// Returns `None` if the target was promoted.
-    async fn prove(link: &Link, checkpoint: Checkpoint, served: bool) -> Result<Option<Self>, Error> {
+    /// `was_active_since` says that the source has replicated from the target after this checkpoint was written.
+    async fn prove(
+        link: &Link,
+        checkpoint: Checkpoint,
+        was_active_since: bool,
+    ) -> Result<Option<Self>, Error> {
         let history = checkpoint.verify(link).await?;
-        if served || checkpoint.precedes_promotion(link).await? {
+        if was_active_since || checkpoint.precedes_promotion(link).await? {
             return Ok(None);
         }
         Ok(Some(Self { scope: checkpoint.scope(link, Side::Target).await?, checkpoint, history }))

@@ -1,4 +1,4 @@
-//! Under which provider and key the stored copy of an object is.
+//! Finds out which provider and key protect an object in the store, and whether a configuration can decrypt it.
 
 use coffer_config::encryption::Transformers;
 use coffer_store::key::{KeyError, KeySpace, Origin, clean_prefix};
@@ -8,53 +8,52 @@ use serde::Serialize;
 
 use crate::pages::Pages;
 
-/// What is known of one stored copy, without any byte of it.
+/// A description of one stored value. It contains none of the value's bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StoredCopy {
-    /// `identity`, `aescbc`, `aesgcm`, `secretbox`, or `unknown` for a prefix that nobody knows.
+    /// The provider, such as `identity` or `aesgcm`; `unknown` for an unrecognized prefix.
     pub provider: String,
-    /// Name of the key; "" for identity.
+    /// The name of the key; empty for identity.
     pub key: String,
-    /// Whether a key that is held opens it.
+    /// Whether the configuration decrypts the value.
     pub readable: bool,
-    /// Whether a write would store it in another form now.
+    /// Whether a write would now use another provider or key. An unreadable value is stale too.
     pub stale: bool,
-    /// Revision of the last write.
+    /// The revision of the last write.
     pub revision: Revision,
 }
 
-/// Which object.
+/// The location of an object in the store.
 #[derive(Debug, Clone, Copy)]
 pub struct Place<'a> {
-    /// `--etcd-prefix`.
+    /// The value of `--etcd-prefix`.
     pub prefix: &'a str,
-    /// Plural of a built-in resource of the core group.
+    /// The plural name of a built-in resource of the core group.
     pub resource: &'a str,
-    /// Its namespace.
+    /// The object's namespace.
     pub namespace: &'a str,
-    /// Its name.
+    /// The object's name.
     pub name: &'a str,
 }
 
-/// Why nothing is known.
+/// Why a stored value could not be inspected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AtRestError {
-    /// The names cannot be a key.
+    /// The prefix or a name cannot be part of an etcd key.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The store did not answer.
+    /// A request to the store failed.
     #[error(transparent)]
     Store(#[from] KvError),
 }
 
-/// Reads and describes the stored copy; `None` when there is none.
+/// Reads an object's stored value and describes it. Returns `None` if the object does not exist.
 ///
-/// Whether it is stale is found by decrypting it, since only that tells whether another key of the
-/// same name would do; the plaintext is wiped at once.
+/// The value is decrypted, because a key of the same name need not be the same key. The plaintext is wiped at once.
 ///
 /// # Errors
-/// When the names cannot be a key, or the store does not answer.
+/// The names do not form a valid key, or the request to the store failed.
 pub async fn stored_copy(
     kv: &dyn Kv,
     transformers: &Transformers,
@@ -65,26 +64,27 @@ pub async fn stored_copy(
     let request = RangeRequest { start: key.bytes(), limit: 1, ..RangeRequest::default() };
     let found = kv.range(request).await?;
     let Some(stored) = found.items.first() else { return Ok(None) };
+
     let (provider, key_name) = match crate::inspect::stored_under(&stored.value, Some(transformers)) {
         Some(under) => (under.provider.to_string(), under.key_name),
         None => ("unknown".to_owned(), String::new()),
     };
     let transformer = transformers.transformer_for("", place.resource);
-    let opened = transformer.from_storage(&stored.value, key.context());
+    let decrypted = transformer.from_storage(&stored.value, key.context());
     Ok(Some(StoredCopy {
         provider,
         key: key_name,
-        readable: opened.is_ok(),
-        stale: opened.map_or(true, |plain| plain.stale),
+        readable: decrypted.is_ok(),
+        stale: decrypted.map_or(true, |plain| plain.stale),
         revision: stored.mod_revision,
     }))
 }
 
-/// The key of a stored copy that `present` opens and `next` does not: it would be lost by a change from one to
-/// the other.
+/// Finds a value that a change of configuration would make unreadable: `present` decrypts it, and `next` does not.
+/// Returns its etcd key.
 ///
 /// # Errors
-/// When the prefix cannot be one, or the store does not answer.
+/// The prefix is invalid, or a request to the store failed.
 pub async fn lost_copy(
     kv: &dyn Kv,
     present: &Transformers,
@@ -97,10 +97,10 @@ pub async fn lost_copy(
         for item in &items {
             let key = String::from_utf8_lossy(&item.key);
             let Some((of, _)) = stored_resource(&root, &key).filter(|(of, _)| of.has_api()) else { continue };
-            let opens = |keys: &Transformers| {
+            let decrypts = |keys: &Transformers| {
                 keys.transformer_for(of.group, of.resource).from_storage(&item.value, &item.key).is_ok()
             };
-            if !opens(next) && opens(present) {
+            if !decrypts(next) && decrypts(present) {
                 return Ok(Some(key.into_owned()));
             }
         }
@@ -108,15 +108,16 @@ pub async fn lost_copy(
     Ok(None)
 }
 
-/// How many stored copies are tried before it is said that no key opens them.
+/// How many stored values [`foreign_copy`] tries to decrypt.
 const TRIED: i64 = 100;
 
-/// The key of a stored copy, when there are copies of the resource and none of those tried is
-/// readable: the keys are not the ones that wrote them. One that opens is enough, since a
-/// single damaged copy must not keep all the others from being served.
+/// Detects that a resource was written with other keys than `transformers` has. Returns the etcd key of one of its
+/// values if none of the first 100 can be decrypted.
+///
+/// One readable value is enough to pass, because a single damaged value must not keep the others from being served.
 ///
 /// # Errors
-/// When the names cannot be a key, or the store does not answer.
+/// The names do not form a valid key, or the request to the store failed.
 pub async fn foreign_copy(
     kv: &dyn Kv,
     transformers: &Transformers,
@@ -127,6 +128,7 @@ pub async fn foreign_copy(
     let request =
         RangeRequest { start: range.start, end: range.end, limit: TRIED, ..RangeRequest::default() };
     let found = kv.range(request).await?;
+
     let transformer = transformers.transformer_for("", resource);
     if found.items.iter().any(|item| transformer.from_storage(&item.value, &item.key).is_ok()) {
         return Ok(None);
@@ -156,19 +158,23 @@ mod tests {
         Transformers::build("test", &config, Arc::new(SeededRandom::new(1))).expect("transformers")
     }
 
+    /// An aesgcm provider in YAML, with one key that repeats `byte`.
     fn gcm(name: &str, byte: u8) -> String {
         use base64::Engine;
         let secret = base64::engine::general_purpose::STANDARD.encode([byte; 32]);
-        format!("aesgcm: {{keys: [{{name: {name}, secret: \"{secret}\"}}]}}")
+        format!("{{aesgcm: {{keys: [{{name: {name}, secret: \"{secret}\"}}]}}}}")
     }
 
-    /// What is said of a value that `writer` stored, by a server that has `reader`.
+    async fn empty_store() -> Embedded {
+        let clock = Arc::new(SimClock::new(coffer_types::time::Timestamp::UNIX_EPOCH));
+        Embedded::in_memory(EmbeddedOptions::new(clock)).await.expect("a store")
+    }
+
+    /// Stores a value with the providers `writer`, and describes it with the providers `reader`.
+    ///
+    /// `expected` is the provider, the key's name, whether the value is readable, and whether it is stale.
     async fn check(writer: &str, reader: &str, expected: (&str, &str, bool, bool)) {
-        let store = Embedded::in_memory(EmbeddedOptions::new(Arc::new(SimClock::new(
-            coffer_types::time::Timestamp::UNIX_EPOCH,
-        ))))
-        .await
-        .expect("a store");
+        let store = empty_store().await;
         let value = transformers(writer)
             .transformer_for("", "secrets")
             .to_storage(b"k8s\0plain", KEY.as_bytes())
@@ -177,6 +183,7 @@ mod tests {
         let txn =
             Txn { compare: vec![Compare::ModRevision(KEY.into(), 0)], success: vec![put], failure: vec![] };
         assert!(store.txn(txn).await.expect("written").succeeded);
+
         let place = Place { prefix: "/registry", resource: "secrets", namespace: "ns", name: "db" };
         let copy = stored_copy(&store, &transformers(reader), place)
             .await
@@ -184,6 +191,7 @@ mod tests {
             .expect("a stored copy");
         let found = (copy.provider.as_str(), copy.key.as_str(), copy.readable, copy.stale);
         assert_eq!(found, expected);
+
         let absent = Place { name: "other", ..place };
         assert_eq!(stored_copy(&store, &transformers(reader), absent).await, Ok(None));
         let hostile = Place { name: "../x", ..place };
@@ -195,25 +203,23 @@ mod tests {
 
     #[tokio::test]
     async fn a_stored_copy_names_its_provider_and_key() {
-        let (one, two) = (format!("{{{}}}", gcm("one", 1)), format!("{{{}}}", gcm("two", 2)));
+        let one = gcm("one", 1);
+        let two = gcm("two", 2);
         check(&one, &one, ("aesgcm", "one", true, false)).await;
         check(&one, &format!("{two}, {one}"), ("aesgcm", "one", true, true)).await;
         check(&one, &two, ("aesgcm", "one", false, true)).await;
-        // Another key of the same name does not open it.
-        check(&one, &format!("{{{}}}", gcm("one", 9)), ("aesgcm", "one", false, true)).await;
+        // Another key of the same name does not decrypt the value.
+        check(&one, &gcm("one", 9), ("aesgcm", "one", false, true)).await;
         check("{identity: {}}", "{identity: {}}", ("identity", "", true, false)).await;
         check("{identity: {}}", &format!("{one}, {{identity: {{}}}}"), ("identity", "", true, true)).await;
     }
 
-    /// Field case K27: other keys than those that wrote the data are noticed before a write.
+    /// A server must notice before its first write that the data was written with other keys.
     #[tokio::test]
-    async fn k27_copies_that_no_key_opens_are_foreign() {
-        let store = Embedded::in_memory(EmbeddedOptions::new(Arc::new(SimClock::new(
-            coffer_types::time::Timestamp::UNIX_EPOCH,
-        ))))
-        .await
-        .expect("a store");
-        let (one, two) = (format!("{{{}}}", gcm("one", 1)), format!("{{{}}}", gcm("one", 2)));
+    async fn copies_that_no_key_decrypts_are_foreign() {
+        let store = empty_store().await;
+        let one = gcm("one", 1);
+        let two = gcm("one", 2);
         let check = async |reader: &str, expected: Option<&str>| {
             let found = foreign_copy(&store, &transformers(reader), "/registry", "secrets").await;
             assert_eq!(found.expect("an answer").as_deref(), expected);
@@ -227,13 +233,15 @@ mod tests {
             let txn = Txn { compare: vec![], success: vec![put], failure: vec![] };
             assert!(store.txn(txn).await.expect("written").succeeded);
         };
+
         check(&one, None).await;
         put(&one, KEY).await;
         check(&one, None).await;
         check(&format!("{two}, {one}"), None).await;
         check(&two, Some(KEY)).await;
         check("{identity: {}}", Some(KEY)).await;
-        // One damaged copy among good ones is no reason to stay away.
+
+        // One undecryptable value among good ones does not make the resource foreign.
         put(&two, "/registry/secrets/ns/another").await;
         check(&one, None).await;
         check(&two, None).await;

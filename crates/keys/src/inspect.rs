@@ -1,4 +1,4 @@
-//! One stored value explained: how it is laid out, under which key, and what it holds.
+//! Explains one stored value: its layout, the key that encrypts it, and the object in it.
 
 pub mod dump;
 mod key_name;
@@ -7,7 +7,7 @@ mod layout;
 use std::borrow::Cow;
 
 use coffer_config::encryption::Transformers;
-use coffer_crypto::Provider;
+use coffer_crypto::{Provider, StoredUnder};
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
 use coffer_types::codec::identity::{Identity, identity};
@@ -20,85 +20,86 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::key_name::stored_under;
 pub(crate) use self::layout::envelope;
-use crate::place::foreign;
+use crate::place::misplaced_object;
 
 /// [`Explained::provider`] of bytes that are neither encrypted nor an object.
 pub const UNRECOGNISED: &str = "unrecognised";
 
-/// What is known of one stored value. Nothing of its content is in it, only names and lengths.
+/// The description of one stored value. It contains names and lengths, but none of the object's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Explained {
-    /// Its key in etcd; "" when it is not known.
+    /// The value's key in etcd; empty if it is unknown.
     pub etcd_key: String,
-    /// `secrets` or `deployments.apps`; "" when it is not known.
+    /// The resource, such as `secrets` or `deployments.apps`; empty if it is unknown.
     pub resource: String,
-    /// As in an EncryptionConfiguration; KMS with its version; `unknown` for a form that nobody knows.
+    /// The provider as an EncryptionConfiguration names it, and `kms` with its version. It is `unknown` for a
+    /// prefix of no known provider, and [`UNRECOGNISED`] for bytes that are neither encrypted nor an object.
     pub provider: String,
-    /// Name of the key or plugin; "" for identity.
+    /// The name of the key or plugin; empty for identity.
     pub key: String,
-    /// Length of the stored value.
+    /// The length of the stored value.
     pub bytes: usize,
-    /// Its parts, in order.
+    /// The parts of the value, in order.
     pub parts: Vec<Part>,
-    /// What the envelope of a KMS plugin says of its key.
+    /// The envelope, if a KMS plugin encrypted the value.
     #[serde(default)]
     pub envelope: Option<Envelope>,
-    /// What became of opening it; `None` when no configuration was given and it is encrypted.
+    /// The result of decrypting the value; `None` if it is encrypted and there are no keys, or is unrecognised.
     pub opened: Option<Opened>,
 }
 
 impl Explained {
-    /// Whether nothing keeps it from being read, as far as that was tried.
+    /// Returns false only if decryption was tried and failed.
     pub fn readable(&self) -> bool {
         !matches!(self.opened, Some(Opened::Undecryptable { .. }))
     }
 
-    /// Whether it is a plaintext object or has the prefix of a known provider.
+    /// Whether the value is a plaintext object, or has the prefix of a known provider.
     pub fn recognised(&self) -> bool {
         self.provider != UNRECOGNISED && self.provider != "unknown"
     }
 }
 
-/// A run of bytes of a stored value.
+/// A consecutive range of bytes in a stored value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Part {
-    /// Such as `prefix`, `nonce`, `ciphertext`, `tag`.
+    /// The name of the part, such as `prefix`, `nonce`, `ciphertext` or `tag`.
     pub name: Cow<'static, str>,
-    /// Bytes.
+    /// The length in bytes.
     pub length: usize,
 }
 
-/// How a KMS plugin holds the data key of a value.
+/// The part of a stored value in which a KMS plugin has encrypted the data key or its seed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Envelope {
-    /// Name of the plugin's key; "" in version 1, which does not say it.
+    /// The ID of the plugin's key; empty in KMS v1, which does not store one.
     pub key_id: String,
     /// What the plugin has encrypted: `seed` of the data key, or `data key`.
     pub source: Cow<'static, str>,
-    /// Bytes of that ciphertext.
+    /// The length of that ciphertext in bytes.
     pub source_length: usize,
-    /// Names of the plugin's annotations, with the lengths of their values.
+    /// The names of the plugin's annotations, with the lengths of their values.
     pub annotations: Vec<(String, usize)>,
 }
 
-/// What became of opening a value.
+/// The result of decrypting a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
 pub enum Opened {
-    /// A key opens it, or it is plaintext.
+    /// The value was decrypted, or is plaintext.
     #[serde(rename_all = "camelCase")]
     Readable {
-        /// Whether a write would store it in another form now.
+        /// Whether a write would now use another provider or key.
         stale: bool,
-        /// What it holds.
+        /// The object in the plaintext; `None` if that is not an object.
         object: Option<Object>,
     },
-    /// No key opens it.
+    /// No key of the configuration decrypts the value.
     Undecryptable {
-        /// The transformer's.
+        /// The error of the decryption.
         reason: String,
     },
 }
@@ -123,22 +124,22 @@ pub struct Object {
     pub data: Vec<(String, usize)>,
 }
 
-/// A value with what opens it.
+/// A stored value, with the context that is needed to decrypt it.
 pub struct Stored<'a> {
-    /// Its key in etcd, which authenticated providers bind it to; "" when it is not known.
+    /// The value's key in etcd, to which authenticated providers bind it; empty if it is unknown.
     pub etcd_key: &'a str,
-    /// The value.
+    /// The stored bytes.
     pub value: &'a [u8],
-    /// `--etcd-prefix`.
+    /// The value of `--etcd-prefix`.
     pub prefix: &'a str,
-    /// The keys that are held.
+    /// The configuration with which to decrypt, if there is one.
     pub transformers: Option<&'a Transformers>,
 }
 
-/// Explains a value. With it comes its plaintext, when that could be had.
+/// Explains a value, and also returns its plaintext if it is unencrypted or can be decrypted.
 ///
 /// # Errors
-/// When the prefix cannot be one.
+/// The prefix is invalid.
 pub fn explain(stored: &Stored<'_>) -> Result<(Explained, Option<SecretBytes>), KeyError> {
     let root = clean_prefix(stored.prefix)?;
     let resource = stored_resource(&root, stored.etcd_key).map(|(resource, _)| resource);
@@ -146,34 +147,24 @@ pub fn explain(stored: &Stored<'_>) -> Result<(Explained, Option<SecretBytes>), 
     let unrecognised = under
         .take_if(|under| under.provider == Provider::Identity && identify(stored.value).is_none())
         .is_some();
-    let (group, plural) = resource.map_or(("", "secrets"), |resource| (resource.group, resource.resource));
-    let plain = match (stored.transformers, &under) {
-        _ if unrecognised => None,
-        (Some(transformers), _) => Some(
-            transformers
-                .transformer_for(group, plural)
-                .from_storage(stored.value, stored.etcd_key.as_bytes())
-                .map(|plain| (plain.bytes, plain.stale))
-                .map_err(|error| error.0),
-        ),
-        (None, Some(under)) if under.provider == Provider::Identity => {
-            Some(Ok((SecretBytes::new(stored.value.to_vec()), false)))
-        }
-        (None, _) => None,
-    };
+
+    let plain = if unrecognised { None } else { decrypt(stored, resource, under.as_ref()) };
     let opened = plain.as_ref().map(|plain| match plain {
         Ok((bytes, stale)) => {
             Opened::Readable { stale: *stale, object: object(bytes.expose(), stored.etcd_key, resource) }
         }
         Err(reason) => Opened::Undecryptable { reason: reason.clone() },
     });
+
+    let provider = match &under {
+        Some(under) => under.provider.to_string(),
+        None if unrecognised => UNRECOGNISED.to_owned(),
+        None => "unknown".to_owned(),
+    };
     let explained = Explained {
         etcd_key: stored.etcd_key.to_owned(),
         resource: resource.map(|resource| resource.to_string()).unwrap_or_default(),
-        provider: under.as_ref().map_or_else(
-            || if unrecognised { UNRECOGNISED } else { "unknown" }.to_owned(),
-            |under| under.provider.to_string(),
-        ),
+        provider,
         key: under.as_ref().map(|under| under.key_name.clone()).unwrap_or_default(),
         bytes: stored.value.len(),
         parts: layout::parts(stored.value, under.as_ref()),
@@ -183,21 +174,40 @@ pub fn explain(stored: &Stored<'_>) -> Result<(Explained, Option<SecretBytes>), 
     Ok((explained, plain.and_then(Result::ok).map(|(bytes, _)| bytes)))
 }
 
-/// A plaintext as a document that a person can read: YAML of the object, with `data` decoded by
-/// nobody. `None` when it is no object that is known.
+/// Returns a value's plaintext and whether it is stale, or the error. Returns `None` for ciphertext without keys.
+///
+/// A value of an unknown resource is decrypted as a Secret.
+fn decrypt(
+    stored: &Stored<'_>,
+    resource: Option<StoredResource<'_>>,
+    under: Option<&StoredUnder>,
+) -> Option<Result<(SecretBytes, bool), String>> {
+    let Some(transformers) = stored.transformers else {
+        let is_plaintext = under.is_some_and(|under| under.provider == Provider::Identity);
+        return is_plaintext.then(|| Ok((SecretBytes::new(stored.value.to_vec()), false)));
+    };
+
+    let (group, plural) = resource.map_or(("", "secrets"), |resource| (resource.group, resource.resource));
+    let result =
+        transformers.transformer_for(group, plural).from_storage(stored.value, stored.etcd_key.as_bytes());
+    Some(result.map(|plain| (plain.bytes, plain.stale)).map_err(|error| error.0))
+}
+
+/// Renders a plaintext as YAML, in which a Secret's `data` stays in base64. Returns `None` if it is not an object.
 pub fn reveal(plain: &SecretBytes) -> Option<SecretBytes> {
-    let object = whole(plain.expose())?;
+    let object = decode_object(plain.expose())?;
     let mut text = Vec::new();
     yaml::encode_untyped(&object, &mut text);
     Some(SecretBytes::new(text))
 }
 
-/// The identity of a stored object. Almost any text parses as YAML, so an object must also have a kind.
+/// Reads the type and name of a stored object. Almost any text parses as YAML, so an object must also have a kind.
 pub(crate) fn identify(plain: &[u8]) -> Option<Identity> {
     identity(plain).ok().filter(|found| !found.kind.is_empty())
 }
 
-pub(crate) fn whole(plain: &[u8]) -> Option<Value> {
+/// Decodes a whole stored object, with its schema if the kind is built in.
+pub(crate) fn decode_object(plain: &[u8]) -> Option<Value> {
     let found = identify(plain)?;
     let (group, version) = split_api_version(&found.api_version);
     match schema::lookup(group, version, &found.kind) {
@@ -208,8 +218,8 @@ pub(crate) fn whole(plain: &[u8]) -> Option<Value> {
 
 fn object(plain: &[u8], etcd_key: &str, resource: Option<StoredResource<'_>>) -> Option<Object> {
     let found = identify(plain)?;
-    let data = whole(plain).map(|object| lengths(&object)).unwrap_or_default();
-    let misplaced = !etcd_key.is_empty() && foreign(etcd_key, resource, &found).is_some();
+    let data = decode_object(plain).map(|object| data_lengths(&object)).unwrap_or_default();
+    let misplaced = !etcd_key.is_empty() && misplaced_object(etcd_key, resource, &found).is_some();
     Some(Object {
         encoding: Encoding::of(plain).name().into(),
         api_version: found.api_version,
@@ -221,8 +231,8 @@ fn object(plain: &[u8], etcd_key: &str, resource: Option<StoredResource<'_>>) ->
     })
 }
 
-/// The names in `data` with the lengths of their values.
-fn lengths(object: &Value) -> Vec<(String, usize)> {
+/// Returns the names in an object's `data`, with the lengths of their values.
+fn data_lengths(object: &Value) -> Vec<(String, usize)> {
     let data = object.get("data").and_then(Value::as_object).into_iter().flatten();
     data.map(|(name, value)| {
         let length = match value {

@@ -1,6 +1,7 @@
-//! The encryption manager: what is stored under which key, and whether a held key opens it.
+//! Encryption at rest: audits of stored data, migration, key rotation and escrow, a KMS plugin, and replication to a
+//! Standby.
 //!
-//! Absent on purpose: any use of the server, and any value or key in an answer.
+//! This crate does not depend on Coffer's API server, and its reports never contain a stored value or a key.
 //!
 //! This example finds the provider and key name of a stored value without holding any key.
 //!

@@ -28,10 +28,12 @@ pub(crate) fn get_request(path: &str) -> Result<http::Request<Vec<u8>>, ApiError
     http::Request::get(path).body(Vec::new()).map_err(|error| ApiError::unreachable(error.to_string()))
 }
 
+/// Returns the string at a JSON pointer, or an empty one.
 pub(crate) fn text<'a>(object: &'a Json, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Json::as_str).unwrap_or_default()
 }
 
+/// Returns the value of an object's annotation, or an empty string.
 pub(crate) fn annotation<'a>(object: &'a Json, name: &str) -> &'a str {
     object["metadata"]["annotations"][name].as_str().unwrap_or_default()
 }

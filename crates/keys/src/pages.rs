@@ -1,18 +1,18 @@
-//! Reads all that a running store holds.
+//! Reads all keys below a prefix from a running store.
 
 use bytes::Bytes;
 use coffer_store::kv::{KeyValue, Kv, KvError, RangeRequest, Revision, prefix_end};
 
-/// How many copies are read at once.
+/// How many keys are read in one request.
 const PAGE: i64 = 500;
 
-/// All keys below a prefix, page by page.
+/// Reads the keys below a prefix page by page, at one revision for as long as the store has not compacted it.
 pub(crate) struct Pages {
-    /// `None` after the last page.
+    /// The first key of the next page; `None` after the last page.
     start: Option<Bytes>,
     end: Bytes,
     keys_only: bool,
-    /// 0 until the first page.
+    /// The revision that is being read; 0 until the first page.
     pub(crate) revision: Revision,
 }
 
@@ -22,7 +22,7 @@ impl Pages {
         Self { end: prefix_end(&start), start: Some(start), keys_only, revision: 0 }
     }
 
-    /// The next page, and how many copies are left after it.
+    /// Returns the next page, and how many keys are left after it.
     pub(crate) async fn next(&mut self, kv: &dyn Kv) -> Result<Option<(Vec<KeyValue>, u64)>, KvError> {
         let Some(start) = self.start.take() else { return Ok(None) };
         let request = RangeRequest {
@@ -38,8 +38,9 @@ impl Pages {
                 self.revision = 0;
                 kv.range(RangeRequest { revision: 0, ..request }).await
             }
-            answer => answer,
+            result => result,
         }?;
+
         if self.revision == 0 {
             self.revision = found.revision;
         }

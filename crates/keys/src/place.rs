@@ -1,23 +1,23 @@
-//! Whether an object lies where its own names say.
+//! Checks that an object is stored under the etcd key that its own name and kind call for.
 
 use coffer_store::stored_resource::StoredResource;
 use coffer_types::codec::identity::Identity;
 
-/// What lies at a key although it is the object of another one: `<namespace>/<name>` of it, behind its kind
-/// where only that tells. `None` when it is in its place, or has no name to tell.
+/// Returns the object's own `NAMESPACE/NAME` if it does not belong under `etcd_key`. If only the kind is wrong, the
+/// kind precedes the name.
 ///
-/// Upstream's keys end with the object's own names, whatever stands before them. Of the kinds it is Secrets
-/// that must be nowhere else, and nothing else in their place: under another resource their values are read by
-/// whoever may read that one.
-pub(crate) fn foreign(
+/// Upstream's keys end with an object's namespace and name, whatever precedes them. The kind is checked only for
+/// Secrets, in both directions: a Secret under another resource is readable by everyone who may read that resource.
+pub(crate) fn misplaced_object(
     etcd_key: &str,
     resource: Option<StoredResource<'_>>,
     object: &Identity,
 ) -> Option<String> {
-    // Kinds that are no objects of a namespace (ranges of addresses, leases of servers) have no name.
+    // Internal records, such as address ranges and the leases of servers, have no name to compare.
     if object.name.is_empty() {
         return None;
     }
+
     let own = match object.namespace.as_str() {
         "" => object.name.clone(),
         namespace => format!("{namespace}/{}", object.name),
@@ -25,6 +25,7 @@ pub(crate) fn foreign(
     if !etcd_key.strip_suffix(own.as_str()).is_some_and(|rest| rest.ends_with('/')) {
         return Some(own);
     }
+
     let is_secret = object.kind == "Secret" && object.api_version == "v1";
     let among_secrets = resource? == StoredResource::SECRETS;
     (is_secret != among_secrets).then(|| format!("{} {own}", object.kind))
@@ -57,7 +58,7 @@ mod tests {
                 name: name.to_owned(),
             };
             let resource = stored_resource("/registry/", etcd_key).map(|(resource, _)| resource);
-            assert_eq!(foreign(etcd_key, resource, &object).as_deref(), expected, "{etcd_key}");
+            assert_eq!(misplaced_object(etcd_key, resource, &object).as_deref(), expected, "{etcd_key}");
         }
     }
 }

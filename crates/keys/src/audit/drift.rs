@@ -46,7 +46,7 @@ struct Key {
     check_value: String,
 }
 
-/// Provider, key name and check value.
+/// Identifies a key by its provider, its name and its check value.
 type KeyId<'a> = (&'a str, &'a str, &'a str);
 const IDENTITY: KeyId<'static> = ("identity", "", "");
 
@@ -72,7 +72,9 @@ impl Drift {
         self.in_use.keys(resource).iter().any(|id| (id.0, id.1) == (provider, key) && !kept.contains(id))
     }
 
-    /// Names the keys that a restart would lose, among the write keys and `used`: resource, provider and key.
+    /// Names the keys that a restart would lose, among the write keys and those in `used`.
+    ///
+    /// Each entry of `used` is a resource, a provider and the name of a key.
     pub fn only_in_memory(&self, used: &[(&str, &str, &str)]) -> BTreeSet<String> {
         let writing = self.resources().filter_map(|resource| {
             self.in_use.keys(resource).first().map(|&(provider, key, _)| (resource, provider, key))
@@ -89,7 +91,7 @@ impl Drift {
 }
 
 impl Configuration {
-    /// A valid configuration whose file has this hash.
+    /// Describes a valid configuration whose file has this hash.
     pub fn new(hash: String, rules: &[ShownRule]) -> Self {
         let provider = |shown: &ShownProvider| Provider {
             provider: shown.provider.to_string(),
@@ -107,12 +109,12 @@ impl Configuration {
         Self { hash, rules: rules.collect(), error: String::new() }
     }
 
-    /// A file that is unreadable or invalid.
+    /// Describes a file that is unreadable or invalid.
     pub fn invalid(hash: String, error: String) -> Self {
         Self { hash, rules: Vec::new(), error }
     }
 
-    /// The keys of a resource, write key first.
+    /// Returns the keys of a resource, with the write key first. The most specific pattern that has a rule applies.
     fn keys(&self, resource: &str) -> Vec<KeyId<'_>> {
         let exact = GroupResource::parse(resource);
         let in_group = GroupResource::new(&exact.group, "*");
@@ -123,7 +125,9 @@ impl Configuration {
             for Provider { provider, keys } in
                 self.rules.iter().filter(applies).flat_map(|rule| &rule.providers)
             {
-                found.extend(keys.is_empty().then_some(IDENTITY));
+                if keys.is_empty() {
+                    found.push(IDENTITY);
+                }
                 found.extend(keys.iter().map(|key| (&**provider, &*key.name, &*key.check_value)));
             }
             if !found.is_empty() {

@@ -23,7 +23,9 @@ pub struct KeyGuard {
     inner: Arc<dyn Transformer>,
     /// The prefix of values under the write key.
     prefix: String,
+    /// Whether the write key has decrypted a stored Secret, or is exempt.
     confirmed: AtomicBool,
+    /// Whether the write key has failed to decrypt a Secret that carries its name, or has not been checked yet.
     suspect: AtomicBool,
 }
 
@@ -40,7 +42,7 @@ impl KeyGuard {
         Self { suspect: true.into(), ..Self::new(inner) }
     }
 
-    /// Why writes are rejected, if they are.
+    /// Returns the reason why writes are rejected, if they are.
     pub fn conflict(&self) -> Option<String> {
         (!self.confirmed.load(Ordering::Acquire) && self.suspect.load(Ordering::Acquire)).then(|| {
             format!(
@@ -54,7 +56,7 @@ impl KeyGuard {
     /// Reads stored Secrets until the key is confirmed or in conflict, and returns [`Self::conflict`].
     ///
     /// # Errors
-    /// When the prefix is invalid or the store does not respond.
+    /// The prefix is invalid, or a request to the store failed.
     pub async fn check(&self, kv: &dyn Kv, etcd_prefix: &str) -> Result<Option<String>, AtRestError> {
         let mut pages = Pages::new(&format!("{}secrets/", clean_prefix(etcd_prefix)?), false);
         let mut failures = 0;
@@ -70,11 +72,16 @@ impl KeyGuard {
         Ok(self.conflict())
     }
 
+    /// Whether the write key is still unconfirmed, and this value carries exactly its name.
     fn is_evidence(&self, stored: &[u8]) -> bool {
+        // Another key's name may start with this one's and continue after a colon.
+        let has_no_longer_name = || {
+            stored_under(stored, None)
+                .is_some_and(|under| under.provider.prefix().len() + under.key_name.len() < self.prefix.len())
+        };
         !self.confirmed.load(Ordering::Acquire)
             && stored.starts_with(self.prefix.as_bytes())
-            // Another key's name may continue after a colon.
-            && stored_under(stored, None).is_some_and(|under| under.provider.prefix().len() + under.key_name.len() < self.prefix.len())
+            && has_no_longer_name()
     }
 
     /// Records and returns whether a value decrypted. With a wrong key, 1 in 256 aescbc values yields garbage.

@@ -9,40 +9,47 @@ use super::report::{Report, Tally};
 use super::verdict::Auditor;
 use crate::pages::Pages;
 
-/// Reads and judges every copy below the prefix, in each of the stores. All pages are of the revision of the first one, as
-/// long as the store remembers it: it is not asked to hold anything for longer. What is left to read
-/// when it has forgotten is read as it is then, so that an audit may take as long as it needs; the
-/// report tells that revision of the first store. `progress` learns how many of how many copies have been read, at
-/// every answer of the store.
+/// Reads and classifies every value below the prefix, in each of the stores.
+///
+/// A store is read at the revision of its first page. If it compacts that revision meanwhile, the rest is read at a
+/// newer one, so an audit may take as long as it needs. The report has the last such revision of the first store.
+///
+/// `progress` is called after every response, with the number of values that were read and their expected total.
 ///
 /// # Errors
-/// When the store does not answer.
+/// A request to a store failed.
 pub async fn audit(
     stores: &[&dyn Kv],
     auditor: &Auditor,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<Report, KvError> {
-    let (mut tally, mut suspects) = (Tally::default(), Suspects::default());
-    let (mut done, mut revision, mut history) = (0, None, true);
+    let mut tally = Tally::default();
+    let mut suspects = Suspects::default();
+    let mut done = 0;
+    let mut revision = None;
+    let mut has_history = true;
     for &kv in stores {
         let mut pages = Pages::new(auditor.root(), false);
         while let Some((items, left)) = pages.next(kv).await? {
             for item in &items {
                 let key = &*String::from_utf8_lossy(&item.key);
-                let judged = auditor.describe(key, &item.value);
-                let verdict = auditor.judge(&judged, key, &item.value);
-                suspects.note(&judged, &verdict, key, &item.value);
-                let group = tally.group(&judged);
-                tally.live(group, key, judged.name, item.value.len(), verdict);
+                let info = auditor.describe(key, &item.value);
+                let verdict = auditor.classify(&info, key, &item.value);
+                suspects.note(&info, &verdict, key, &item.value);
+                let group = tally.group(&info);
+                tally.count_live(group, key, info.name, item.value.len(), verdict);
             }
             done += items.len() as u64;
             progress(done, done + left);
         }
         revision.get_or_insert(pages.revision);
-        // Who may read the prefix alone is not shown the history.
-        history &= old_revisions(kv, pages.revision, auditor, &mut tally, &mut || progress(done, done))
-            .await
-            .is_ok();
+
+        // A user who may read only the prefix cannot watch all keys. The audit then omits the history.
+        has_history &=
+            count_old_revisions(kv, pages.revision, auditor, &mut tally, &mut || progress(done, done))
+                .await
+                .is_ok();
+
         if !suspects.is_empty() {
             let mut pages = Pages::new(auditor.root(), true);
             while let Some((items, _)) = pages.next(kv).await? {
@@ -53,22 +60,22 @@ pub async fn audit(
             }
         }
     }
-    Ok(tally.finish(revision.unwrap_or(0), auditor.opens(), history))
+    Ok(tally.finish(revision.unwrap_or(0), auditor.has_keys(), has_history))
 }
 
 /// The revision of an empty store: no change has it.
 const EMPTY: Revision = 1;
 
-/// Counts what was replaced or deleted between the last compaction and `until`: the store still holds it.
+/// Counts the values that were replaced or deleted between the last compaction and `until`. The store still has them.
 ///
-/// A watch tells each change with the value before it. It is of all keys, because then there is a change at
-/// every revision, and so at `until`.
-async fn old_revisions(
+/// A watch reports each change with the previous value. It covers all keys, so that there is an event at every
+/// revision, including `until`. `heartbeat` is called after each batch of events.
+async fn count_old_revisions(
     kv: &dyn Kv,
     until: Revision,
     auditor: &Auditor,
     tally: &mut Tally,
-    goes_on: &mut (dyn FnMut() + Send),
+    heartbeat: &mut (dyn FnMut() + Send),
 ) -> Result<(), KvError> {
     let mut seen = EMPTY;
     while seen < until {
@@ -79,6 +86,7 @@ async fn old_revisions(
             Ok(messages) => messages,
             Err(error) => futures::stream::iter([Err(error)]).boxed(),
         };
+
         while seen < until {
             match messages.next().await.ok_or(KvError::Timeout)? {
                 Ok(WatchMessage::Created(_)) => {}
@@ -88,12 +96,12 @@ async fn old_revisions(
                     let events = events.iter().filter(|event| event.kv.mod_revision <= until);
                     for old in events.filter_map(|event| event.previous.as_ref()) {
                         if old.key.starts_with(auditor.root().as_bytes()) {
-                            let group = tally
-                                .group(&auditor.describe(&String::from_utf8_lossy(&old.key), &old.value));
-                            tally.old(group);
+                            let key = String::from_utf8_lossy(&old.key);
+                            let group = tally.group(&auditor.describe(&key, &old.value));
+                            tally.count_old(group);
                         }
                     }
-                    goes_on();
+                    heartbeat();
                 }
                 Err(KvError::Compacted(compacted)) if seen < compacted => {
                     seen = compacted;

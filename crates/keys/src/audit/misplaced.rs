@@ -1,58 +1,63 @@
-//! Ciphertext that was moved: values of aesgcm and of KMS plugins are authenticated with the key they
-//! were written as and open under no other, so trying other keys tells where a copy was taken from.
-//! Values of aescbc and secretbox open anywhere, and what they hold tells (`place.rs`).
+//! Finds out from which etcd key an undecryptable value was moved.
+//!
+//! aesgcm and KMS plugins authenticate a value with its etcd key, so it decrypts only under the original one, which
+//! can be found by trying the others. Values of aescbc and secretbox decrypt anywhere; `place.rs` checks those.
 
 use coffer_crypto::Provider;
 use coffer_store::stored_resource::stored_resource;
 
 use super::report::Tally;
-use super::verdict::{Auditor, Judged, Verdict};
+use super::verdict::{Auditor, ValueInfo, Verdict};
 
-/// How many copies that no key opens are kept for another try, and how many bytes of them.
-const MOST: usize = 1_000;
-const MOST_BYTES: usize = 16 << 20;
+/// How many undecryptable values are kept for further attempts.
+const MAX_SUSPECTS: usize = 1_000;
+/// The limit on the total size of those values.
+const MAX_SUSPECT_BYTES: usize = 16 << 20;
 
-/// How many pairs of copy and key are tried, so that a store full of damage is still told in time.
-const MOST_TRIES: u64 = 5_000_000;
+/// How many pairs of value and key are tried, so that the audit of a badly damaged store still ends soon.
+const MAX_TRIES: u64 = 5_000_000;
 
-/// How many of them may ask a plugin, which takes some thousand times as long.
-const MOST_ASKED: u64 = 10_000;
+/// How many of the tries may call a plugin, which takes some thousand times as long.
+const MAX_PLUGIN_TRIES: u64 = 10_000;
 
-/// What transformers say of a value whose key or context is another.
+/// A part of the error for a value that was encrypted with another key, or under another etcd key.
 const NOT_AUTHENTIC: &str = "message authentication failed";
 
-/// Copies that may have been moved.
+/// The undecryptable values that may have been moved, and the effort spent on them so far.
 #[derive(Default)]
 pub(super) struct Suspects {
     copies: Vec<Suspect>,
     bytes: usize,
     tries: u64,
-    /// Those of the tries that may have asked a plugin.
-    asked: u64,
+    /// The number of tries that may have called a plugin.
+    plugin_tries: u64,
 }
 
 struct Suspect {
     etcd_key: String,
-    /// Ciphertext.
+    /// The ciphertext.
     stored: Vec<u8>,
-    /// Whether the plugin may have to be asked at each try: data keys of version 1 need not be remembered.
-    asks: bool,
+    /// Whether each try may call the plugin, because KMS v1 need not cache data keys.
+    calls_plugin: bool,
     found: bool,
 }
 
 impl Suspects {
-    /// Keeps a copy if its key could tell.
-    pub(super) fn note(&mut self, judged: &Judged<'_>, verdict: &Verdict, etcd_key: &str, stored: &[u8]) {
-        let provider = judged.under.as_ref().map(|under| under.provider);
-        let bound = matches!(provider, Some(Provider::AesGcm | Provider::KmsV1 | Provider::KmsV2));
-        // Any other reason is the same under every key; a plugin that does not answer is not asked again.
-        let may_open = matches!(verdict, Verdict::Undecryptable(reason) if reason.contains(NOT_AUTHENTIC));
-        let room = self.copies.len() < MOST && self.bytes + stored.len() <= MOST_BYTES;
-        if bound && room && may_open {
+    /// Keeps a value for later attempts if it may decrypt under another etcd key.
+    pub(super) fn note(&mut self, info: &ValueInfo<'_>, verdict: &Verdict, etcd_key: &str, stored: &[u8]) {
+        let provider = info.under.as_ref().map(|under| under.provider);
+        let is_bound_to_key = matches!(provider, Some(Provider::AesGcm | Provider::KmsV1 | Provider::KmsV2));
+        // Any other error is the same under every etcd key, and a plugin that does not respond is not called again.
+        let may_decrypt = matches!(verdict, Verdict::Undecryptable(reason) if reason.contains(NOT_AUTHENTIC));
+        let has_room = self.copies.len() < MAX_SUSPECTS && self.bytes + stored.len() <= MAX_SUSPECT_BYTES;
+        if is_bound_to_key && has_room && may_decrypt {
             self.bytes += stored.len();
-            let (etcd_key, stored) = (etcd_key.to_owned(), stored.to_vec());
-            let asks = provider == Some(Provider::KmsV1);
-            self.copies.push(Suspect { etcd_key, stored, asks, found: false });
+            self.copies.push(Suspect {
+                etcd_key: etcd_key.to_owned(),
+                stored: stored.to_vec(),
+                calls_plugin: provider == Some(Provider::KmsV1),
+                found: false,
+            });
         }
     }
 
@@ -61,23 +66,23 @@ impl Suspects {
         self.copies.is_empty()
     }
 
-    /// Tries a key that was or is in use.
+    /// Tries to decrypt each suspect of the same resource under the etcd key `candidate`, and records the matches.
     pub(super) fn try_key(&mut self, auditor: &Auditor, candidate: &str, tally: &mut Tally) {
         let Some((resource, _)) = stored_resource(auditor.root(), candidate) else { return };
         for suspect in &mut self.copies {
-            let same =
+            let is_same_resource =
                 stored_resource(auditor.root(), &suspect.etcd_key).is_some_and(|own| own.0 == resource);
-            if suspect.found || !same || suspect.etcd_key == candidate || self.tries >= MOST_TRIES {
+            let is_over_limit =
+                self.tries >= MAX_TRIES || (suspect.calls_plugin && self.plugin_tries >= MAX_PLUGIN_TRIES);
+            if suspect.found || !is_same_resource || suspect.etcd_key == candidate || is_over_limit {
                 continue;
             }
-            if suspect.asks && self.asked >= MOST_ASKED {
-                continue;
-            }
+
             self.tries += 1;
-            self.asked += u64::from(suspect.asks);
-            if auditor.opens_as(resource, &suspect.stored, candidate.as_bytes()) {
+            self.plugin_tries += u64::from(suspect.calls_plugin);
+            if auditor.decrypts_as(resource, &suspect.stored, candidate.as_bytes()) {
                 suspect.found = true;
-                tally.moved(&suspect.etcd_key, candidate);
+                tally.mark_moved(&suspect.etcd_key, candidate);
             }
         }
     }

@@ -1,8 +1,7 @@
-//! What is stored, under which provider and key: every copy, live or in a snapshot file.
+//! Audits which provider and key protect each stored value, in a running store or in a snapshot file.
 //!
-//! An [`Auditor`] judges one stored copy; [`live`] and [`snapshot`] bring it all copies there
-//! are; the [`Report`] holds totals by resource, provider and key, and each copy that is not as
-//! it should be by name. Nothing of a value or key is ever in a report.
+//! [`live`] and [`snapshot`] read all values, and an [`Auditor`] classifies each one. The [`Report`] has totals by
+//! resource, provider and key, and names each value that has a problem. It never contains values or key material.
 
 pub mod drift;
 pub mod key_guard;

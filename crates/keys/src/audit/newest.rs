@@ -1,4 +1,4 @@
-//! Which record of each key counts: the one of the highest revision.
+//! Finds the current record of each key in a snapshot, which is the one with the highest revision.
 
 use std::collections::HashMap;
 
@@ -7,27 +7,27 @@ use coffer_store::kv::Revision;
 use super::report::GroupId;
 use super::verdict::Verdict;
 
-/// The newest record of a key that was seen.
+/// The newest record of one key that the scan has seen so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Newest {
-    /// Its revision and its place in the transaction.
+    /// The record's revision, and its position in the transaction.
     pub(super) at: (Revision, i64),
-    /// The group of the copy; `None` when the key was deleted.
+    /// The group of the value; `None` if the record is a deletion.
     pub(super) group: Option<GroupId>,
-    /// The page it is on.
+    /// The page of the file that contains the record.
     pub(super) page: u64,
-    /// Bytes of the value, when it was judged as it was seen.
+    /// The size of the value. It is set only by an audit without keys, which classifies values in its first pass.
     pub(super) bytes: u32,
-    /// What is wrong with it, when it was judged as it was seen; `None` for nothing.
+    /// The verdict of such an audit; `None` for a good value.
     pub(super) verdict: Option<Box<Verdict>>,
 }
 
-/// The newest record of every key. This is all that grows with a snapshot.
+/// The newest record of every key. Its memory grows with the number of keys in the snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Index(HashMap<Box<[u8]>, Newest>);
 
 impl Index {
-    /// Notes a record and gives the one that no longer counts: it, or the one before.
+    /// Adds a record. If the key already has one, the newer is kept and the older is returned.
     pub(super) fn note(&mut self, key: &[u8], record: Newest) -> Option<Newest> {
         match self.0.get_mut(key) {
             None => {
@@ -39,22 +39,22 @@ impl Index {
         }
     }
 
-    /// The group of a record if it is the one that counts.
+    /// Returns the group of the record at `at`, if that is the key's newest and no deletion.
     pub(super) fn live(&self, key: &[u8], at: (Revision, i64)) -> Option<GroupId> {
         self.0.get(key).filter(|newest| newest.at == at)?.group
     }
 
-    /// The pages on which copies are that count; some more than once.
+    /// Returns the pages that contain live values. A page can appear more than once.
     pub(super) fn pages(&self) -> impl Iterator<Item = u64> {
         self.0.values().filter(|newest| newest.group.is_some()).map(|newest| newest.page)
     }
 
-    /// Every key with its newest record, in no order.
+    /// Returns every key with its newest record, in no particular order.
     pub(super) fn into_newest(self) -> impl Iterator<Item = (Box<[u8]>, Newest)> {
         self.0.into_iter()
     }
 
-    /// All keys, of deleted ones too, in no order.
+    /// Returns all keys, including deleted ones, in no particular order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.0.keys().map(|key| &**key)
     }
@@ -64,7 +64,7 @@ impl Index {
 mod tests {
     use super::*;
 
-    /// Records come in any order; the newest counts whichever way.
+    /// A snapshot's records can be in any order.
     #[test]
     fn the_newest_record_counts() {
         let records = [((2, 0), Some(7)), ((2, 1), Some(8)), ((5, 0), None)];

@@ -1,28 +1,27 @@
-//! What an audit found.
+//! The report of an audit, and the tally from which it is built.
 
 use std::collections::{BTreeMap, HashMap};
 
 use coffer_store::kv::Revision;
 use serde::{Deserialize, Serialize};
 
-use super::verdict::{Judged, Verdict};
+use super::verdict::{ValueInfo, Verdict};
 use crate::health::Health;
 
 /// What an audit found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// The revision that was read. A running store may forget it meanwhile: then the one at which the
-    /// rest was read.
+    /// The revision that was read. If a running store compacted it meanwhile, the one at which the rest was read.
     pub revision: Revision,
-    /// Whether every copy was opened with the keys of a configuration.
+    /// Whether the audit had a configuration, and tried to decrypt every value with it.
     pub opened: bool,
     /// Whether nothing was found: every live copy is stored as a write would store it now.
     pub clean: bool,
-    /// Totals, ordered by resource, provider, key.
+    /// The totals, ordered by resource, provider and key.
     pub copies: Vec<Copies>,
-    /// Every live copy that is not as it should be, ordered by key. Copies under an old key that is
-    /// held are counted in [`Copies::remaining`] instead.
+    /// Every live value that has a problem, ordered by etcd key. Readable values under an old key are counted in
+    /// [`Copies::remaining`] instead.
     pub findings: Vec<Finding>,
 }
 
@@ -50,36 +49,36 @@ impl Report {
 pub struct Copies {
     /// `secrets` or `deployments.apps`; "" for keys that belong to no resource.
     pub resource: String,
-    /// `identity`, `aescbc`, `aesgcm`, `secretbox`, `kms v1`, `kms v2`; `unknown` for a form that nobody knows.
+    /// `identity`, `aescbc`, `aesgcm`, `secretbox`, `kms v1` or `kms v2`; `unknown` for an unrecognized prefix.
     pub provider: String,
-    /// Name of the key or plugin; "" for identity.
+    /// The name of the key or plugin; empty for identity.
     pub key: String,
-    /// Which key of a KMS v2 plugin; "" for all others.
+    /// The key ID of a KMS v2 plugin; empty for other providers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_id: String,
-    /// Live copies.
+    /// The number of live values.
     pub live: u64,
-    /// Bytes of their values.
+    /// The total size of the live values.
     pub bytes: u64,
-    /// Copies in the history that no longer count, but that a stolen file still holds.
-    /// `None` where the history cannot be seen: a running etcd shows it to who may watch all keys.
+    /// The number of replaced or deleted values in the history, which a stolen file would still reveal.
+    /// `None` if the history cannot be read: a running etcd shows it only to users who may watch all keys.
     pub old_revisions: Option<u64>,
-    /// Live copies that a held key opens, but that a write would store in another form now.
+    /// The number of live values that are readable, but that a write would now store under another key.
     pub old_key: u64,
-    /// Where those are: how many in each namespace ("" for none).
+    /// The values of `old_key` by namespace. Cluster-scoped objects are counted under the empty string.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub remaining: BTreeMap<String, u64>,
 }
 
-/// A live copy that is not as it should be.
+/// A live value that has a problem.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// Its key in etcd.
+    /// The value's key in etcd.
     pub etcd_key: String,
     /// What is wrong.
     pub problem: Problem,
-    /// Its resource.
+    /// The resource, as in [`Copies::resource`].
     pub resource: String,
     /// `<namespace>/<name>` or `<name>`.
     pub name: String,
@@ -90,12 +89,12 @@ pub struct Finding {
     /// As in [`Copies::key_id`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_id: String,
-    /// More about it.
+    /// The details of the problem; may be empty.
     pub reason: String,
 }
 
 impl Finding {
-    /// OpenShift names an OAuth token object after the token's digest, or formerly after the token itself.
+    /// Hides the name of an OpenShift OAuth token object, which is the token's digest, or formerly the token itself.
     fn redact_token(&mut self) {
         const REDACTED: &str = "REDACTED";
         if !self.resource.ends_with("tokens.oauth.openshift.io") {
@@ -113,18 +112,18 @@ impl Finding {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Problem {
-    /// Not encrypted although it should be.
+    /// The value is not encrypted, although it should be.
     Plaintext,
-    /// No key of the configuration opens it.
+    /// No key of the configuration decrypts the value.
     Undecryptable,
-    /// It is no object.
+    /// The value is not an object in any known encoding.
     Undecodable,
-    /// It is the object of another key.
+    /// The value belongs under another etcd key.
     Misplaced,
 }
 
 impl Problem {
-    /// As a person reads it.
+    /// Returns the name under which the problem is printed.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Plaintext => "plaintext",
@@ -135,64 +134,66 @@ impl Problem {
     }
 }
 
-/// Which group of copies one belongs to; small, since there is one for every key.
+/// The index of a [`Copies`] in a [`Tally`]. It is small, because a snapshot's audit stores one for every key.
 pub(super) type GroupId = u32;
 
-/// A report in the making.
+/// The counts and findings of an audit in progress.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     groups: Vec<Copies>,
     ids: HashMap<String, GroupId>,
-    /// Resource, provider and key of the copy at hand.
-    wanted: String,
-    /// The group of the copy before: copies of one resource stand together.
+    /// The key into `ids` for the current value. It is a field so that its buffer is reused.
+    lookup_key: String,
+    /// The group of the previous value. It is tried first, because the values of one resource are adjacent.
     last: GroupId,
     findings: Vec<Finding>,
 }
 
 impl Tally {
-    /// The group that a copy belongs to.
-    pub(super) fn group(&mut self, judged: &Judged<'_>) -> GroupId {
+    /// Returns the group for a value's resource, provider and key, and creates the group if it is new.
+    pub(super) fn group(&mut self, info: &ValueInfo<'_>) -> GroupId {
         use std::fmt::Write as _;
 
-        let (provider, key) = match &judged.under {
+        let (provider, key) = match &info.under {
             Some(under) => (under.provider.name(), under.key_name.as_str()),
             None => ("unknown", ""),
         };
-        let of_last = |last: &&Copies| {
+        let is_same_group = |last: &&Copies| {
             let resource =
-                judged.resource.map_or(last.resource.is_empty(), |resource| resource.is(&last.resource));
-            resource && last.provider == provider && last.key == key && last.key_id == judged.key_id
+                info.resource.map_or(last.resource.is_empty(), |resource| resource.is(&last.resource));
+            resource && last.provider == provider && last.key == key && last.key_id == info.key_id
         };
-        if self.groups.get(self.last as usize).filter(of_last).is_some() {
+        if self.groups.get(self.last as usize).filter(is_same_group).is_some() {
             return self.last;
         }
-        self.wanted.clear();
-        if let Some(resource) = judged.resource {
+
+        self.lookup_key.clear();
+        if let Some(resource) = info.resource {
             // Writing to a string cannot fail.
-            let _ = write!(self.wanted, "{resource}");
+            let _ = write!(self.lookup_key, "{resource}");
         }
-        let resource = self.wanted.len();
-        let _ = write!(self.wanted, "\0{provider}\0{key}\0{}", judged.key_id);
-        if let Some(id) = self.ids.get(&self.wanted) {
+        let resource_length = self.lookup_key.len();
+        let _ = write!(self.lookup_key, "\0{provider}\0{key}\0{}", info.key_id);
+        if let Some(id) = self.ids.get(&self.lookup_key) {
             self.last = *id;
             return *id;
         }
+
         let id = GroupId::try_from(self.groups.len()).unwrap_or(GroupId::MAX);
         self.groups.push(Copies {
-            resource: self.wanted[..resource].to_owned(),
+            resource: self.lookup_key[..resource_length].to_owned(),
             provider: provider.to_owned(),
             key: key.to_owned(),
-            key_id: judged.key_id.clone(),
+            key_id: info.key_id.clone(),
             ..Copies::default()
         });
-        self.ids.insert(self.wanted.clone(), id);
+        self.ids.insert(self.lookup_key.clone(), id);
         self.last = id;
         id
     }
 
-    /// Counts a live copy.
-    pub(super) fn live(
+    /// Counts a live value, and adds a finding if its verdict is a problem.
+    pub(super) fn count_live(
         &mut self,
         group: GroupId,
         etcd_key: &str,
@@ -203,6 +204,7 @@ impl Tally {
         let Some(copies) = self.groups.get_mut(group as usize) else { return };
         copies.live += 1;
         copies.bytes += bytes as u64;
+
         let (problem, reason) = match verdict {
             Verdict::Good => return,
             Verdict::OldKey => {
@@ -218,6 +220,7 @@ impl Tally {
             }
             Verdict::Misplaced(own) => (Problem::Misplaced, format!("it is the object {own}")),
         };
+
         self.findings.push(Finding {
             etcd_key: etcd_key.to_owned(),
             problem,
@@ -230,22 +233,22 @@ impl Tally {
         });
     }
 
-    /// Counts a copy that no longer counts.
-    pub(super) fn old(&mut self, group: GroupId) {
+    /// Counts a value that has been replaced or deleted.
+    pub(super) fn count_old(&mut self, group: GroupId) {
         if let Some(copies) = self.groups.get_mut(group as usize) {
             *copies.old_revisions.get_or_insert_default() += 1;
         }
     }
 
-    /// A copy that no key opens was found to belong to another key.
-    pub(super) fn moved(&mut self, etcd_key: &str, from: &str) {
+    /// Changes the finding for an undecryptable value, because it has decrypted under the etcd key `from`.
+    pub(super) fn mark_moved(&mut self, etcd_key: &str, from: &str) {
         for finding in self.findings.iter_mut().filter(|finding| finding.etcd_key == etcd_key) {
             finding.problem = Problem::Misplaced;
             finding.reason = format!("it was stored as {from}");
         }
     }
 
-    /// The report. `history` says whether old revisions were seen.
+    /// Builds the report. `opened` says whether the audit had keys, and `history` whether it saw old revisions.
     pub(super) fn finish(self, revision: Revision, opened: bool, history: bool) -> Report {
         let Self { mut groups, mut findings, .. } = self;
         for copies in &mut groups {
@@ -256,6 +259,7 @@ impl Tally {
         });
         findings.iter_mut().for_each(Finding::redact_token);
         findings.sort();
+
         let clean = findings.is_empty() && groups.iter().all(|copies| copies.old_key == 0);
         Report { revision, opened, clean, copies: groups, findings }
     }

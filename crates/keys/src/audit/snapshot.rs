@@ -13,19 +13,19 @@ use super::verdict::{Auditor, Verdict};
 /// Whether the hash at the end of a snapshot is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HashCheck {
-    /// It is, when there is one.
+    /// The hash is verified if the snapshot has one.
     Check,
-    /// It is not.
+    /// The hash is ignored.
     Skip,
 }
 
-/// Reads a snapshot once to learn which record of each key counts. With keys to open the copies it then
-/// reads again the pages with those, to judge them, since opening costs more than reading; without, they are
-/// judged as they are seen. `progress` learns how far in the file it is, as often as it is read.
-/// The hash is computed meanwhile, on a thread of its own.
+/// Audits a snapshot file, and verifies its hash on another thread meanwhile.
+///
+/// A first pass finds the newest record of each key. If the auditor has keys, a second pass decrypts only those
+/// records, because decrypting costs more than reading. `progress` gets the bytes read and the total of all passes.
 ///
 /// # Errors
-/// When the file cannot be read or is damaged.
+/// The file cannot be read, or is damaged.
 pub fn audit<R: ReadAt + Sync>(
     snapshot: &Snapshot<R>,
     auditor: &Auditor,
@@ -35,7 +35,7 @@ pub fn audit<R: ReadAt + Sync>(
     audit_observed(snapshot, auditor, hash, progress, &mut |_| {})
 }
 
-/// As [`audit`], and shows each record to `observe` once.
+/// Audits like [`audit`], and also passes each record to `observe` once.
 pub(crate) fn audit_observed<R: ReadAt + Sync>(
     snapshot: &Snapshot<R>,
     auditor: &Auditor,
@@ -86,16 +86,20 @@ impl<R: ReadAt> History for Snapshot<R> {
     }
 }
 
+/// Audits the records of any [`History`], as [`audit`] describes, and passes each record to `observe` once.
 pub(crate) fn read(
     snapshot: &dyn History,
     auditor: &Auditor,
     progress: &mut dyn FnMut(u64, u64),
     observe: &mut dyn FnMut(&Record<'_>),
 ) -> Result<Report, SnapshotError> {
-    let opens = auditor.opens();
-    let passes = if opens { 2 } else { 1 };
-    let (mut tally, mut index) = (Tally::default(), Index::default());
+    let decrypts = auditor.has_keys();
+    let passes = if decrypts { 2 } else { 1 };
+    let mut tally = Tally::default();
+    let mut index = Index::default();
     let mut revision = snapshot.min_revision();
+
+    // The first pass finds the newest record of each key. Without keys, it also classifies the values.
     snapshot.scan(
         None,
         &mut |record| {
@@ -105,31 +109,34 @@ pub(crate) fn read(
             let at = (record.revision, record.sub);
             let mut newest = Newest { at, group: None, page: record.page, bytes: 0, verdict: None };
             if !record.deleted {
-                let judged = auditor.describe(&key, record.value);
-                newest.group = Some(tally.group(&judged));
-                if !opens {
+                let info = auditor.describe(&key, record.value);
+                newest.group = Some(tally.group(&info));
+                if !decrypts {
                     newest.bytes = u32::try_from(record.value.len()).unwrap_or(u32::MAX);
-                    newest.verdict = match auditor.judge(&judged, &key, record.value) {
+                    newest.verdict = match auditor.classify(&info, &key, record.value) {
                         Verdict::Good => None,
                         verdict => Some(Box::new(verdict)),
                     };
                 }
             }
             if let Some(Newest { group: Some(group), .. }) = index.note(record.key, newest) {
-                tally.old(group);
+                tally.count_old(group);
             }
         },
         &mut |read, length| progress(read, passes * length),
     )?;
-    if !opens {
+
+    if !decrypts {
         for (key, newest) in index.into_newest() {
             let Some(group) = newest.group else { continue };
             let key = String::from_utf8_lossy(&key);
             let verdict = newest.verdict.map_or(Verdict::Good, |verdict| *verdict);
-            tally.live(group, &key, auditor.name_of(&key), newest.bytes as usize, verdict);
+            tally.count_live(group, &key, auditor.name_of(&key), newest.bytes as usize, verdict);
         }
         return Ok(tally.finish(revision, false, true));
     }
+
+    // The second pass decrypts the newest records.
     let mut suspects = Suspects::default();
     snapshot.scan(
         Some(index.pages().collect()),
@@ -137,13 +144,14 @@ pub(crate) fn read(
             let Some(group) = index.live(record.key, (record.revision, record.sub)) else { return };
             let Some(key) = key_text(auditor, record.key) else { return };
             let key = &*key;
-            let judged = auditor.describe(key, record.value);
-            let verdict = auditor.judge(&judged, key, record.value);
-            suspects.note(&judged, &verdict, key, record.value);
-            tally.live(group, key, judged.name, record.value.len(), verdict);
+            let info = auditor.describe(key, record.value);
+            let verdict = auditor.classify(&info, key, record.value);
+            suspects.note(&info, &verdict, key, record.value);
+            tally.count_live(group, key, info.name, record.value.len(), verdict);
         },
         &mut |read, length| progress(length + read, passes * length),
     )?;
+
     if !suspects.is_empty() {
         for key in index.keys() {
             suspects.try_key(auditor, &String::from_utf8_lossy(key), &mut tally);
@@ -152,7 +160,7 @@ pub(crate) fn read(
     Ok(tally.finish(revision, true, true))
 }
 
-/// The key as text, if it lies below the prefix.
+/// Returns the key as a string, if it is below the audited prefix.
 fn key_text<'k>(auditor: &Auditor, key: &'k [u8]) -> Option<Cow<'k, str>> {
     key.starts_with(auditor.root().as_bytes()).then(|| String::from_utf8_lossy(key))
 }

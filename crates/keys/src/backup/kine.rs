@@ -9,19 +9,19 @@ use std::path::Path;
 use coffer_store::snapshot::Record;
 use rusqlite::Connection;
 
-/// How often a database that a server is writing is copied.
+/// How many times a database is copied before giving up, if a server keeps checkpointing it.
 const ATTEMPTS: usize = 5;
-/// The header of the write-ahead log changes whenever the log starts over.
+/// The size of the write-ahead log's header, which changes whenever the log starts over.
 const LOG_HEADER: u64 = 32;
 
-/// A row also contains the value that it replaced, which outlives the compaction of that value's own row.
+/// Selects all rows. A row also contains the value that it replaced, which is selected if its own row was compacted.
 const ROWS: &str = "SELECT id, CAST(name AS BLOB), deleted, CAST(value AS BLOB), \
     CASE WHEN NOT EXISTS (SELECT 1 FROM kine AS previous WHERE previous.id = kine.prev_revision) \
     THEN CAST(old_value AS BLOB) END FROM kine";
 
 pub(super) struct Kine {
     connection: Connection,
-    /// Windows cannot remove the copy while it is open.
+    /// On Windows, the directory of the copy, which cannot be removed while the copy is open.
     _copy: Option<tempfile::TempDir>,
 }
 
@@ -34,12 +34,15 @@ impl Kine {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(Some),
         };
-        // Appending to the log leaves a copy consistent; a checkpoint does not.
+
+        // A copy stays consistent while the server appends to the log, but not across a checkpoint. That changes the
+        // database's modification time or the log's header.
         let checkpoint = || {
             let mut header = Vec::new();
             log()?.map(|log| log.take(LOG_HEADER).read_to_end(&mut header)).transpose()?;
             io::Result::Ok((fs::metadata(path)?.modified()?, header))
         };
+
         for _ in 0..ATTEMPTS {
             let before = checkpoint()?;
             let opened = Self::from_files(File::open(path)?, log()?, scratch);
@@ -50,8 +53,9 @@ impl Kine {
         Err(io::Error::other("the database keeps changing; copy it first with: sqlite3 FILE '.backup COPY'"))
     }
 
+    /// Copies a database and its log into a private directory in `scratch`, opens the copy, and verifies it.
     pub(super) fn from_files(mut database: File, log: Option<File>, scratch: &Path) -> io::Result<Self> {
-        // Removed on return; the connection keeps its files open.
+        // Except on Windows, the directory is removed on return. The connection keeps its files open.
         let mut builder = tempfile::Builder::new();
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
@@ -61,10 +65,12 @@ impl Kine {
         if let Some(mut log) = log {
             io::copy(&mut log, &mut File::create(directory.path().join("db-wal"))?)?;
         }
+
         let connection = Connection::open(path).map_err(unreadable)?;
         connection
             .execute_batch("PRAGMA locking_mode = EXCLUSIVE; PRAGMA query_only = ON")
             .map_err(unreadable)?;
+
         let holds =
             |query: &str| connection.query_row(query, [], |row| row.get::<_, bool>(0)).map_err(unreadable);
         if !holds("SELECT count(*) FROM pragma_table_list('kine') WHERE type = 'table'")? {
@@ -96,6 +102,7 @@ impl Kine {
                 lease: 0,
                 page: 0,
             };
+
             let replaced = bytes(4)?;
             if !replaced.is_empty() {
                 visit(Record { sub: 0, deleted: false, value: replaced, ..record });
@@ -106,7 +113,7 @@ impl Kine {
     }
 }
 
-/// Keeps only the error code, because SQLite's messages quote the file.
+/// Converts an error and keeps only its code, because SQLite's messages can quote the file's content.
 fn unreadable(error: rusqlite::Error) -> io::Error {
     let cause = error.sqlite_error().map_or_else(|| "unexpected columns".to_owned(), ToString::to_string);
     io::Error::other(format!("the SQLite database cannot be read: {cause}"))

@@ -31,13 +31,13 @@ pub enum BackupError {
     /// Reading or unpacking failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is a damaged etcd snapshot.
+    /// The file is a damaged etcd snapshot.
     #[error(transparent)]
     Etcd(#[from] SnapshotError),
-    /// It is a damaged embedded store.
+    /// The file is a damaged embedded store.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// It has no known format.
+    /// The file has no known format.
     #[error("it contains no etcd snapshot, Coffer snapshot or kine database")]
     Unrecognised,
     /// An archive contains at least these two databases.
@@ -65,12 +65,13 @@ impl Backup {
     /// Opens a file or a named pipe. Unpacked data goes to unnamed, private files in `scratch`.
     ///
     /// # Errors
-    /// When it is unreadable or damaged, or does not contain exactly one database.
+    /// The file is unreadable or damaged, or does not contain exactly one database.
     pub fn open(path: &Path, scratch: &Path) -> Result<Self, BackupError> {
         let mut file = File::open(path)?;
         if !file.metadata()?.is_file() {
             return Self::read(&mut file, scratch);
         }
+
         let head = unpack::head(&mut file)?;
         match Format::of(&head) {
             Some(Format::Database(Database::Sqlite)) => Ok(Self(Source::Kine(Kine::open(path, scratch)?))),
@@ -86,7 +87,7 @@ impl Backup {
         }
     }
 
-    /// As [`Self::open`], from a stream.
+    /// Reads a backup from a stream, and otherwise works like [`Self::open`].
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -103,7 +104,7 @@ impl Backup {
         })
     }
 
-    /// The snapshot, if `coffer snapshot save` wrote this backup.
+    /// Returns the snapshot, if `coffer snapshot save` wrote this backup.
     pub fn coffer_snapshot(&self) -> Option<&SnapshotFile> {
         match &self.0 {
             Source::Coffer(snapshot) => Some(snapshot),
@@ -114,7 +115,7 @@ impl Backup {
     /// Audits everything below the auditor's prefix. `hash` and `progress` apply to etcd snapshots.
     ///
     /// # Errors
-    /// When the file is unreadable or damaged.
+    /// The file is unreadable or damaged.
     pub fn audit(
         &self,
         auditor: &Auditor,
@@ -124,7 +125,7 @@ impl Backup {
         self.audit_observed(auditor, hash, progress, &mut |_| {})
     }
 
-    /// As [`Self::audit`], and shows each record to `observe` once, whatever its prefix.
+    /// Audits like [`Self::audit`], and also passes each record to `observe` once, whatever its prefix.
     pub(crate) fn audit_observed(
         &self,
         auditor: &Auditor,
@@ -146,11 +147,12 @@ impl Backup {
     /// Visits the key and stored value of everything that is not deleted, in no particular order.
     ///
     /// # Errors
-    /// When the file is unreadable or damaged.
+    /// The file is unreadable or damaged.
     pub fn live(&self, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), BackupError> {
         if let Source::Etcd(file) = &self.0 {
             file.check_hash()?;
         }
+
         let mut newest: HashMap<Vec<u8>, (Revision, i64)> = HashMap::new();
         self.0.visit(&mut |record| {
             let known = newest.entry(record.key.to_vec()).or_default();
@@ -163,20 +165,20 @@ impl Backup {
         })?)
     }
 
-    /// The revision and stored value of one key, unless it is absent or deleted. This reads the whole file,
-    /// which is ordered by revision.
+    /// Returns the revision and stored value of one key, unless it is absent or deleted.
+    ///
+    /// This reads the whole file, which is not ordered by key.
     ///
     /// # Errors
-    /// When the file is unreadable or damaged.
+    /// The file is unreadable or damaged.
     pub fn value(&self, key: &[u8]) -> Result<Option<(Revision, SecretBytes)>, BackupError> {
-        let (mut newest, mut value) = (None, None);
+        let mut newest = None;
+        let mut value = None;
         self.0.visit(&mut |record| {
             let at = Some((record.revision, record.sub));
             if record.key == key && newest < at {
-                (newest, value) = (
-                    at,
-                    (!record.deleted).then(|| (record.revision, SecretBytes::new(record.value.to_vec()))),
-                );
+                newest = at;
+                value = (!record.deleted).then(|| (record.revision, SecretBytes::new(record.value.to_vec())));
             }
         })?;
         Ok(value)

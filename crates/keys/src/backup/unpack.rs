@@ -9,9 +9,9 @@ use coffer_store::embedded::SNAPSHOT_MAGIC;
 
 use super::{BackupError, zstd};
 
-/// Levels of compression and archives. A zipped snapshot in a compressed tar file has three.
+/// The limit on nested compression and archives. A zipped snapshot in a compressed tar file has three levels.
 const MAX_DEPTH: usize = 4;
-/// The largest dictionary of xz's presets is 64 MiB.
+/// The memory limit of the xz decoder. The largest dictionary of xz's presets is 64 MiB.
 const MAX_XZ_MEMORY_KIB: u32 = 256 << 10;
 
 #[derive(Clone, Copy)]
@@ -69,7 +69,7 @@ pub(super) fn head(input: &mut dyn Read) -> io::Result<Vec<u8>> {
 
 /// An unpacked database.
 pub(super) struct Member {
-    /// Its path in the archive; never used as a path on disk.
+    /// The database's path in the archive. It is never used as a path on disk.
     pub(super) name: String,
     pub(super) kind: Database,
     pub(super) file: File,
@@ -77,17 +77,16 @@ pub(super) struct Member {
     pub(super) log: Option<File>,
 }
 
-/// Unpacks at most `limit` bytes at each level.
+/// Extracts the one database in `input` to a file in `scratch`. At most `limit` bytes are unpacked at each level.
 pub(super) fn database(input: &mut dyn Read, scratch: &Path, limit: u64) -> Result<Member, BackupError> {
     let mut search = Search { scratch, limit, found: None, log: None };
     search.unpack(input, "the input", &[const { Cell::new(0) }; MAX_DEPTH + 1])?;
     let found = search.found.ok_or(BackupError::Unrecognised)?;
+
+    let is_its_log =
+        |name: &str| name.contains("-wal") && name.replace("-wal", "") == found.name.replace("-wal", "");
     match search.log {
-        Some((name, _))
-            if !name.contains("-wal") || name.replace("-wal", "") != found.name.replace("-wal", "") =>
-        {
-            Err(BackupError::Several(found.name, name))
-        }
+        Some((name, _)) if !is_its_log(&name) => Err(BackupError::Several(found.name, name)),
         log => Ok(Member { log: log.map(|(_, file)| file), ..found }),
     }
 }
@@ -100,7 +99,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// `levels` counts the bytes read at this level and at those below it.
+    /// Searches one stream. `levels` has the count of bytes read at this level, followed by those of deeper levels.
     fn unpack(&mut self, input: &mut dyn Read, name: &str, levels: &[Cell<u64>]) -> Result<(), BackupError> {
         let Some((count, below)) = levels.split_first() else {
             return Err(io::Error::other(format!("archives are nested more than {MAX_DEPTH} deep")).into());
@@ -108,6 +107,7 @@ impl Search<'_> {
         let mut input = Limited { input, count, limit: self.limit };
         let head = head(&mut input)?;
         let Some(format) = Format::of(&head) else { return Ok(()) };
+
         let mut input = BufReader::with_capacity(256 << 10, head.chain(input));
         match format {
             Format::Database(kind) => {
@@ -150,7 +150,7 @@ impl Search<'_> {
     }
 
     fn tar(&mut self, input: &mut dyn Read, levels: &[Cell<u64>]) -> Result<(), BackupError> {
-        // The library's errors quote whatever stands where a header should, which can be stored data.
+        // The library's errors quote the bytes where a header should be, which can be stored data.
         let damaged = |error: io::Error| match error.kind() {
             io::ErrorKind::FileTooLarge => error,
             _ => io::Error::other("the tar archive is truncated or damaged"),
@@ -166,6 +166,7 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Copies a stream into an unnamed file in the scratch directory, and rewinds that file.
     fn spool(&self, input: &mut dyn Read) -> io::Result<File> {
         let in_scratch =
             |error| io::Error::other(format!("cannot unpack into {}: {error}", self.scratch.display()));
@@ -179,7 +180,7 @@ impl Search<'_> {
     }
 }
 
-/// Fails at the limit, where `Read::take` would look like the end of the data.
+/// A reader that fails at a limit. With `Read::take`, the limit would look like the end of the data.
 struct Limited<'a> {
     input: &'a mut dyn Read,
     count: &'a Cell<u64>,

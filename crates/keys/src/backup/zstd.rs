@@ -42,6 +42,7 @@ impl Read for Decoder<'_> {
                 self.start_frame()?;
                 continue;
             };
+
             while frame.can_collect() == 0 && !frame.is_finished() {
                 frame
                     .decode_blocks(&mut self.input, BlockDecodingStrategy::UptoBlocks(1))

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_types::{SecretBytes, Value};
 
-use super::{Opened, Stored, explain, identify, whole};
+use super::{Opened, Stored, decode_object, explain, identify};
 
 /// One key and its value.
 #[derive(Debug)]
@@ -24,13 +24,13 @@ pub enum DumpError {
     /// There is no value.
     #[error("it contains no value; etcdctl prints none for a key that does not exist")]
     Empty,
-    /// It is the output of a range.
+    /// The input has several keys, and none was selected.
     #[error("it contains several keys; get a single key, or use -w json and specify the key")]
     Several,
-    /// It names other keys.
+    /// The input has only other keys than the selected one.
     #[error("it does not contain the specified key")]
     OtherKey,
-    /// It is not stored data.
+    /// The input is an object as the API returns it, and not as it is stored.
     #[error("it is an object from the API, which does not show how it is stored")]
     FromApi,
 }
@@ -38,7 +38,7 @@ pub enum DumpError {
 /// Parses `input.value`. `input.etcd_key`, unless empty, selects the key. Unknown input is returned unchanged.
 ///
 /// # Errors
-/// When the input is recognised but does not contain exactly one matching value.
+/// The input is recognised, but does not contain exactly one matching value.
 pub fn parse(input: &Stored<'_>) -> Result<Dumped, DumpError> {
     let text = coffer_config::text::utf8(input.value).unwrap_or_default();
     let text = text.expose().strip_prefix(b"\xef\xbb\xbf").unwrap_or(text.expose());
@@ -49,11 +49,13 @@ pub fn parse(input: &Stored<'_>) -> Result<Dumped, DumpError> {
     if entries.iter().all(|entry| entry.value.expose().trim_ascii().is_empty()) {
         return Err(DumpError::Empty);
     }
+
     entries.retain(|entry| input.etcd_key.is_empty() || ["", input.etcd_key].contains(&&*entry.etcd_key));
     let mut found = entries.pop().ok_or(DumpError::OtherKey)?;
     if !entries.is_empty() {
         return Err(DumpError::Several);
     }
+
     if found.etcd_key.is_empty() {
         if is_from_api(found.value.expose()) {
             return Err(DumpError::FromApi);
@@ -63,9 +65,9 @@ pub fn parse(input: &Stored<'_>) -> Result<Dumped, DumpError> {
     Ok(found)
 }
 
-/// Servers clear the resource version before they store an object.
+/// Whether the value is a list, or has a resource version. Servers clear that before they store an object.
 fn is_from_api(value: &[u8]) -> bool {
-    whole(value).is_some_and(|object| {
+    decode_object(value).is_some_and(|object| {
         let version = object.get("metadata").and_then(|metadata| metadata.get("resourceVersion"));
         object.get("kind").and_then(Value::as_str) == Some("List")
             || matches!(version, Some(Value::String(version)) if !version.is_empty())
@@ -76,6 +78,7 @@ fn entry(key: &[u8], value: Vec<u8>) -> Dumped {
     Dumped { etcd_key: String::from_utf8_lossy(key).into_owned(), value: SecretBytes::new(value) }
 }
 
+/// Parses the output of `etcdctl get -w json`.
 fn json(text: &[u8]) -> Option<Vec<Dumped>> {
     let response: serde_json::Value = serde_json::from_slice(text).ok()?;
     response.get("header")?.get("revision")?;
@@ -84,7 +87,7 @@ fn json(text: &[u8]) -> Option<Vec<Dumped>> {
     pairs.map(|pair| Some(entry(&decode(&pair["key"])?, decode(&pair["value"])?))).collect()
 }
 
-/// Lines of `\x2f\x72`.
+/// Parses the output of `etcdctl get --hex`, whose lines look like `\x2f\x72`.
 fn hex(text: &[u8]) -> Option<Vec<Dumped>> {
     let decode = |line: &str| -> Option<Vec<u8>> {
         line.strip_prefix("\\x")?.split("\\x").map(|digits| u8::from_str_radix(digits, 16).ok()).collect()
@@ -103,13 +106,14 @@ fn hex(text: &[u8]) -> Option<Vec<Dumped>> {
     Some(entries)
 }
 
+/// Decodes base64, but only if the result looks like a stored value.
 fn base64(text: &[u8]) -> Option<Vec<Dumped>> {
     let digits = SecretBytes::new(text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect());
     let value = STANDARD.decode(digits.expose()).ok()?;
     (value.starts_with(b"k8s") || identify(&value).is_some()).then(|| vec![entry(b"", value)])
 }
 
-/// A value, with or without a line for its key before it and a newline after it.
+/// Parses a raw value, with or without a line for its key before it and a newline after it.
 fn plain(input: &Stored<'_>) -> Result<Dumped, DumpError> {
     if let Some((key, rest)) = key_line(input.value) {
         if (0..rest.len()).any(|at| rest[at] == b'\n' && key_line(&rest[at + 1..]).is_some()) {
@@ -117,7 +121,7 @@ fn plain(input: &Stored<'_>) -> Result<Dumped, DumpError> {
         }
         return Ok(entry(key, rest.strip_suffix(b"\n").unwrap_or(rest).to_vec()));
     }
-    // One in 256 ciphertexts really ends in a newline.
+    // The final newline is dropped only if that helps, because one in 256 ciphertexts really ends in one.
     let value = match input.value.strip_suffix(b"\n") {
         Some(shorter) if plausibility(input) < plausibility(&Stored { value: shorter, ..*input }) => shorter,
         _ => input.value,
@@ -125,15 +129,18 @@ fn plain(input: &Stored<'_>) -> Result<Dumped, DumpError> {
     Ok(entry(b"", value.to_vec()))
 }
 
-/// Splits off a key, only if a stored object follows: the first line of any other file may be a secret.
+/// Splits off a first line that is an etcd key, but only if a stored object follows: the first line of any other
+/// file may be a secret.
 fn key_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = bytes.strip_prefix(b"/")?.iter().position(|byte| *byte == b'\n')? + 1;
     let starts: [&[u8]; 5] = [b"k8s\0", b"k8s:enc:", b"{\"", b"apiVersion:", b"\xd9\xd9\xf7"];
-    let (key, rest) = (std::str::from_utf8(&bytes[..end]).ok()?, &bytes[end + 1..]);
+    let key = std::str::from_utf8(&bytes[..end]).ok()?;
+    let rest = &bytes[end + 1..];
     starts.iter().any(|start| rest.starts_with(start)).then_some((key.as_bytes(), rest))
 }
 
-/// Whether it yields an object, has an intact envelope, and has whole aescbc blocks.
+/// Rates how intact a value looks, as an array that compares in order of importance: it yields an object; it has an
+/// intact envelope or is plaintext; it has whole aescbc blocks.
 fn plausibility(stored: &Stored<'_>) -> [bool; 3] {
     let Ok((found, _)) = explain(stored) else { return [false; 3] };
     [

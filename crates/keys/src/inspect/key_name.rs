@@ -6,10 +6,10 @@ use coffer_crypto::{Provider, StoredUnder, describe};
 /// How k3s and RKE2 end key names after the hour of an RFC 3339 time; `0` stands for any digit.
 const TIME_ENDINGS: [&[u8]; 3] = [b":00:00Z:", b":00:00+00:00:", b":00:00-00:00:"];
 const CBC_BLOCK: usize = 16;
-/// How far past the first colon a name is searched.
+/// How many bytes after the first colon are searched for the end of a name.
 const MAX_ENDING: usize = 64;
 
-/// The provider and full key name of a stored value, even if no configuration lists the key.
+/// Returns the provider and full key name of a stored value, even if no configuration lists the key.
 pub(crate) fn stored_under(stored: &[u8], config: Option<&Transformers>) -> Option<StoredUnder> {
     let mut under = config.map_or_else(|| describe(stored, &[]), |config| config.describe(stored))?;
     if under.provider != Provider::Identity {
@@ -20,6 +20,7 @@ pub(crate) fn stored_under(stored: &[u8], config: Option<&Transformers>) -> Opti
     Some(under)
 }
 
+/// Returns how many more bytes belong to a name that ends in a time, if `rest` starts with the end of one.
 fn time_ending(rest: &[u8]) -> Option<usize> {
     let shape = || rest.iter().map(|byte| if byte.is_ascii_digit() { &b'0' } else { byte });
     TIME_ENDINGS
@@ -28,7 +29,7 @@ fn time_ending(rest: &[u8]) -> Option<usize> {
         .map(|ending| ending.len() - 1)
 }
 
-/// An aescbc name ends at the first colon that is followed by whole blocks.
+/// Returns how many more bytes belong to an aescbc name, which ends at the first colon that whole blocks follow.
 fn cbc_ending(provider: Provider, rest: &[u8]) -> Option<usize> {
     if provider != Provider::AesCbc {
         return None;

@@ -1,4 +1,4 @@
-//! The bytes of a stored value, part by part.
+//! Splits a stored value into its parts, such as the prefix, the nonce and the ciphertext.
 
 use coffer_crypto::kms::{EncryptedObject, SourceType, split_v1};
 use coffer_crypto::{Provider, StoredUnder};
@@ -7,17 +7,19 @@ use super::{Envelope, Part};
 
 const NONCE: usize = 12;
 const TAG: usize = 16;
-/// What the data key of a value is derived with, beside the seed.
+/// The length of the input from which KMS v2 derives a value's data key, together with the seed.
 const INFO: usize = 32;
-/// The length in front of an encrypted data key in version 1.
+/// The size of the length field that precedes the encrypted data key in KMS v1.
 const LENGTH: usize = 2;
 
-/// The parts of a stored value, as far as it is long enough for them. Of an envelope of version 2 the part
-/// `key` is all that says how the plugin holds the data key, wherever it stands.
+/// Returns the parts of a stored value. If it is truncated, the last parts are shorter or empty.
+///
+/// For KMS v2, the part `key` stands for all fields of the envelope except the data, wherever they are.
 pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
     let part = |name: &'static str, length| Part { name: name.into(), length };
     let Some(under) = under else { return vec![part("unknown", value.len())] };
     let body = body(value, under);
+
     let mut rest = value.len();
     let mut parts = Vec::new();
     let mut take = |name, wanted: usize| {
@@ -29,7 +31,8 @@ pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
         rest
     };
     let mut left = take("prefix", value.len() - body.len());
-    // What stands before and after the ciphertext.
+
+    // The parts before the content, the name of the content, and the parts after it.
     let (before, name, after): (Vec<(_, usize)>, _, &[(_, usize)]) = match under.provider {
         Provider::Identity => (vec![], "plaintext", &[]),
         Provider::AesCbc => (vec![("initialization vector", 16)], "ciphertext", &[]),
@@ -51,6 +54,7 @@ pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
             Err(_) => (vec![], "damaged envelope", &[]),
         },
     };
+
     for (name, length) in before {
         left = take(name, length);
     }
@@ -62,7 +66,7 @@ pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
     parts
 }
 
-/// What an envelope says; `None` for a damaged one too.
+/// Describes the envelope of a value under a KMS. Returns `None` for other providers, and if it is damaged.
 pub(crate) fn envelope(value: &[u8], under: Option<&StoredUnder>) -> Option<Envelope> {
     let under = under?;
     let body = body(value, under);
@@ -93,7 +97,7 @@ pub(crate) fn envelope(value: &[u8], under: Option<&StoredUnder>) -> Option<Enve
     }
 }
 
-/// What stands behind the provider's and the key's names.
+/// Returns the bytes after the prefix that names the provider and the key.
 fn body<'v>(value: &'v [u8], under: &StoredUnder) -> &'v [u8] {
     let prefix = match under.provider {
         Provider::Identity => 0,

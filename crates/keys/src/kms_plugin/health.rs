@@ -24,6 +24,7 @@ const MISSING_KEY_CHECKS: u32 = 2;
 /// What a check encrypts. It has the size of an API server's seed.
 const PROBE: &[u8; 32] = b"coffer kms-plugin: health check.";
 
+/// Checks the backend, and keeps the latest result.
 pub(super) struct Monitor {
     backend: Arc<dyn Backend>,
     clock: Arc<dyn Clock>,
@@ -32,7 +33,7 @@ pub(super) struct Monitor {
 
 #[derive(Default)]
 struct State {
-    /// The result of the last check.
+    /// The result of the last check; `None` before the first.
     result: Option<Result<(), BackendError>>,
     /// When that check started, in monotonic time. A slow check does not overwrite the result of a later one.
     started: Duration,
@@ -41,7 +42,7 @@ struct State {
     /// How many checks have found the write key missing since the last one passed.
     missing_key_checks: u32,
     /// The probe under the write key. It is decrypted once more when that key changes.
-    witness: Option<KmsEncrypted>,
+    encrypted_probe: Option<KmsEncrypted>,
     /// Whether a write key was replaced and did not decrypt afterwards. Only a restart clears this, because
     /// restoring that key loses its successor, under which servers may have written meanwhile.
     has_lost_key: bool,
@@ -52,7 +53,7 @@ impl Monitor {
         Self { backend, clock, state: Mutex::default() }
     }
 
-    /// The last ID of a write key that worked; empty if none has.
+    /// Returns the last ID of a write key that worked, or an empty string if none has.
     pub(super) fn key_id(&self) -> String {
         self.state.lock().key_id.clone()
     }
@@ -90,6 +91,7 @@ impl Monitor {
             }
             Err(_) => {}
         }
+
         let verdict = result.clone().map(|key_id| state.key_id = key_id);
         if state.result.as_ref().is_some_and(|last| *last != verdict) {
             match &result {
@@ -148,7 +150,8 @@ impl Monitor {
     /// That must not fail `Status`: a running server can still rewrite its values under the new key, but only
     /// while the plugin reports that it is healthy.
     async fn check_previous_key(&self, current: KmsEncrypted) {
-        let previous = self.state.lock().witness.clone().filter(|witness| witness.key_id != current.key_id);
+        let previous =
+            self.state.lock().encrypted_probe.clone().filter(|probe| probe.key_id != current.key_id);
         if let Some(previous) = previous
             && let Err(error) = self.decrypt_probe(&previous).await
         {
@@ -163,7 +166,7 @@ impl Monitor {
                  any API server restarts, and then restart this plugin"
             );
         }
-        self.state.lock().witness = Some(current);
+        self.state.lock().encrypted_probe = Some(current);
     }
 
     /// Returns the readiness checks, and publishes them and the token's lifetime in `metrics`.

@@ -1,8 +1,7 @@
-//! Keys in a file: `NAME: BASE64` a line, 32 bytes each, the first one writes.
+//! A backend whose keys are in a file. Each line is `NAME: BASE64` with a 32-byte key, and the first key encrypts.
 //!
-//! The file is read again whenever a status is asked for, so that a rotation is an edit:
-//! a new line at the top. A broken file never replaces a working one; the status then says
-//! what is wrong, since the next start would fail.
+//! The file is read again for every health check, so adding a line at the top rotates the key. If the file becomes
+//! invalid, the loaded keys stay in use, and the status reports the error, because the next start would fail.
 
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -21,46 +20,46 @@ use parking_lot::RwLock;
 
 use super::{Backend, BackendError};
 
-const KEY: usize = 32;
-/// A thousand keys; more is some other file.
-const LARGEST_FILE: u64 = 128 * 1024;
-/// Bits of a file's mode that let others than its owner at it.
-const OTHERS: u32 = 0o077;
-/// A name, its check value and the dots between fit into the 1,024 bytes of the protocol.
-const LONGEST_NAME: usize = 253;
-/// What keys of these files are checked as; see [`key_check_value`].
+const KEY_BYTES: usize = 32;
+/// How much of a key file is read. That is enough for a thousand keys.
+const MAX_FILE_BYTES: u64 = 128 * 1024;
+/// The bits of a file's mode that give access to users other than its owner.
+const GROUP_AND_OTHERS: u32 = 0o077;
+/// The limit on a name's length, so that a key ID with its check value fits into the protocol's 1,024 bytes.
+const MAX_NAME_BYTES: usize = 253;
+/// The group under which [`key_check_value`] computes the check values of these keys.
 const GROUP: &str = "coffer-kms-plugin";
 
-/// Why a key file is refused. Never holds a byte of a key.
+/// Why a key file is rejected. It never contains key material.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {file}: {why}")]
     Unreadable {
-        /// The file.
+        /// The file's path.
         file: String,
-        /// Why.
+        /// The operating system's error.
         why: String,
     },
-    /// Others than its owner may read or write it.
+    /// Users other than the file's owner have access to it.
     #[error("{file} contains keys but is accessible to other users (mode {mode:04o})")]
     Open {
-        /// The file.
+        /// The file's path.
         file: String,
-        /// Its mode.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// A line, or the whole, is wrong.
+    /// A line is invalid, or the file is not UTF-8 or has no key.
     #[error("{file}: {problem}")]
     Wrong {
-        /// The file.
+        /// The file's path.
         file: String,
         /// What is wrong, with the line's number.
         problem: String,
     },
 }
 
-/// The backend.
+/// A [`Backend`] that encrypts with AES-GCM under the keys in a local file.
 pub struct LocalKeys {
     file: PathBuf,
     random: Arc<dyn Random>,
@@ -68,13 +67,13 @@ pub struct LocalKeys {
 }
 
 struct LocalKey {
-    /// Name and check value: other bytes under the same name are another key.
+    /// The name and the check value, so that different keys of the same name have different IDs.
     id: String,
     cipher: AesGcm,
 }
 
 impl LocalKeys {
-    /// Reads the file.
+    /// Reads the key file.
     pub fn open(file: &Path, random: Arc<dyn Random>) -> Result<Self, KeyFileError> {
         let keys = load(file, &random)?;
         Ok(Self { file: file.to_owned(), random, keys: RwLock::new(keys.into()) })
@@ -115,18 +114,19 @@ impl Backend for LocalKeys {
         let find = |keys: &[LocalKey]| keys.iter().position(|key| key.id == encrypted.key_id);
         let mut keys = self.keys();
         if find(&keys).is_none() && self.reload().is_ok() {
-            // Another server may have seen a new file first.
+            // The key may be new: another server's plugin can have loaded an updated file first.
             keys = self.keys();
         }
-        let place = find(&keys).ok_or_else(|| {
+
+        let index = find(&keys).ok_or_else(|| {
             BackendError::NoSuchKey(format!(
                 "no key {:?} in {}; put it back, below the others",
                 encrypted.key_id,
                 self.file.display()
             ))
         })?;
-        let opened = keys[place].cipher.open(&encrypted.ciphertext, encrypted.key_id.as_bytes());
-        opened.map(|plain| plain.bytes).map_err(|error| {
+        let decrypted = keys[index].cipher.open(&encrypted.ciphertext, encrypted.key_id.as_bytes());
+        decrypted.map(|plain| plain.bytes).map_err(|error| {
             BackendError::Invalid(format!(
                 "not encrypted under {:?}: {}",
                 encrypted.key_id,
@@ -142,16 +142,17 @@ fn load(file: &Path, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, KeyFileE
         |error: std::io::Error| KeyFileError::Unreadable { file: shown.clone(), why: error.to_string() };
     let opened = std::fs::File::open(file).map_err(unreadable)?;
     let mode = opened.metadata().map_err(unreadable)?.permissions().mode() & 0o777;
-    if mode & OTHERS != 0 {
+    if mode & GROUP_AND_OTHERS != 0 {
         return Err(KeyFileError::Open { file: shown, mode });
     }
-    let mut bytes = Vec::with_capacity(LARGEST_FILE as usize);
-    opened.take(LARGEST_FILE).read_to_end(&mut bytes).map_err(unreadable)?;
+
+    let mut bytes = Vec::with_capacity(MAX_FILE_BYTES as usize);
+    opened.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(unreadable)?;
     let bytes = SecretBytes::new(bytes);
     parse(&bytes, random).map_err(|problem| KeyFileError::Wrong { file: shown, problem })
 }
 
-/// Keys from the file's text; empty lines and those that start with `#` are skipped.
+/// Parses the content of a key file. Empty lines and lines that start with `#` are skipped.
 fn parse(text: &SecretBytes, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, String> {
     let text = std::str::from_utf8(text.expose()).map_err(|_| "it is not valid UTF-8".to_owned())?;
     let mut keys: Vec<LocalKey> = Vec::new();
@@ -160,17 +161,20 @@ fn parse(text: &SecretBytes, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, 
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let wrong = |problem: &str| format!("line {number}: {problem}");
         let (name, key) = line.split_once(':').ok_or_else(|| wrong("write it as NAME: BASE64"))?;
         let usable = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-        if name.is_empty() || LONGEST_NAME < name.len() || !name.bytes().all(usable) {
+        if name.is_empty() || MAX_NAME_BYTES < name.len() || !name.bytes().all(usable) {
             return Err(wrong("a name consists of letters, digits, '-', '_' and '.'"));
         }
+
         let key = STANDARD.decode(key.trim()).map(SecretBytes::new);
         let key = key.map_err(|_| wrong("the key is not in base64"))?;
-        if key.len() != KEY {
-            return Err(wrong(&format!("the key must be {KEY} bytes, got {}", key.len())));
+        if key.len() != KEY_BYTES {
+            return Err(wrong(&format!("the key must be {KEY_BYTES} bytes, got {}", key.len())));
         }
+
         let check = key_check_value(key.expose(), KeyIdentity { group: GROUP, dimension: name, revision: 0 });
         let id = format!("{name}.{}", check.ok_or_else(|| wrong("the name is too long"))?);
         if keys.iter().any(|known| known.id == id) {
@@ -218,57 +222,60 @@ mod tests {
     async fn a_new_first_line_is_a_rotation() {
         let fixture = Fixture::new();
         let keys = fixture.open(&format!("# comment\n\none: {KEY_A}\n")).expect("a good file");
-        let first = keys.current_key_id().await.expect("is well");
+        let first = keys.current_key_id().await.expect("succeeds");
         assert!(first.starts_with("one.") && first.len() == "one.".len() + 16, "{first}");
-        let old = keys.encrypt(&b"seed".to_vec().into()).await.expect("is well");
+        let old = keys.encrypt(&b"seed".to_vec().into()).await.expect("succeeds");
         assert_eq!(old.key_id, first);
 
         fixture.write(&format!("two: {KEY_B}\none: {KEY_A}\n"), 0o600);
-        let second = keys.current_key_id().await.expect("is well");
+        let second = keys.current_key_id().await.expect("succeeds");
         assert!(second.starts_with("two."), "{second}");
-        assert_eq!(keys.encrypt(&b"seed".to_vec().into()).await.expect("is well").key_id, second);
-        assert_eq!(keys.decrypt(&old).await.expect("is well").expose(), b"seed");
+        assert_eq!(keys.encrypt(&b"seed".to_vec().into()).await.expect("succeeds").key_id, second);
+        assert_eq!(keys.decrypt(&old).await.expect("succeeds").expose(), b"seed");
 
-        // The same name over other bytes is another key, and the old one is missed by name.
+        // Other bytes under the same name are another key, and the error names the missing one.
         fixture.write(&format!("two: {KEY_B}\none: {KEY_B}\n"), 0o600);
-        keys.current_key_id().await.expect("is well");
+        keys.current_key_id().await.expect("succeeds");
         let error = keys.decrypt(&old).await.map(|_| ()).expect_err("its key is gone");
         assert!(matches!(&error, BackendError::NoSuchKey(text) if text.contains(&first)), "{error}");
     }
 
-    /// The bytes on disk are not those in memory: seen before the next start loses all.
+    /// An invalid file must be reported while the keys are still in memory, because a restart would lose them.
     #[tokio::test]
-    async fn field_case_k27_a_broken_file_shows_and_does_not_replace_the_keys() {
+    async fn a_broken_file_is_reported_and_does_not_replace_the_keys() {
         let fixture = Fixture::new();
         let keys = fixture.open(&format!("one: {KEY_A}")).expect("a good file");
-        let old = keys.encrypt(&b"seed".to_vec().into()).await.expect("is well");
+        let old = keys.encrypt(&b"seed".to_vec().into()).await.expect("succeeds");
+
         fixture.write("one: AAAA", 0o600);
         let error = keys.current_key_id().await.expect_err("is broken");
         assert!(error.to_string().ends_with("line 1: the key must be 32 bytes, got 3"), "{error}");
         assert_eq!(keys.decrypt(&old).await.expect("the old keys stay").expose(), b"seed");
+
         fixture.write(&format!("one: {KEY_A}"), 0o600);
-        assert_eq!(keys.current_key_id().await.expect("is well again"), old.key_id);
+        assert_eq!(keys.current_key_id().await.expect("valid again"), old.key_id);
     }
 
     #[tokio::test]
-    async fn what_was_changed_is_refused() {
+    async fn a_modified_ciphertext_or_key_id_is_rejected() {
         let fixture = Fixture::new();
         let keys = fixture.open(&format!("one: {KEY_A}\ntwo: {KEY_A}")).expect("a good file");
-        let good = keys.encrypt(&b"seed".to_vec().into()).await.expect("is well");
-        for place in 0..good.ciphertext.len() {
+        let good = keys.encrypt(&b"seed".to_vec().into()).await.expect("succeeds");
+        for offset in 0..good.ciphertext.len() {
             let mut changed = good.clone();
-            changed.ciphertext[place] ^= 1;
-            let refused = keys.decrypt(&changed).await.map(|_| ());
-            assert!(matches!(refused, Err(BackendError::Invalid(_))), "{place}");
+            changed.ciphertext[offset] ^= 1;
+            let result = keys.decrypt(&changed).await.map(|_| ());
+            assert!(matches!(result, Err(BackendError::Invalid(_))), "{offset}");
         }
-        // The same bytes under another name: the ciphertext is bound to its key's name.
+
+        // The ciphertext is bound to its key's name, so the same key under another name does not decrypt it.
         fixture.write(&format!("two: {KEY_A}"), 0o600);
-        let other = KmsEncrypted { key_id: keys.current_key_id().await.expect("is well"), ..good };
+        let other = KmsEncrypted { key_id: keys.current_key_id().await.expect("succeeds"), ..good };
         assert!(matches!(keys.decrypt(&other).await.map(|_| ()), Err(BackendError::Invalid(_))));
     }
 
     #[test]
-    fn files_that_are_refused() {
+    fn invalid_key_files_are_rejected() {
         let fixture = Fixture::new();
         let check = |text: &str, expected: &str| {
             let error = fixture.open(text).map(|_| ()).expect_err(text).to_string();
@@ -283,12 +290,14 @@ mod tests {
         check(&format!("ok: {KEY_A}\nx: QUFB!"), "line 2: the key is not in base64");
         check("x: QUFB", "line 1: the key must be 32 bytes, got 3");
         check(&format!("x: {KEY_A}\nx: {KEY_A}"), "line 2: duplicate key");
+
         let open = fixture.write(&format!("x: {KEY_A}"), 0o644);
         let error = LocalKeys::open(&open, Arc::new(SeededRandom::new(1))).map(|_| ()).expect_err("is open");
         assert!(
             error.to_string().ends_with("contains keys but is accessible to other users (mode 0644)"),
             "{error}"
         );
+
         let missing = LocalKeys::open(Path::new("/nowhere/keys"), Arc::new(SeededRandom::new(1)));
         assert!(matches!(missing.map(|_| ()), Err(KeyFileError::Unreadable { .. })));
     }

@@ -20,40 +20,39 @@ pub use local::{KeyFileError, LocalKeys};
 pub use serve::{Plugin, serve};
 pub use socket::{Socket, SocketError};
 
-/// Why a backend did not do it. Never holds a plaintext, a key or a credential.
+/// Why a backend's operation failed. It never contains a plaintext, a key or a credential.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackendError {
-    /// It refused the credentials, after they were read again. The text says whose they are.
+    /// The backend rejected the credentials, even after they were read again. The message names their owner.
     #[error("{0}")]
     Denied(String),
-    /// It could not be reached.
+    /// The backend could not be reached, or failed.
     #[error("{0}")]
     Unavailable(String),
-    /// It no longer has the key that this was encrypted under.
+    /// The backend does not have the key that is needed.
     #[error("{0}")]
     NoSuchKey(String),
-    /// What is to be decrypted is none of its ciphertexts.
+    /// The backend rejected the input, such as a ciphertext that it did not produce.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// What encrypts and decrypts.
+/// The holder of the keys, which encrypts and decrypts the seeds of API servers.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// The key that encrypts now, which `Status` reports.
-    /// Names of keys that differ in any byte differ too.
+    /// Returns the ID of the key that encrypts now, which `Status` reports. Different keys must have different IDs.
     async fn current_key_id(&self) -> Result<String, BackendError>;
 
     /// Encrypts under the current key.
     async fn encrypt(&self, plaintext: &SecretBytes) -> Result<KmsEncrypted, BackendError>;
 
-    /// Decrypts what any of its keys encrypted.
+    /// Decrypts a ciphertext under any of the backend's keys.
     async fn decrypt(&self, encrypted: &KmsEncrypted) -> Result<SecretBytes, BackendError>;
 
-    /// Keeps its credentials valid. [`serve`] runs it in the background and drops it at the end.
+    /// Keeps the backend's credentials valid. [`serve`] runs this in the background, and drops it at the end.
     async fn maintain(&self) {}
 
-    /// When its credentials expire, if [`Backend::maintain`] has found that it cannot prevent that.
+    /// Returns when the credentials expire, if [`Backend::maintain`] has found that it cannot prevent that.
     fn credential_end(&self) -> Option<Timestamp> {
         None
     }

@@ -1,7 +1,7 @@
-//! A token behind PKCS#11: keys that never leave the hardware.
+//! A backend whose keys stay in a PKCS#11 token, such as a hardware security module.
 //!
-//! All AES keys of one label are one key in versions; the one with the largest ID writes. A
-//! rotation makes another key of the label, with a larger ID.
+//! The AES keys that share a label are versions of one key, and the one with the largest ID encrypts. To rotate,
+//! create another key with that label and a larger ID.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use super::{Backend, BackendError};
 const NONCE: usize = 12;
 const TAG_BITS: u64 = 128;
 
-/// What leads to a key.
+/// The settings that select a key in a token.
 pub struct Pkcs11Config {
-    /// The vendor's library.
+    /// The path of the vendor's library.
     pub module: PathBuf,
-    /// Label of the token.
+    /// The label of the token.
     pub token: String,
-    /// Label of the keys.
+    /// The label that all versions of the key have.
     pub key: String,
     /// The file that holds the PIN.
     pub pin_file: PathBuf,
@@ -49,15 +49,16 @@ pub enum ModuleError {
     Initialize(String, Error),
 }
 
-/// The backend.
+/// A [`Backend`] that encrypts with AES-GCM in a PKCS#11 token.
 pub struct Token(Arc<Inner>);
 
 struct Inner {
     config: Pkcs11Config,
     library: Pkcs11,
-    /// One call at a time: a login is the whole process's. Holds the PIN that was refused, which is not
-    /// tried again: a token locks itself after a few.
-    refused: Mutex<Option<SecretBytes>>,
+    /// The PIN that the token last rejected. It is not tried again, because a token locks itself after a few failures.
+    ///
+    /// The lock also serializes all calls, because a login applies to the whole process.
+    rejected_pin: Mutex<Option<SecretBytes>>,
 }
 
 /// One version of the key.
@@ -74,47 +75,49 @@ impl Token {
         library
             .initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))
             .map_err(|error| ModuleError::Initialize(shown, error))?;
-        Ok(Self(Arc::new(Inner { config, library, refused: Mutex::new(None) })))
+        Ok(Self(Arc::new(Inner { config, library, rejected_pin: Mutex::new(None) })))
     }
 
-    /// Runs `work` with a session that is logged in, where blocking is no harm.
-    async fn with<T: Send + 'static>(
+    /// Runs `work` with a logged-in session, on a thread that may block.
+    async fn with_session<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Inner, &Session) -> Result<T, BackendError> + Send + 'static,
     ) -> Result<T, BackendError> {
         let inner = Arc::clone(&self.0);
-        let worked = tokio::task::spawn_blocking(move || {
-            let mut refused = inner.refused.lock();
-            let session = inner.log_in(&mut refused)?;
+        let task = tokio::task::spawn_blocking(move || {
+            let mut rejected_pin = inner.rejected_pin.lock();
+            let session = inner.log_in(&mut rejected_pin)?;
             work(&inner, &session)
         });
-        worked.await.map_err(|_| BackendError::Unavailable("the call was interrupted".to_owned()))?
+        task.await.map_err(|_| BackendError::Unavailable("the call was interrupted".to_owned()))?
     }
 }
 
 impl Inner {
-    fn log_in(&self, refused: &mut Option<SecretBytes>) -> Result<Session, BackendError> {
+    /// Opens a session with the PIN in the file, unless the token has already rejected that PIN.
+    fn log_in(&self, rejected_pin: &mut Option<SecretBytes>) -> Result<Session, BackendError> {
         let Pkcs11Config { token, pin_file, .. } = &self.config;
         let shown = pin_file.display();
         let pin = std::fs::read(pin_file).map(SecretBytes::new);
         let pin = pin.map_err(|error| BackendError::Denied(format!("cannot read {shown}: {error}")))?;
         let denied = || BackendError::Denied(format!("the token {token:?} rejected the PIN in {shown}"));
-        if refused.as_ref() == Some(&pin) {
+        if rejected_pin.as_ref() == Some(&pin) {
             return Err(denied());
         }
+
         let session = self.library.open_ro_session(self.slot()?).map_err(|error| self.failed(&error))?;
         let text = std::str::from_utf8(pin.expose().trim_ascii()).map_err(|_| denied())?;
         match session.login(UserType::User, Some(&AuthPin::from(text.to_owned()))) {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => {
-                *refused = None;
+                *rejected_pin = None;
                 Ok(session)
             }
             Err(Error::Pkcs11(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _)) => {
-                *refused = Some(pin);
+                *rejected_pin = Some(pin);
                 Err(denied())
             }
             Err(Error::Pkcs11(RvError::PinLocked | RvError::PinExpired, _)) => {
-                *refused = Some(pin);
+                *rejected_pin = Some(pin);
                 Err(BackendError::Denied(format!("the token {token:?} is locked, or its PIN has expired")))
             }
             Err(error) => Err(self.failed(&error)),
@@ -130,7 +133,7 @@ impl Inner {
         found.ok_or_else(|| BackendError::Unavailable(format!("there is no token {:?}", self.config.token)))
     }
 
-    /// From the smallest ID to the largest, as numbers.
+    /// Returns the versions of the key, sorted by their IDs as big-endian numbers.
     fn versions(&self, session: &Session) -> Result<Vec<Version>, BackendError> {
         let wanted = [
             Attribute::Class(ObjectClass::SECRET_KEY),
@@ -138,6 +141,7 @@ impl Inner {
             Attribute::Label(self.config.key.clone().into_bytes()),
         ];
         let handles = session.find_objects(&wanted).map_err(|error| self.failed(&error))?;
+
         let mut versions = Vec::with_capacity(handles.len());
         for handle in handles {
             let attributes = session.get_attributes(handle, &[AttributeType::Id]);
@@ -147,6 +151,7 @@ impl Inner {
             });
             versions.push(Version { id: id.unwrap_or_default(), handle });
         }
+
         versions.sort_by(|one, other| (one.id.len(), &one.id).cmp(&(other.id.len(), &other.id)));
         Ok(versions)
     }
@@ -173,22 +178,24 @@ impl Inner {
 #[async_trait]
 impl Backend for Token {
     async fn current_key_id(&self) -> Result<String, BackendError> {
-        self.with(|inner, session| Ok(inner.key_id(&inner.newest(session)?))).await
+        self.with_session(|inner, session| Ok(inner.key_id(&inner.newest(session)?))).await
     }
 
     async fn encrypt(&self, plaintext: &SecretBytes) -> Result<KmsEncrypted, BackendError> {
         let plaintext = plaintext.clone();
-        self.with(move |inner, session| {
+        self.with_session(move |inner, session| {
             let version = inner.newest(session)?;
             let key_id = inner.key_id(&version);
+
             let mut nonce = [0; NONCE];
-            let drawn = inner.config.random.fill(&mut nonce);
-            drawn.map_err(|error| BackendError::Unavailable(error.to_string()))?;
+            let filled = inner.config.random.fill(&mut nonce);
+            filled.map_err(|error| BackendError::Unavailable(error.to_string()))?;
+
             let mut ciphertext = nonce.to_vec();
             let gcm = GcmParams::new(&mut nonce, key_id.as_bytes(), TAG_BITS.into());
             let gcm = gcm.map_err(|error| inner.failed(&error))?;
-            let sealed = session.encrypt(&Mechanism::AesGcm(gcm), version.handle, plaintext.expose());
-            ciphertext.extend(sealed.map_err(|error| inner.failed(&error))?);
+            let encrypted = session.encrypt(&Mechanism::AesGcm(gcm), version.handle, plaintext.expose());
+            ciphertext.extend(encrypted.map_err(|error| inner.failed(&error))?);
             Ok(KmsEncrypted { ciphertext, key_id, annotations: Annotations::new() })
         })
         .await
@@ -196,19 +203,21 @@ impl Backend for Token {
 
     async fn decrypt(&self, encrypted: &KmsEncrypted) -> Result<SecretBytes, BackendError> {
         let encrypted = encrypted.clone();
-        self.with(move |inner, session| {
+        self.with_session(move |inner, session| {
             let versions = inner.versions(session)?;
             let version = versions.iter().find(|version| inner.key_id(version) == encrypted.key_id);
             let version = version.ok_or_else(|| {
                 BackendError::NoSuchKey(format!("the token has no key {:?}", encrypted.key_id))
             })?;
-            let none = || BackendError::Invalid(format!("not encrypted under {:?}", encrypted.key_id));
-            let (nonce, sealed) = encrypted.ciphertext.split_first_chunk::<NONCE>().ok_or_else(none)?;
+
+            let invalid = || BackendError::Invalid(format!("not encrypted under {:?}", encrypted.key_id));
+            let (nonce, ciphertext) =
+                encrypted.ciphertext.split_first_chunk::<NONCE>().ok_or_else(invalid)?;
             let mut nonce = *nonce;
             let gcm = GcmParams::new(&mut nonce, encrypted.key_id.as_bytes(), TAG_BITS.into());
             let gcm = gcm.map_err(|error| inner.failed(&error))?;
-            let opened = session.decrypt(&Mechanism::AesGcm(gcm), version.handle, sealed);
-            opened.map(SecretBytes::new).map_err(|_| none())
+            let decrypted = session.decrypt(&Mechanism::AesGcm(gcm), version.handle, ciphertext);
+            decrypted.map(SecretBytes::new).map_err(|_| invalid())
         })
         .await
     }

@@ -1,14 +1,14 @@
 //! Notices calls that the HTTP/2 library rejects as malformed.
 //!
 //! kube-apiserver before 1.32 sends a socket's encoded path as `:authority`. The library resets such a stream
-//! without telling its caller, so the only evidence is in the frames that it writes.
+//! without notifying its caller, so the only evidence is in the frames that it writes.
 
 /// The size of a frame's header, which starts with three bytes of length and one of type (RFC 9113, 4.1).
 const HEADER: usize = 9;
 const RST_STREAM: u8 = 3;
 const PROTOCOL_ERROR: u32 = 1;
 
-/// Follows the frames that a server writes. It keeps no payload except the error code of a reset.
+/// Parses the frames that a server writes. It keeps no payload except the error code of a reset.
 #[derive(Default)]
 pub(super) struct Resets {
     /// The position in the current frame.
@@ -19,7 +19,7 @@ pub(super) struct Resets {
 }
 
 impl Resets {
-    /// Whether these next bytes complete a reset for a protocol error.
+    /// Consumes the next written bytes, and returns whether they complete a reset for a protocol error.
     pub(super) fn found_in(&mut self, written: &[u8]) -> bool {
         let mut found = false;
         for &byte in written {

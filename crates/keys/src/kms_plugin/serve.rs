@@ -1,4 +1,4 @@
-//! The three methods over gRPC.
+//! Serves the KMS v2 methods `Status`, `Encrypt` and `Decrypt` over gRPC.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -38,15 +38,15 @@ use super::resets::Resets;
 use super::{Backend, BackendError};
 
 const VERSION: &str = "v2";
-const WELL: &str = "ok";
-/// Far more than a seed, which is 32 bytes, and what one server has on its way.
-const LARGEST_REQUEST: usize = 1 << 20;
-/// How many servers may be connected: one plugin serves the server beside it, or a few in a test.
-const MOST_CONNECTIONS: usize = 64;
+const HEALTHY: &str = "ok";
+/// The size limit of a request. It is generous: an API server sends little more than a 32-byte seed.
+const MAX_REQUEST_BYTES: usize = 1 << 20;
+/// The limit on open connections. A plugin normally serves only the API server on its own machine.
+const MAX_CONNECTIONS: usize = 64;
 /// The least time between two warnings about rejections of one kind. Servers retry every few seconds.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Answers on `listener` until `stop`.
+/// Serves `backend` on `listener` until `stop` is cancelled.
 pub async fn serve(listener: UnixListener, backend: Arc<dyn Backend>, stop: CancellationToken) {
     Plugin::new(backend, Arc::new(SystemClock::new()), &Registry::default())
         .serve(listener, None, stop)
@@ -63,12 +63,12 @@ pub struct Plugin {
     health: Arc<Health>,
     calls: Arc<Family>,
     rejections: Arc<Family>,
-    /// By the reason of a rejection, in monotonic time.
+    /// For each reason of a rejection, the monotonic time before which it is not logged again.
     next_warnings: Arc<Mutex<HashMap<&'static str, Duration>>>,
 }
 
 impl Plugin {
-    /// Registers its metrics. It is not ready until a check has passed.
+    /// Creates the plugin and registers its metrics. It is not ready until a check has passed.
     pub fn new(backend: Arc<dyn Backend>, clock: Arc<dyn Clock>, metrics: &Registry) -> Self {
         let monitor = Arc::new(Monitor::new(backend.clone(), clock.clone()));
         Self {
@@ -100,12 +100,15 @@ impl Plugin {
         self.monitor.check().await
     }
 
-    /// Serves until `stop`. An abstract socket has no permissions, so it needs `only_uid`.
+    /// Serves until `stop` is cancelled, and waits for the open connections to end.
+    ///
+    /// With `only_uid`, other users' connections are rejected. An abstract socket needs that, as it has no permissions.
     pub async fn serve(self, listener: UnixListener, only_uid: Option<u32>, stop: CancellationToken) {
         let backend = self.backend.clone();
         let _maintenance = AbortOnDropHandle::new(tokio::spawn(async move { backend.maintain().await }));
         let monitor = self.monitor.clone();
         let _checks = AbortOnDropHandle::new(tokio::spawn(async move { monitor.run().await }));
+
         let mut connections = JoinSet::new();
         loop {
             let stream = tokio::select! {
@@ -114,19 +117,20 @@ impl Plugin {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => stream,
                     Err(error) => {
-                        // Out of descriptors, most likely: waiting for one to end is all that helps.
+                        // The likely cause is a lack of file descriptors, which only the end of a connection fixes.
                         tracing::warn!(%error, "a connection could not be accepted");
                         connections.join_next().await;
                         continue;
                     }
                 },
             };
+
             if let Some(Err(message)) = only_uid.map(|uid| check_caller(&stream, uid)) {
                 self.note_rejection("uid", &message);
-            } else if MOST_CONNECTIONS <= connections.len() {
+            } else if MAX_CONNECTIONS <= connections.len() {
                 self.note_rejection(
                     "connections",
-                    &format!("rejected a connection: {MOST_CONNECTIONS} are open"),
+                    &format!("rejected a connection: {MAX_CONNECTIONS} are open"),
                 );
             } else {
                 connections.spawn(self.clone().serve_connection(stream, stop.clone()));
@@ -147,6 +151,7 @@ impl Plugin {
                 );
             }
         });
+
         let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
@@ -157,11 +162,13 @@ impl Plugin {
                 connection.await
             }
         };
+
         if let Err(error) = ended {
             tracing::debug!(%error, "a connection ended");
         }
     }
 
+    /// Counts a rejected connection or call, and logs `message` unless one for this reason was logged recently.
     fn note_rejection(&self, reason: &'static str, message: &str) {
         self.rejections.increment(&[reason]);
         let now = self.clock.monotonic();
@@ -205,40 +212,41 @@ impl tower::Service<http::Request<Incoming>> for Service {
         let plugin = self.0.clone();
         Box::pin(async move {
             Ok(match request.uri().path() {
-                STATUS_METHOD => answer(request, move |asked| plugin.clone().status(asked)).await,
-                ENCRYPT_METHOD => answer(request, move |asked| plugin.clone().encrypt(asked)).await,
-                DECRYPT_METHOD => answer(request, move |asked| plugin.clone().decrypt(asked)).await,
+                STATUS_METHOD => unary(request, move |message| plugin.clone().status(message)).await,
+                ENCRYPT_METHOD => unary(request, move |message| plugin.clone().encrypt(message)).await,
+                DECRYPT_METHOD => unary(request, move |message| plugin.clone().decrypt(message)).await,
                 path => Status::unimplemented(format!("unknown method {path}")).into_http(),
             })
         })
     }
 }
 
-/// Decodes the question, asks `method`, encodes the answer.
-async fn answer<Q, A, F>(
+/// Handles a unary gRPC call: decodes the request, passes it to `method`, and encodes the response.
+async fn unary<In, Out, F>(
     request: http::Request<Incoming>,
-    method: impl Fn(Q) -> F + Clone + Send + 'static,
+    method: impl Fn(In) -> F + Clone + Send + 'static,
 ) -> http::Response<Body>
 where
-    Q: Message + Default + 'static,
-    A: Message + Default + 'static,
-    F: Future<Output = Result<A, Status>> + Send + 'static,
+    In: Message + Default + 'static,
+    Out: Message + Default + 'static,
+    F: Future<Output = Result<Out, Status>> + Send + 'static,
 {
-    let method = service_fn(move |request: Request<Q>| {
-        let answered = method(request.into_inner());
-        async move { answered.await.map(Response::new) }
+    let method = service_fn(move |request: Request<In>| {
+        let response = method(request.into_inner());
+        async move { response.await.map(Response::new) }
     });
-    Grpc::new(ProstCodec::<A, Q>::default())
-        .max_decoding_message_size(LARGEST_REQUEST)
+    Grpc::new(ProstCodec::<Out, In>::default())
+        .max_decoding_message_size(MAX_REQUEST_BYTES)
         .unary(method, request)
         .await
 }
 
 impl Plugin {
-    /// Always an answer: a server that gets none cannot tell a sick backend from a dead plugin.
+    /// Reports a failure in `healthz` and never as an error, so that a server can tell an unhealthy backend from a
+    /// plugin that is down.
     async fn status(self, _: StatusRequest) -> Result<StatusResponse, Status> {
         let (healthz, key_id) = match self.count("Status", self.monitor.status().await) {
-            Ok(key_id) => (WELL.to_owned(), key_id),
+            Ok(key_id) => (HEALTHY.to_owned(), key_id),
             Err(error) => (error.to_string(), self.monitor.key_id_while_unhealthy()),
         };
         Ok(StatusResponse { version: VERSION.to_owned(), healthz, key_id })
@@ -249,7 +257,7 @@ impl Plugin {
         let plaintext = SecretBytes::new(plaintext);
         let encrypted = self
             .count("Encrypt", self.backend.encrypt(&plaintext).await)
-            .map_err(|error| refused("Encrypt", &uid, &error))?;
+            .map_err(|error| failure_status("Encrypt", &uid, &error))?;
         let KmsEncrypted { ciphertext, key_id, annotations } = encrypted;
         Ok(EncryptResponse { ciphertext, key_id, annotations })
     }
@@ -259,12 +267,13 @@ impl Plugin {
         let encrypted = KmsEncrypted { ciphertext, key_id, annotations };
         let plaintext = self
             .count("Decrypt", self.backend.decrypt(&encrypted).await)
-            .map_err(|error| refused("Decrypt", &uid, &error))?;
+            .map_err(|error| failure_status("Decrypt", &uid, &error))?;
         Ok(DecryptResponse { plaintext: plaintext.expose().to_vec() })
     }
 }
 
-fn refused(method: &'static str, uid: &str, error: &BackendError) -> Status {
+/// Logs a failed call, and converts its error to a gRPC status.
+fn failure_status(method: &'static str, uid: &str, error: &BackendError) -> Status {
     tracing::warn!(method, uid, %error, "a call failed");
     let code = match error {
         BackendError::Denied(_) => Code::PermissionDenied,

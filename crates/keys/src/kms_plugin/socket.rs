@@ -1,4 +1,4 @@
-//! The socket: nobody but its owner can connect at any time, and no two plugins share it.
+//! Binds the plugin's Unix socket so that only its owner can ever connect, and no two plugins share it.
 
 use std::fs::{DirBuilder, File, Permissions, TryLockError};
 use std::io;
@@ -10,29 +10,29 @@ use tokio::net::UnixListener;
 
 const SOCKET_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
-/// The kernel's limit. The socket is made under a name that is three bytes longer.
+/// The kernel's limit on a socket's path. The socket is first bound under a path that is three bytes longer.
 const LONGEST_PATH: usize = 107;
 
-/// Why there is no socket.
+/// Why the socket could not be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// Another plugin holds it.
+    /// Another plugin holds the socket's lock, or another program listens on the socket.
     #[error("another plugin serves {0}")]
     InUse(PathBuf),
-    /// Something else is there.
+    /// The path exists and is not a socket.
     #[error("{0} already exists and is not a socket")]
     NotASocket(PathBuf),
-    /// The kernel takes no such path.
+    /// The path exceeds the kernel's limit.
     #[error("{0} is too long for a socket: at most {LONGEST_PATH} bytes")]
     TooLong(PathBuf),
     /// A file operation failed.
     #[error("cannot {action} {path}: {source}")]
     Files {
-        /// What was tried.
+        /// The operation, as a verb.
         action: &'static str,
-        /// With what.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -41,73 +41,91 @@ pub enum SocketError {
 #[derive(Debug)]
 pub struct Socket {
     path: PathBuf,
-    /// Held as long as the socket: a plugin that ends in any way lets go of it.
+    /// The lock on `PATH.lock`. The kernel releases it however the plugin ends.
     lock: File,
 }
 
 impl Socket {
-    /// Binds `path`. What a dead plugin left there is replaced; a living one is refused.
+    /// Binds `path`. A socket that a dead plugin left there is replaced, and one that is in use is an error.
     ///
-    /// The socket is made in a directory of our own and gets its mode there, then moves to its
-    /// place: there is no moment at which others could connect.
+    /// The socket is created in a private directory, gets its mode there, and is then moved into place, so other users
+    /// cannot connect at any moment.
     pub fn bind(path: &Path) -> Result<(UnixListener, Self), SocketError> {
-        let failed = |action, path: &Path| {
-            let path = path.to_owned();
-            move |source| SocketError::Files { action, path, source }
-        };
         let directory = match path.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => parent,
             _ => Path::new("."),
         };
         if !directory.exists() {
-            let mut builder = DirBuilder::new();
-            let made = builder.recursive(true).mode(DIRECTORY_MODE).create(directory);
-            made.map_err(failed("create the directory", directory))?;
+            let created = DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory);
+            created.map_err(failed("create the directory", directory))?;
         }
+
         let lock = lock(path)?;
-        match path.symlink_metadata() {
-            Ok(there) if !there.file_type().is_socket() => {
-                return Err(SocketError::NotASocket(path.to_owned()));
-            }
-            // One that takes no lock: another program, or a plugin in another container.
-            Ok(_) if UnixStream::connect(path).is_ok() => return Err(SocketError::InUse(path.to_owned())),
-            Ok(_) => tracing::info!(path = %path.display(), "replacing a stale socket"),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(failed("look at", path)(error)),
-        }
-        // The lock is ours, so that nobody else uses this name.
-        let mut private = std::ffi::OsString::from(".");
-        private.push(path.file_name().unwrap_or_default());
-        let private = directory.join(private);
-        let unbound = private.join("s");
-        if LONGEST_PATH < unbound.as_os_str().len().max(path.as_os_str().len()) {
-            return Err(SocketError::TooLong(path.to_owned()));
-        }
-        match std::fs::remove_dir_all(&private) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed("clear", &private)(error));
-            }
-            _ => {}
-        }
-        let made = DirBuilder::new().mode(DIRECTORY_MODE).create(&private);
-        made.map_err(failed("create the directory", &private))?;
-        let bound = UnixListener::bind(&unbound).map_err(failed("bind", &unbound)).and_then(|listener| {
-            std::fs::set_permissions(&unbound, Permissions::from_mode(SOCKET_MODE))
-                .map_err(failed("protect", &unbound))?;
-            std::fs::rename(&unbound, path).map_err(failed("put in place", path))?;
-            Ok(listener)
-        });
-        // Left over only when something failed, and cleared by the next start.
-        let _ = std::fs::remove_dir_all(&private);
-        Ok((bound?, Self { path: path.to_owned(), lock }))
+        require_unused(path)?;
+        let listener = bind_privately(directory, path)?;
+        Ok((listener, Self { path: path.to_owned(), lock }))
     }
 }
 
-/// `PATH.lock`, held by one process at a time.
+/// Returns a function that wraps the error of a file operation.
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SocketError {
+    let path = path.to_owned();
+    move |source| SocketError::Files { action, path, source }
+}
+
+/// Fails unless `path` is absent, or is a socket on which nobody listens.
+fn require_unused(path: &Path) -> Result<(), SocketError> {
+    match path.symlink_metadata() {
+        Ok(existing) if !existing.file_type().is_socket() => {
+            return Err(SocketError::NotASocket(path.to_owned()));
+        }
+        // This listener does not hold the lock: it is another program, or a plugin in another container.
+        Ok(_) if UnixStream::connect(path).is_ok() => return Err(SocketError::InUse(path.to_owned())),
+        Ok(_) => tracing::info!(path = %path.display(), "replacing a stale socket"),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(failed("look at", path)(error)),
+    }
+    Ok(())
+}
+
+/// Binds a socket in a private subdirectory of `directory`, restricts its mode, and moves it to `path`.
+///
+/// The caller holds the lock, so no other plugin uses that subdirectory.
+fn bind_privately(directory: &Path, path: &Path) -> Result<UnixListener, SocketError> {
+    let mut private = std::ffi::OsString::from(".");
+    private.push(path.file_name().unwrap_or_default());
+    let private = directory.join(private);
+    let temporary = private.join("s");
+    if LONGEST_PATH < temporary.as_os_str().len().max(path.as_os_str().len()) {
+        return Err(SocketError::TooLong(path.to_owned()));
+    }
+
+    match std::fs::remove_dir_all(&private) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(failed("clear", &private)(error));
+        }
+        _ => {}
+    }
+    let created = DirBuilder::new().mode(DIRECTORY_MODE).create(&private);
+    created.map_err(failed("create the directory", &private))?;
+
+    let bound = UnixListener::bind(&temporary).map_err(failed("bind", &temporary)).and_then(|listener| {
+        std::fs::set_permissions(&temporary, Permissions::from_mode(SOCKET_MODE))
+            .map_err(failed("protect", &temporary))?;
+        std::fs::rename(&temporary, path).map_err(failed("put in place", path))?;
+        Ok(listener)
+    });
+    // If the directory cannot be removed now, the next start clears it.
+    let _ = std::fs::remove_dir_all(&private);
+    bound
+}
+
+/// Locks the file `PATH.lock`, which only one process can do at a time.
 fn lock(path: &Path) -> Result<File, SocketError> {
     let mut name = path.as_os_str().to_owned();
     name.push(".lock");
     let name = PathBuf::from(name);
+
     let failed = |source| SocketError::Files { action: "lock", path: name.clone(), source };
     let file = std::fs::OpenOptions::new()
         .write(true)
@@ -125,9 +143,9 @@ fn lock(path: &Path) -> Result<File, SocketError> {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // The lock's file stays: removing it would let two others lock two files of one name.
+        // The lock file stays. If it were removed, two other processes could lock two files of one name.
         let _ = std::fs::remove_file(&self.path);
-        // A child that another thread is starting shares the file until it runs its program.
+        // Closing is not enough: a child that another thread is starting shares the file until it runs its program.
         let _ = self.lock.unlock();
     }
 }
@@ -147,6 +165,7 @@ mod tests {
         let (_listener, socket) = Socket::bind(&path).expect("can be bound");
         assert_eq!((mode(&path), mode(path.parent().expect("a parent"))), (0o600, 0o700));
         UnixStream::connect(&path).expect("is served");
+
         drop(socket);
         assert!(!path.exists());
         let left: Vec<_> =
@@ -165,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_dead_plugin_left_is_replaced_and_a_living_one_refused() {
+    async fn a_stale_socket_is_replaced_and_one_in_use_is_rejected() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("kms.sock");
         drop(std::os::unix::net::UnixListener::bind(&path).expect("can be bound"));
@@ -182,12 +201,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_socket_stays() {
+    async fn a_path_that_cannot_be_a_socket_is_rejected_and_left_unchanged() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         std::fs::write(&path, "content").expect("can be written");
         assert!(matches!(Socket::bind(&path), Err(SocketError::NotASocket(_))));
         assert_eq!(std::fs::read(&path).expect("is there"), b"content");
+
         let long = directory.path().join("s".repeat(100));
         assert!(matches!(Socket::bind(&long), Err(SocketError::TooLong(_))));
         let error = Socket::bind(&path.join("below/kms.sock")).expect_err("a file is no directory");

@@ -1,8 +1,7 @@
-//! OpenBao's or Vault's transit engine: keys that never leave it.
+//! A backend whose keys stay in the transit engine of OpenBao or Vault.
 //!
-//! The name of a key that stored values carry holds its version and when that was made, so
-//! that `bao write -f transit/keys/KEY/rotate` is a rotation, and a key that was deleted and
-//! made anew is another key.
+//! A key ID contains the key's version and that version's creation time. `bao write -f transit/keys/KEY/rotate`
+//! therefore changes the ID, and so does deleting the key and creating it again.
 
 mod client;
 mod login;
@@ -29,11 +28,11 @@ pub use login::AppRole;
 use login::Source;
 use session::Session;
 
-/// What leads to a key.
+/// The settings that select a key in a transit engine.
 pub struct TransitConfig {
     /// The server's URL.
     pub address: String,
-    /// Mount path of the transit engine.
+    /// The mount path of the transit engine.
     pub mount: String,
     /// The key's name.
     pub key: String,
@@ -41,7 +40,7 @@ pub struct TransitConfig {
     pub namespace: Option<String>,
     /// The file that holds the token.
     pub token_file: PathBuf,
-    /// PEM of the CA; the system's unless given.
+    /// The CA certificates in PEM; defaults to those of the system.
     pub authority: Option<Vec<u8>>,
     /// The proxy settings.
     pub proxies: Proxies,
@@ -71,7 +70,7 @@ pub enum TransitError {
     Tls(HttpsError),
 }
 
-/// The backend.
+/// A [`Backend`] that encrypts and decrypts through a transit engine.
 pub struct Transit {
     session: Session,
     network: Arc<SystemNetwork>,
@@ -80,7 +79,7 @@ pub struct Transit {
 }
 
 impl Transit {
-    /// Reads the token; asks nobody yet.
+    /// Creates the backend and reads the token file. No request is sent yet.
     pub fn new(config: TransitConfig) -> Result<Self, TransitError> {
         let source = Source::File(config.token_file.clone());
         Self::with_source(config, source)
@@ -122,7 +121,7 @@ impl Transit {
         Ok(Self { session, network, mount: config.mount.trim_matches('/').to_owned(), key: config.key })
     }
 
-    /// The newest version of the key, and the name of any version.
+    /// Returns the number of the key's newest version, and the server's description of all versions.
     async fn versions(&self) -> Result<(u64, Value), BackendError> {
         let path = format!("{}/keys/{}", self.mount, self.key);
         let found = self.session.call(&path, None).await?;
@@ -133,16 +132,17 @@ impl Transit {
     }
 
     fn key_id(&self, version: u64, versions: &Value) -> String {
-        // Seconds for symmetric keys, a description for others.
-        let made = match &versions[version.to_string()] {
+        // The server gives a symmetric key's creation time in seconds, and describes other keys with an object.
+        let created = match &versions[version.to_string()] {
             Value::Number(seconds) => seconds.to_string(),
             described => described["creation_time"].as_str().unwrap_or("unknown").to_owned(),
         };
-        format!("{}/{}/v{version}/{made}", self.mount, self.key)
+        format!("{}/{}/v{version}/{created}", self.mount, self.key)
     }
 
-    fn text<'a>(&self, answer: &'a Value, field: &str) -> Result<&'a str, BackendError> {
-        let text = answer["data"][field].as_str();
+    /// Returns a string field of a response's `data`, or an error if it is missing.
+    fn data_field<'a>(&self, response: &'a Value, field: &str) -> Result<&'a str, BackendError> {
+        let text = response["data"][field].as_str();
         text.ok_or_else(|| {
             BackendError::Unavailable(format!(
                 "{} returned no {field}",
@@ -178,9 +178,10 @@ impl Backend for Transit {
     async fn encrypt(&self, plaintext: &SecretBytes) -> Result<KmsEncrypted, BackendError> {
         let path = format!("{}/encrypt/{}", self.mount, self.key);
         let body = json!({"plaintext": STANDARD.encode(plaintext.expose())});
-        let answer = self.session.call(&path, Some(&body)).await?;
-        let ciphertext = self.text(&answer, "ciphertext")?;
-        // `vault:v3:…`: the version that encrypted, whatever is the newest by now.
+        let response = self.session.call(&path, Some(&body)).await?;
+        let ciphertext = self.data_field(&response, "ciphertext")?;
+
+        // The ciphertext starts like `vault:v3:`, with the version that encrypted it. A newer one may exist by now.
         let version =
             ciphertext.split(':').nth(1).and_then(|version| version.strip_prefix('v')?.parse().ok());
         let version =
@@ -197,8 +198,8 @@ impl Backend for Transit {
         let ciphertext = std::str::from_utf8(&encrypted.ciphertext)
             .map_err(|_| BackendError::Invalid("the ciphertext is not from this backend".to_owned()))?;
         let path = format!("{}/decrypt/{}", self.mount, self.key);
-        let answer = self.session.call(&path, Some(&json!({"ciphertext": ciphertext}))).await?;
-        let plaintext = STANDARD.decode(self.text(&answer, "plaintext")?).map(SecretBytes::new);
+        let response = self.session.call(&path, Some(&json!({"ciphertext": ciphertext}))).await?;
+        let plaintext = STANDARD.decode(self.data_field(&response, "plaintext")?).map(SecretBytes::new);
         plaintext.map_err(|_| BackendError::Unavailable(format!("{path} returned invalid base64")))
     }
 }

@@ -47,7 +47,7 @@ impl Client {
         interpret(&redact_url(&url), token, &response)
     }
 
-    /// The URL of `path`, for messages.
+    /// Returns the URL of `path` without credentials, for messages.
     pub(super) fn url(&self, path: &str) -> String {
         redact_url(&format!("{}/v1/{path}", self.address))
     }
@@ -92,6 +92,7 @@ fn redirect(url: &str, response: &Answer) -> Option<String> {
     (matches!(response.status, 301 | 302 | 307 | 308) && keeps_tls).then(|| location.to_owned())
 }
 
+/// Returns the JSON of a successful response, or the error that the response stands for.
 fn interpret(url: &str, token: Option<&SecretBytes>, response: &Answer) -> Result<Value, BackendError> {
     match response.status {
         200 => serde_json::from_slice(response.body.expose())
@@ -121,6 +122,7 @@ fn is_from_the_server(response: &Answer) -> bool {
     body["errors"].as_array().is_some_and(|errors| errors.iter().all(Value::is_string))
 }
 
+/// Returns `: CAUSE` if the response contains one of the known phrases, and an empty string otherwise.
 fn cause(response: &Answer) -> String {
     let body = String::from_utf8_lossy(response.body.expose());
     let known = CAUSES.iter().find(|(phrase, _)| body.contains(phrase));

@@ -26,7 +26,7 @@ pub struct AppRole {
 }
 
 impl AppRole {
-    /// `mount` is the path of the auth method below `auth/`, usually `approle`.
+    /// Describes a login. `mount` is the path of the auth method below `auth/`, usually `approle`.
     pub fn new(mount: &str, role_id_file: PathBuf, secret_id_file: PathBuf) -> Self {
         Self { mount: mount.trim_matches('/').to_owned(), role_id_file, secret_id_file }
     }
@@ -47,7 +47,7 @@ pub(super) struct Rejection {
     error: BackendError,
     /// How many failures count towards a lockout.
     count: usize,
-    /// In monotonic time.
+    /// The monotonic time before which the same IDs are not sent again.
     retry_at: Duration,
 }
 
@@ -60,7 +60,7 @@ impl Source {
         }
     }
 
-    /// The file that messages name.
+    /// Returns the file by which messages identify the credentials.
     pub(super) fn file(&self) -> &Path {
         match self {
             Self::File(file) => file,
@@ -99,6 +99,7 @@ impl Source {
             Err(error) => error,
         };
 
+        // Only wrong IDs count towards a lockout, so only they lengthen the pause.
         let mut count = rejection.as_ref().map_or(0, |last| last.count);
         let mut pause = REJECTION_PAUSES[0];
         let advice = if matches!(failure, BackendError::Invalid(_)) {
@@ -119,7 +120,7 @@ impl Source {
     }
 }
 
-/// The content of a file, without the white space around it.
+/// Reads a file and trims the white space around its content. `what` names the content in errors.
 fn read(file: &Path, what: &str) -> Result<SecretBytes, String> {
     let shown = file.display();
     let mut bytes = Vec::with_capacity(LARGEST_FILE + 1);

@@ -14,17 +14,20 @@ use super::client::Client;
 use super::login::{Rejection, Source};
 use crate::kms_plugin::BackendError;
 
-/// The shortest and longest pauses between renewals of the token.
+/// The shortest pause between renewals of the token.
 const MIN_RENEWAL: Duration = Duration::from_secs(1);
+/// The longest pause between renewals of the token.
 const MAX_RENEWAL: Duration = Duration::from_secs(3600);
 /// The longest pause after a failed renewal, or while the token is about to end.
 const RENEWAL_RETRY: Duration = Duration::from_secs(30);
-/// How long before a token's end the warnings start, and how often they repeat.
+/// How long before the end of a token in a file the warnings start.
 const NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How often those warnings repeat.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// The least time between two logins that denied requests cause. A wrong policy denies every new token too.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A client together with the token that it sends.
 pub(super) struct Session {
     pub(super) client: Client,
     source: Source,
@@ -32,7 +35,7 @@ pub(super) struct Session {
     state: Mutex<State>,
     /// Locked while the token is replaced, so that concurrent requests cause one login.
     rejection: tokio::sync::Mutex<Option<Rejection>>,
-    /// A request has replaced the token with another, whose lifetime may be shorter.
+    /// Notified when a request has replaced the token with another, whose lifetime may be shorter.
     replaced: Notify,
 }
 
@@ -110,6 +113,8 @@ impl Session {
         Err(BackendError::Denied(format!("{denial} of {owner} ({})", self.source.file().display())))
     }
 
+    /// Returns a token to use in place of `denied`. It is the current one if another request has already replaced
+    /// `denied`, or if the last login was too recent.
     async fn replace_denied(&self, denied: Option<SecretBytes>) -> Result<SecretBytes, BackendError> {
         let mut rejection = self.rejection.lock().await;
         let now = self.clock.monotonic();
@@ -204,6 +209,7 @@ impl Session {
         Ok(info)
     }
 
+    /// Records when the token ends, and logs a warning unless one was logged recently.
     fn warn_of(&self, end: Option<Timestamp>, cause: &BackendError) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
@@ -215,7 +221,7 @@ impl Session {
     }
 }
 
-/// A third of a lifetime in seconds, where 0 means that the token never expires.
+/// Returns the pause before the next renewal: a third of `lifetime` in seconds, where 0 means no expiry.
 fn renewal_pause(lifetime: u64) -> Duration {
     match lifetime {
         0 => MAX_RENEWAL,

@@ -22,7 +22,7 @@ const HOUR: u64 = 3600;
 const PROXY: &str = "proxy";
 const END: &str = r#"coffer_kms_token_end_timestamp_seconds{key="transit/k/v1/0"}"#;
 
-/// Times are in seconds.
+/// A model of OpenBao with one transit key and one AppRole. Times are in seconds.
 #[derive(Default)]
 struct Model {
     clock: SimClock,
@@ -106,9 +106,10 @@ impl coffer_http::Transport for Server {
     }
 }
 
+/// A transit backend and its monitor, connected to the model.
 struct World {
     server: Arc<Mutex<Model>>,
-    /// Holds the token or the secret ID.
+    /// The file that holds the token or the secret ID.
     file: PathBuf,
     monitor: Arc<Monitor>,
     health: Arc<Health>,
@@ -159,6 +160,7 @@ impl World {
         self.monitor.check().now_or_never().expect("no waiting").map_err(|error| error.to_string())
     }
 
+    /// Advances the clock one second at a time, and lets the background tasks run.
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             (&mut self.background).now_or_never();
@@ -361,7 +363,8 @@ async fn one_redirect_of_a_standby_is_followed_unless_it_drops_tls() {
             Some(mocks::Response::new(307, "").header("location", &format!("{url}{}", request.path)))
         }
     };
-    let (plain, secure) = (MockServer::http(active_server), MockServer::https(active_server));
+    let plain = MockServer::http(active_server);
+    let secure = MockServer::https(active_server);
     let standby = MockServer::https(standby_of(secure.url()));
     let cases = [
         (MockServer::https(standby_of(secure.url())), true),
@@ -383,7 +386,8 @@ async fn one_redirect_of_a_standby_is_followed_unless_it_drops_tls() {
 
 #[tokio::test]
 async fn a_new_ca_is_trusted_without_a_restart() {
-    let (server, directory) = (MockServer::https(active_server), tempfile::tempdir().expect("a directory"));
+    let server = MockServer::https(active_server);
+    let directory = tempfile::tempdir().expect("a directory");
     let ca_file = directory.path().join("ca");
     std::fs::copy(Pki::create(&directory.path().join("old")).path("ca.crt"), &ca_file).expect("copied");
     let transit = connect(server.url(), directory.path());

@@ -1,4 +1,4 @@
-//! The migration's calls over a Kubernetes client.
+//! Implements [`Objects`] with a Kubernetes client.
 
 use std::time::Duration;
 
@@ -13,50 +13,59 @@ use serde_json::json;
 
 use super::{CallError, Failed, Listed, Objects, Page, Rewritten};
 
-/// A resource of the server, with its full name.
-type Found = (String, ApiResource, Scope);
+/// A resource that discovery has found on the server.
+struct Discovered {
+    /// The full name, such as `secrets` or `deployments.apps`.
+    name: String,
+    resource: ApiResource,
+    scope: Scope,
+}
 
-/// Over a client of the API server.
+/// Lists and rewrites objects through an API server.
 pub struct Client {
     client: kube::Client,
-    resources: Vec<Found>,
+    resources: Vec<Discovered>,
 }
 
 impl Client {
-    /// Finds resources among those of the server: `secrets`, `deployments.apps` or `deployments`, and `*.apps` and
-    /// `*.*` as in an EncryptionConfiguration. With it come the names that stand for none.
+    /// Looks up resources on the server, and returns the client with the names that match none.
+    ///
+    /// A name is like `secrets`, `deployments.apps` or `deployments`, or is `*.apps` or `*.*` as in an
+    /// EncryptionConfiguration.
     ///
     /// # Errors
-    /// When the server does not tell what it has.
+    /// Discovery failed.
     pub async fn new(client: kube::Client, names: &[String]) -> Result<(Self, Vec<String>), ApiError> {
-        let (mut resources, mut unknown) = (Vec::<Found>::new(), Vec::new());
+        let mut resources = Vec::<Discovered>::new();
+        let mut unknown = Vec::new();
         for name in names {
             let (plural, group) = name.split_once('.').unwrap_or((name, ""));
-            let mut found = find(&client, plural, group).await?;
+            let mut found = discover(&client, plural, group).await?;
             if found.is_empty() && !name.contains('.') {
-                found = find(&client, plural, "*").await?;
+                found = discover(&client, plural, "*").await?;
             }
             if found.is_empty() {
                 unknown.push(name.clone());
             }
-            found.retain(|(name, ..)| resources.iter().all(|(known, ..)| known != name));
+
+            found.retain(|new| resources.iter().all(|known| known.name != new.name));
             resources.extend(found);
         }
         Ok((Self { client, resources }, unknown))
     }
 
-    /// What was found, as `secrets` or `deployments.apps`.
+    /// Returns the full names of the resources that were found, such as `secrets` or `deployments.apps`.
     pub fn resources(&self) -> Vec<String> {
-        self.resources.iter().map(|(name, ..)| name.clone()).collect()
+        self.resources.iter().map(|found| found.name.clone()).collect()
     }
 
-    fn found(&self, resource: &str) -> Result<&Found, CallError> {
-        let found = self.resources.iter().find(|(name, ..)| name == resource);
+    fn lookup(&self, resource: &str) -> Result<&Discovered, CallError> {
+        let found = self.resources.iter().find(|found| found.name == resource);
         found.ok_or_else(|| ApiError::unreachable(format!("{resource} was not looked up")).into())
     }
 
     fn api(&self, resource: &str, namespace: &str) -> Result<Api<DynamicObject>, CallError> {
-        let (_, resource, scope) = self.found(resource)?;
+        let Discovered { resource, scope, .. } = self.lookup(resource)?;
         Ok(match scope {
             Scope::Namespaced if !namespace.is_empty() => {
                 Api::namespaced_with(self.client.clone(), namespace, resource)
@@ -74,8 +83,9 @@ impl Objects for Client {
             parameters = parameters.continue_token(token);
         }
         let list = self.api(resource, "")?.list_metadata(&parameters).await;
-        let list =
-            list.map_err(|error| CallError { unreadable: unreadable(&error, resource), ..told(error) })?;
+        let list = list
+            .map_err(|error| CallError { unreadable: unreadable(&error, resource), ..call_error(error) })?;
+
         let objects = list.items.iter().map(|item| Listed {
             key: ObjectKey::new(item.namespace().unwrap_or_default(), item.name_any()),
             uid: item.uid().unwrap_or_default(),
@@ -89,54 +99,55 @@ impl Objects for Client {
     }
 
     async fn rewrite(&self, resource: &str, object: &Listed, dry_run: bool) -> Result<Rewritten, CallError> {
-        // Only the UID: whatever others change meanwhile stays, and the server merges nothing into it.
+        // The patch has only the UID, so it cannot undo a concurrent change or apply to a recreated object.
         let patch = Patch::Merge(json!({"metadata": {"uid": object.uid}}));
         let parameters = PatchParams { dry_run, ..PatchParams::default() };
         let api = self.api(resource, &object.key.namespace)?;
-        let patched = api.patch_metadata(&object.key.name, &parameters, &patch).await.map_err(told)?;
+        let patched = api.patch_metadata(&object.key.name, &parameters, &patch).await.map_err(call_error)?;
         let same = patched.resource_version().is_some_and(|version| version == object.resource_version);
         Ok(if same || dry_run { Rewritten::NotNeeded } else { Rewritten::Yes })
     }
 }
 
-/// The resources that can be listed and patched, in whichever version has them; `*` stands for any.
-async fn find(client: &kube::Client, plural: &str, group: &str) -> Result<Vec<Found>, ApiError> {
+/// Finds the matching resources that can be listed and patched, each in its most stable version. `*` matches any.
+async fn discover(client: &kube::Client, plural: &str, group: &str) -> Result<Vec<Discovered>, ApiError> {
     let discovery = Discovery::new(client.clone());
-    // No group is asked that was not named: one that is served elsewhere may be down.
+    // Only the named group is queried, because the server of another, aggregated one may be down.
     let discovery = match group {
         "*" => discovery.run_aggregated().await?,
         _ => discovery.filter(&[group]).run().await?,
     };
+
     let mut found = Vec::new();
-    for (resource, can) in discovery.groups().flat_map(|group| group.resources_by_stability()) {
-        let able = can.supports_operation(verbs::LIST) && can.supports_operation(verbs::PATCH);
-        if able && (plural == "*" || plural == resource.plural) {
-            found.push((
-                StoredResource::of(&resource.group, &resource.plural).to_string(),
-                resource,
-                can.scope,
-            ));
+    for (resource, capabilities) in discovery.groups().flat_map(|group| group.resources_by_stability()) {
+        let can_migrate =
+            capabilities.supports_operation(verbs::LIST) && capabilities.supports_operation(verbs::PATCH);
+        if can_migrate && (plural == "*" || plural == resource.plural) {
+            let name = StoredResource::of(&resource.group, &resource.plural).to_string();
+            found.push(Discovered { name, resource, scope: capabilities.scope });
         }
     }
-    found.sort_by(|one, other| (&one.0, &one.1.group).cmp(&(&other.0, &other.1.group)));
-    found.dedup_by(|one, other| one.0 == other.0);
+
+    found.sort_by(|one, other| (&one.name, &one.resource.group).cmp(&(&other.name, &other.resource.group)));
+    found.dedup_by(|one, other| one.name == other.name);
     Ok(found)
 }
 
-/// The first of the objects that a list names as unreadable, by their keys in etcd.
+/// Returns the first object that a failed list reports as unreadable. The error names it by its etcd key.
 fn unreadable(error: &kube::Error, resource: &str) -> Option<Box<Failed>> {
     let kube::Error::Api(status) = error else { return None };
     let cause = status.details.as_ref().filter(|_| status.reason == "StorageReadError")?.causes.first()?;
     let key = &cause.field;
-    // The server's prefix is not known: it ends where the resource's path begins.
+    // The server's etcd prefix is unknown, so each slash is tried as its end.
     let mut readings = key.match_indices('/').filter_map(|(slash, _)| stored_resource(&key[..=slash], key));
     let (_, name) = readings.find(|(found, _)| found.is(resource))?;
     Some(Box::new(Failed { name: name.to_owned(), reason: cause.message.clone() }))
 }
 
-/// An error with what the server says about going on.
-fn told(error: kube::Error) -> CallError {
-    let (mut retry_after, mut token) = (Duration::ZERO, String::new());
+/// Converts an error, and keeps the delay and the continue token that the server has sent with it.
+fn call_error(error: kube::Error) -> CallError {
+    let mut retry_after = Duration::ZERO;
+    let mut token = String::new();
     if let kube::Error::Api(status) = &error {
         let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
         retry_after = Duration::from_secs(u64::from(seconds));

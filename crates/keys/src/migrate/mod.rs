@@ -1,12 +1,11 @@
-//! Rewrites stored data through the API, so that it is stored as the server stores it now: under
-//! the key of new writes, in the current version and encoding.
+//! Rewrites stored objects through the API, so that they are under the write key and in the current storage version.
 //!
-//! An object is rewritten by a patch that changes nothing. The server finds that its stored copy is
-//! stale and writes it anew; a copy that is not stale is left alone. Only metadata is asked for, so
-//! that no value leaves the server, and nothing of an object changes but its `resourceVersion`.
+//! An object is rewritten by a patch that changes nothing. The server writes the object again if its stored value is
+//! stale, and leaves it alone otherwise. Only metadata is requested, so no Secret's data leaves the server, and only
+//! an object's `resourceVersion` changes.
 //!
-//! [`run`] goes through resources page by page at a limited rate; what an error means is a table
-//! ([`outcome`]); after each page the caller can keep the [`Progress`] and go on from it later.
+//! [`run`] processes resources page by page at a limited rate, and [`meaning`] decides how it reacts to an error.
+//! After each page, the caller can save the [`Progress`], from which a later run resumes.
 
 mod client;
 mod outcome;
@@ -24,11 +23,11 @@ use coffer_runtime::api::ObjectKey;
 /// An object to rewrite.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Namespace and name.
+    /// The object's namespace and name.
     pub key: ObjectKey,
-    /// Its UID: an object that was deleted and made again is another one, and newly written.
+    /// The object's UID. An object that was recreated since has another, and needs no rewrite.
     pub uid: String,
-    /// Its `resourceVersion` when it was listed.
+    /// The object's `resourceVersion` when it was listed.
     pub resource_version: String,
 }
 
@@ -37,27 +36,27 @@ pub struct Listed {
 pub struct Page {
     /// The objects.
     pub objects: Vec<Listed>,
-    /// Where the next page begins; "" after the last one.
+    /// The continue token of the next page; empty on the last page.
     pub token: String,
-    /// How many come after this page, where the server tells.
+    /// How many objects follow this page, if the server reports that.
     pub remaining: Option<u64>,
 }
 
 /// What a rewrite did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rewritten {
-    /// The stored copy was written anew.
+    /// The server wrote the object again.
     Yes,
-    /// It was as it should be.
+    /// The server wrote nothing, because the stored value is current or the request was a dry run.
     NotNeeded,
 }
 
-/// The API, as far as a migration needs it.
+/// The API calls that a migration needs.
 #[async_trait]
 pub trait Objects: Send + Sync {
     /// Lists the metadata of a resource's objects, in all namespaces.
     async fn page(&self, resource: &str, limit: u32, token: &str) -> Result<Page, CallError>;
 
-    /// Has one object written as it is. With `dry_run` the server does everything but write.
+    /// Makes the server store one object again, unchanged. With `dry_run`, the server does everything but write.
     async fn rewrite(&self, resource: &str, object: &Listed, dry_run: bool) -> Result<Rewritten, CallError>;
 }

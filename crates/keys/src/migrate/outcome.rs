@@ -1,4 +1,4 @@
-//! What an error of the API means for a migration: a table.
+//! Decides how a migration reacts to an error of the API.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use coffer_runtime::api::ApiError;
 
 use super::Failed;
 
-/// Why a call failed, with what the server says about going on.
+/// A failed API call, with the server's hints on how to continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
 pub struct CallError {
-    /// What the server answered.
+    /// The error itself.
     #[source]
     pub error: ApiError,
-    /// How long it wants to be left alone; zero when it does not say.
+    /// How long the server asks clients to wait; zero if it does not say.
     pub retry_after: Duration,
-    /// Where a list whose token is too old can go on, as of now instead of then.
+    /// After an expired continue token: a new one, which continues the list at the current revision.
     pub token: String,
     /// The first object of a list that the server cannot decrypt or decode.
     pub unreadable: Option<Box<Failed>>,
@@ -34,28 +34,28 @@ pub enum Meaning {
     Gone,
     /// Try again later.
     Retry,
-    /// The list's token is too old: go on with the one in the error.
+    /// The list's continue token has expired. Continue with the one in the error.
     Expired,
     /// This object cannot be rewritten; the others can.
     Refused,
-    /// Nothing can be done without rights.
+    /// The user is not authenticated or may not patch the resource, so the migration stops.
     Forbidden,
 }
 
-/// What an error means. The status code decides, as upstream's clients do it; the reasons stand
-/// beside it where one code has several.
+/// Classifies an error. The status code decides, as in upstream's clients, and the reason or the message where one
+/// code has several meanings.
 pub fn meaning(error: &ApiError) -> Meaning {
     match (error.code, error.reason.as_str()) {
         (404, _) => Meaning::Gone,
-        // The UID is all that the patch asks for, so that the object is another one.
+        // The patch contains only the UID, so a complaint about that means that the object was recreated.
         (409, _) if error.message.contains("UID in precondition") => Meaning::Gone,
         (422, _) if error.message.contains("metadata.uid: Invalid value") => Meaning::Gone,
         (409, _) => Meaning::Retry,
         (410, _) => Meaning::Expired,
-        // No answer, too many requests, timeouts, a server that is starting or stopping.
+        // No response, too many requests, a timeout, or a server that is starting or stopping.
         (0 | 408 | 429 | 502 | 503 | 504, _) | (500, "ServerTimeout" | "Timeout") => Meaning::Retry,
         (401, _) => Meaning::Forbidden,
-        // The authorizer's words: admission has the same code and reason for one object.
+        // Only the message distinguishes the authorizer's denial from admission's rejection of one object.
         (403, _) if error.message.contains("cannot patch resource") => Meaning::Forbidden,
         _ => Meaning::Refused,
     }

@@ -1,38 +1,38 @@
-//! How far a migration is: what is kept between two runs.
+//! The progress of a migration, which is saved so that an interrupted run can resume.
 
 use serde::{Deserialize, Serialize};
 
-/// How far a migration is. It holds names and counts, never a value.
+/// The progress of a migration. It contains names and counts, and never an object's data.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Progress {
-    /// The server: another one has other tokens.
+    /// The server's address. Continue tokens are valid only for the server that issued them.
     pub server: String,
     /// Whether the server was asked to write nothing.
     pub dry_run: bool,
-    /// The resources, in order.
+    /// The resources, in the order in which they are migrated.
     pub resources: Vec<ResourceProgress>,
 }
 
-/// How far one resource is.
+/// The progress of one resource.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResourceProgress {
-    /// `secrets` or `deployments.apps`.
+    /// The resource, such as `secrets` or `deployments.apps`.
     pub resource: String,
-    /// Where the next page begins.
+    /// The continue token of the next page; empty for the first.
     pub token: String,
     /// Whether all pages are done.
     pub finished: bool,
-    /// Objects that are done, whatever became of them.
+    /// The number of objects that were processed, with any result.
     pub done: u64,
-    /// Those that were written anew.
+    /// The number of objects that the server wrote again.
     pub rewritten: u64,
-    /// Those that were deleted meanwhile.
+    /// The number of objects that were deleted or recreated after they were listed.
     pub gone: u64,
-    /// Objects still to come, where the server tells.
+    /// The number of objects still to come, if the server reports that.
     pub remaining: Option<u64>,
-    /// Those that could not be rewritten.
+    /// The objects that could not be rewritten.
     pub failed: Vec<Failed>,
 }
 
@@ -42,12 +42,12 @@ pub struct ResourceProgress {
 pub struct Failed {
     /// `<namespace>/<name>` or `<name>`.
     pub name: String,
-    /// The server's words.
+    /// Why the object could not be rewritten; usually the server's message.
     pub reason: String,
 }
 
 impl Progress {
-    /// Nothing is done yet.
+    /// Creates the progress of a migration that has not begun.
     pub fn new(server: &str, resources: &[String], dry_run: bool) -> Self {
         let resources = resources
             .iter()
@@ -60,21 +60,21 @@ impl Progress {
     pub fn belongs_to(&self, server: &str, resources: &[String], dry_run: bool) -> bool {
         self.server == server
             && self.dry_run == dry_run
-            && self.resources.iter().map(|of| &of.resource).eq(resources)
+            && self.resources.iter().map(|progress| &progress.resource).eq(resources)
     }
 
-    /// Objects that could not be rewritten.
+    /// Counts the objects that could not be rewritten.
     pub fn failed(&self) -> usize {
-        self.resources.iter().map(|of| of.failed.len()).sum()
+        self.resources.iter().map(|resource| resource.failed.len()).sum()
     }
 
-    /// Objects that are done.
+    /// Counts the objects that were processed.
     pub fn done(&self) -> u64 {
-        self.resources.iter().map(|of| of.done).sum()
+        self.resources.iter().map(|resource| resource.done).sum()
     }
 
-    /// Objects that are known to be left.
+    /// Counts the objects that are known to be left.
     pub fn remaining(&self) -> u64 {
-        self.resources.iter().filter_map(|of| of.remaining).sum()
+        self.resources.iter().filter_map(|resource| resource.remaining).sum()
     }
 }

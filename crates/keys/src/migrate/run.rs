@@ -1,4 +1,4 @@
-//! Goes through the pages.
+//! Runs a migration: lists each resource page by page, and rewrites its objects at a limited rate.
 
 use std::future::Future;
 use std::io;
@@ -13,162 +13,163 @@ use futures::StreamExt;
 use super::progress::{Failed, Progress, ResourceProgress};
 use super::{CallError, Listed, Meaning, Objects, Page, Rewritten, meaning};
 
-/// Objects in one page.
+/// How many objects are listed in one request.
 const PAGE: u32 = 500;
 
-/// Rewrites that are under way at once. More would only wait at the server.
-const AT_ONCE: usize = 8;
+/// How many rewrites are in flight at once. More would only wait at the server.
+const CONCURRENCY: usize = 8;
 
-/// A call is tried so often.
+/// How many times a call is tried if its errors are transient.
 const ATTEMPTS: u32 = 8;
 
 /// The first pause between two attempts; each is twice as long as the one before.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
-/// No pause is longer, whatever the server wants.
+/// The limit on a pause, even if the server asks for a longer one.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
-/// How a migration goes about it.
+/// The settings of a migration.
 #[derive(Clone)]
 pub struct Options {
-    /// Rewrites in a second.
+    /// The limit on rewrites per second.
     pub rate: NonZeroU32,
-    /// Times are the clock's.
+    /// The clock for the rate limit and for pauses between attempts.
     pub clock: Arc<dyn Clock>,
 }
 
 /// Why a migration stopped before its end. What was done is in the progress.
 #[derive(Debug, thiserror::Error)]
 pub enum Stopped {
-    /// The server does not answer, or refuses to list.
+    /// The server does not respond to a list, or rejects it.
     #[error("cannot list {resource}: {error}")]
     List {
         /// The resource.
         resource: String,
-        /// Its last answer.
+        /// The error of the last attempt.
         #[source]
         error: CallError,
     },
-    /// The user may not do this.
+    /// The user may not patch the resource.
     #[error("not allowed to rewrite {resource}: {error}")]
     Forbidden {
         /// The resource.
         resource: String,
-        /// The server's words.
+        /// The server's denial.
         #[source]
         error: CallError,
     },
-    /// The progress could not be kept.
+    /// The progress could not be saved.
     #[error("cannot save the checkpoint: {0}")]
     Keep(#[from] io::Error),
 }
 
-/// Rewrites all objects of the resources of `progress`, from where it is. `keep` gets the progress
-/// after each page.
+/// Rewrites the objects of the resources in `progress`, starting where that left off. `keep` is called after each
+/// page, so that the caller can save the progress.
 ///
 /// # Errors
-/// When listing fails for good, rights are missing, or `keep` fails. Objects that cannot be
-/// rewritten are no error of the run: they are in the progress.
+/// A list keeps failing, the user lacks permission, or `keep` fails. An object that cannot be rewritten is no error:
+/// it is recorded in the progress.
 pub async fn run(
     objects: &dyn Objects,
     progress: &mut Progress,
     options: &Options,
     keep: &mut (dyn FnMut(&Progress) -> io::Result<()> + Send),
 ) -> Result<(), Stopped> {
-    let mut pace = Pace::new(options);
+    let mut limiter = RateLimiter::new(options);
     for index in 0..progress.resources.len() {
         let mut limit = PAGE;
         while !progress.resources[index].finished {
             let dry_run = progress.dry_run;
-            let at = &mut progress.resources[index];
-            let page = next_page(objects, at, &mut limit, &*options.clock).await?;
-            rewrite_page(objects, &page, at, dry_run, &mut pace).await?;
-            at.finished = page.token.is_empty();
-            at.token = page.token;
-            at.remaining = if at.finished { Some(0) } else { page.remaining };
+            let current = &mut progress.resources[index];
+            let page = next_page(objects, current, &mut limit, &*options.clock).await?;
+            rewrite_page(objects, &page, current, dry_run, &mut limiter).await?;
+
+            current.finished = page.token.is_empty();
+            current.token = page.token;
+            current.remaining = if current.finished { Some(0) } else { page.remaining };
             keep(progress)?;
         }
     }
     Ok(())
 }
 
-/// A page with an unreadable object fails as a whole. Pages shrink until that object is the next one, it is
-/// stepped over, and they grow again.
+/// Lists the next page of a resource, and adapts `limit`, the size of a page.
+///
+/// A page with an unreadable object fails as a whole. The size is then halved until that object is the next one. The
+/// object is recorded as failed and skipped, and the size grows again.
 async fn next_page(
     objects: &dyn Objects,
-    at: &mut ResourceProgress,
+    progress: &mut ResourceProgress,
     limit: &mut u32,
     clock: &dyn Clock,
 ) -> Result<Page, Stopped> {
     loop {
-        match patient(clock, || objects.page(&at.resource, *limit, &at.token)).await {
+        match with_retries(clock, || objects.page(&progress.resource, *limit, &progress.token)).await {
             Ok(page) => {
                 *limit = PAGE.min(*limit * 2);
                 return Ok(page);
             }
             Err(CallError { unreadable: Some(_), .. }) if 1 < *limit => *limit /= 2,
-            // Tokens are the server's own business: one that takes none of ours names the same object again.
-            Err(CallError { unreadable: Some(object), .. }) if !at.failed.contains(&object) => {
-                at.token = ContinueToken::after(object.name.as_bytes(), LATEST).encode().unwrap_or_default();
-                at.done += 1;
-                at.failed.push(*object);
+            // Tokens are opaque, so a server may not accept this one. It then reports the same object again.
+            Err(CallError { unreadable: Some(object), .. }) if !progress.failed.contains(&object) => {
+                progress.token =
+                    ContinueToken::after(object.name.as_bytes(), LATEST).encode().unwrap_or_default();
+                progress.done += 1;
+                progress.failed.push(*object);
             }
-            // Kubernetes' own words for it: the rest of the list, as it is now.
-            Err(expired) if meaning(&expired.error) == Meaning::Expired && expired.token != at.token => {
-                at.token = expired.token;
+            // The error has a new token, which continues the list at the current revision.
+            Err(expired)
+                if meaning(&expired.error) == Meaning::Expired && expired.token != progress.token =>
+            {
+                progress.token = expired.token;
             }
-            Err(error) => return Err(Stopped::List { resource: at.resource.clone(), error }),
+            Err(error) => return Err(Stopped::List { resource: progress.resource.clone(), error }),
         }
     }
 }
 
+/// Rewrites the objects of one page concurrently, and records the results. Only a missing permission stops it.
 async fn rewrite_page(
     objects: &dyn Objects,
     page: &Page,
-    at: &mut ResourceProgress,
+    progress: &mut ResourceProgress,
     dry_run: bool,
-    pace: &mut Pace,
+    limiter: &mut RateLimiter,
 ) -> Result<(), Stopped> {
-    let resource = at.resource.clone();
-    let clock = Arc::clone(&pace.clock);
+    let resource = &progress.resource.clone();
+    let clock = &Arc::clone(&limiter.clock);
+    // The iterator is lazy, so a start time is reserved only when the stream has room for another call.
     let calls = page.objects.iter().map(|object| {
-        let (turn, clock, resource) = (pace.turn(), &clock, &resource);
+        let start = limiter.reserve();
         async move {
-            clock.sleep(turn.saturating_sub(clock.monotonic())).await;
-            (object, patient(&**clock, || objects.rewrite(resource, object, dry_run)).await)
+            clock.sleep(start.saturating_sub(clock.monotonic())).await;
+            (object, with_retries(&**clock, || objects.rewrite(resource, object, dry_run)).await)
         }
     });
-    // Turns are given out as the calls are taken up, so this is all that is in memory.
-    let mut answers = futures::stream::iter(calls).buffer_unordered(AT_ONCE).boxed();
-    let mut forbidden = None;
-    while let Some((object, answer)) = answers.next().await {
-        match answer {
-            Ok(Rewritten::Yes) => at.rewritten += 1,
+
+    let mut results = futures::stream::iter(calls).buffer_unordered(CONCURRENCY).boxed();
+    while let Some((object, result)) = results.next().await {
+        match result {
+            Ok(Rewritten::Yes) => progress.rewritten += 1,
             Ok(Rewritten::NotNeeded) => {}
-            Err(error) if lacks_namespace(object, &error) => at.failed.push(Failed {
+            Err(error) if lacks_namespace(object, &error) => progress.failed.push(Failed {
                 name: object.key.to_string(),
                 reason: "its namespace does not exist; create that again, or delete the object".to_owned(),
             }),
             Err(error) => match meaning(&error.error) {
-                Meaning::Gone => at.gone += 1,
-                Meaning::Forbidden => {
-                    forbidden = Some(error);
-                    break;
-                }
+                Meaning::Gone => progress.gone += 1,
+                Meaning::Forbidden => return Err(Stopped::Forbidden { resource: resource.clone(), error }),
                 Meaning::Retry | Meaning::Expired | Meaning::Refused => {
-                    at.failed.push(failed(object, &error))
+                    progress.failed.push(failed(object, &error))
                 }
             },
         }
-        at.done += 1;
+        progress.done += 1;
     }
-    match forbidden {
-        None => Ok(()),
-        Some(error) => Err(Stopped::Forbidden { resource: at.resource.clone(), error }),
-    }
+    Ok(())
 }
 
-/// Admission rejects an object whose namespace is gone with 404, although the object is still stored.
+/// Whether admission has rejected an object with 404 because its namespace is gone. The object is still stored.
 fn lacks_namespace(object: &Listed, CallError { error, .. }: &CallError) -> bool {
     error.code == 404 && error.message == format!("namespaces {:?} not found", object.key.namespace)
 }
@@ -177,8 +178,8 @@ fn failed(object: &Listed, error: &CallError) -> Failed {
     Failed { name: object.key.to_string(), reason: error.error.message.clone() }
 }
 
-/// Tries again while that makes sense.
-async fn patient<T, F: Future<Output = Result<T, CallError>>>(
+/// Repeats a call with growing pauses while its errors are transient, at most [`ATTEMPTS`] times in all.
+async fn with_retries<T, F: Future<Output = Result<T, CallError>>>(
     clock: &dyn Clock,
     mut call: impl FnMut() -> F,
 ) -> Result<T, CallError> {
@@ -195,23 +196,24 @@ async fn patient<T, F: Future<Output = Result<T, CallError>>>(
     call().await
 }
 
-/// Gives out turns, evenly spaced.
-struct Pace {
+/// Spaces the starts of rewrites evenly.
+struct RateLimiter {
     clock: Arc<dyn Clock>,
     gap: Duration,
+    /// The earliest monotonic time that has not been reserved.
     next: Duration,
 }
 
-impl Pace {
+impl RateLimiter {
     fn new(options: &Options) -> Self {
         let clock = Arc::clone(&options.clock);
         Self { gap: Duration::from_secs(1) / options.rate.get(), next: clock.monotonic(), clock }
     }
 
-    /// When the next rewrite may begin. Time that was not used is not made up for.
-    fn turn(&mut self) -> Duration {
-        let turn = self.next.max(self.clock.monotonic());
-        self.next = turn + self.gap;
-        turn
+    /// Returns the monotonic time at which the next rewrite may start. Unused time allows no burst later.
+    fn reserve(&mut self) -> Duration {
+        let start = self.next.max(self.clock.monotonic());
+        self.next = start + self.gap;
+        start
     }
 }

@@ -1,4 +1,4 @@
-//! What is told of stored copies, live and in a snapshot.
+//! Audits of a running store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use coffer_types::time::Timestamp;
 
 use crate::plugin::Plugin;
 
-/// A rule of a configuration: resources, and providers as YAML flow.
+/// Builds a configuration from rules, each of which is its resources and its providers in YAML's flow style.
 fn transformers(rules: &[(&str, &str)]) -> Transformers {
     with_plugin(rules, &Plugin::default())
 }
@@ -29,6 +29,7 @@ fn with_plugin(rules: &[(&str, &str)], plugin: &Plugin) -> Transformers {
         .expect("transformers")
 }
 
+/// A provider in YAML, with one key that repeats `byte`.
 fn provider(kind: &str, name: &str, byte: u8) -> String {
     use base64::Engine;
     let secret = base64::engine::general_purpose::STANDARD.encode([byte; 32]);
@@ -80,7 +81,7 @@ impl World {
         self.write_as(providers, key, key, object).await;
     }
 
-    /// The same, encrypted for another key.
+    /// Stores an object under `key`, but encrypted for the etcd key `bound_to`.
     async fn write_as(&self, providers: &str, bound_to: &str, key: &str, object: Vec<u8>) {
         let transformer = transformers(&[("secrets", providers)]).transformer_for("", "secrets");
         self.put(key, transformer.to_storage(&object, bound_to.as_bytes()).expect("encrypted")).await;
@@ -92,22 +93,24 @@ impl World {
     }
 }
 
-/// `resource provider key live old-key` of every group.
+/// Formats each group as its resource, provider, key name, live count, and count under an old key.
 fn groups(report: &Report) -> Vec<String> {
-    let line = |of: &coffer_keys::audit::Copies| {
-        format!("{} {} {} {} {}", of.resource, of.provider, of.key, of.live, of.old_key)
+    let line = |group: &coffer_keys::audit::Copies| {
+        format!("{} {} {} {} {}", group.resource, group.provider, group.key, group.live, group.old_key)
     };
     report.copies.iter().map(line).collect()
 }
 
-/// `problem name reason` of every finding.
+/// Formats each finding as its problem, the object's name and the reason.
 fn findings(report: &Report) -> Vec<String> {
-    let line = |of: &coffer_keys::audit::Finding| format!("{} {} {}", of.problem.name(), of.name, of.reason);
+    let line = |finding: &coffer_keys::audit::Finding| {
+        format!("{} {} {}", finding.problem.name(), finding.name, finding.reason)
+    };
     report.findings.iter().map(line).collect()
 }
 
 #[tokio::test]
-async fn without_keys_copies_tell_what_they_are() {
+async fn without_keys_values_are_classified_by_their_prefixes() {
     let world = World::new().await;
     let gcm = provider("aesgcm", "one", 1);
     world.write(&gcm, "/registry/secrets/ns/a", secret("ns", "a")).await;
@@ -116,6 +119,7 @@ async fn without_keys_copies_tell_what_they_are() {
     world.put("/registry/secrets/ns/d", b"k8s:enc:new:v9:?".to_vec()).await;
     world.put("/registry/ranges/serviceips", object("RangeAllocation", "", "")).await;
     world.put("compact_rev_key", b"7".to_vec()).await;
+
     let report = world.audit(None).await;
     assert_eq!(
         groups(&report),
@@ -135,14 +139,16 @@ async fn without_keys_copies_tell_what_they_are() {
 }
 
 #[tokio::test]
-async fn with_keys_every_copy_is_opened() {
+async fn with_keys_every_value_is_decrypted() {
     let world = World::new().await;
-    let (one, two) = (provider("aesgcm", "one", 1), provider("aesgcm", "two", 2));
+    let one = provider("aesgcm", "one", 1);
+    let two = provider("aesgcm", "two", 2);
     let wrong = provider("aesgcm", "one", 9);
     for (name, providers) in [("old", &one), ("new", &two), ("lost", &wrong), ("plain", &IDENTITY.to_owned())]
     {
         world.write(providers, &format!("/registry/secrets/ns/{name}"), secret("ns", name)).await;
     }
+
     let held = transformers(&[("secrets", &format!("{two}, {one}, {IDENTITY}"))]);
     let report = world.audit(Some(held)).await;
     assert_eq!(
@@ -169,12 +175,13 @@ async fn only_secrets_are_findings_when_the_configuration_leaves_them_in_plainte
     world.write(IDENTITY, "/registry/secrets/ns/s", secret("ns", "s")).await;
     let report = world.audit(Some(transformers(&[("secrets", IDENTITY)]))).await;
     assert_eq!(findings(&report), ["plaintext ns/s "]);
+
     let gcm = provider("aesgcm", "one", 1);
     let report = world.audit(Some(transformers(&[("configmaps", &format!("{gcm}, {IDENTITY}"))]))).await;
     assert_eq!(findings(&report), ["plaintext ns/c ", "plaintext ns/s "]);
 }
 
-/// Ciphertext under another key than the one that it was written for.
+/// The ciphertext is stored under another etcd key than the one that it was written for.
 #[tokio::test]
 async fn a_moved_value_is_found_whatever_the_provider() {
     let kms = |version| format!("{{kms: {{apiVersion: {version}, name: one, endpoint: 'unix:///one'}}}}");
@@ -194,14 +201,15 @@ async fn a_moved_value_is_found_whatever_the_provider() {
         world
             .write_as(&providers, "/registry/secrets/ns/db", "/registry/secrets/ns/copy", secret("ns", "db"))
             .await;
+
         let report = world.audit(Some(transformers(&[("secrets", &providers)]))).await;
         assert_eq!(findings(&report), [expected], "{kind}");
-        // Without the keys only its name is known.
+        // Without keys, the audit cannot see that the value was moved.
         assert_eq!(findings(&world.audit(None).await), [""; 0], "{kind}");
     }
 }
 
-/// A Secret whose ciphertext was moved to a ConfigMap of the same name, where more may read it.
+/// A Secret's ciphertext was moved to a ConfigMap of the same name, where more users may read it.
 #[tokio::test]
 async fn a_secret_among_other_objects_is_found_although_its_names_fit() {
     let world = World::new().await;
@@ -218,7 +226,7 @@ async fn a_secret_among_other_objects_is_found_although_its_names_fit() {
     );
 }
 
-/// A plugin that does not answer is not asked again for each key that there is.
+/// The search for moved values must not call a failing plugin again for each etcd key.
 #[tokio::test]
 async fn a_plugin_that_fails_is_not_asked_for_every_pair() {
     let world = World::new().await;
@@ -227,6 +235,7 @@ async fn a_plugin_that_fails_is_not_asked_for_every_pair() {
         let name = format!("s{number}");
         world.write(providers, &format!("/registry/secrets/ns/{name}"), secret("ns", &name)).await;
     }
+
     let plugin = Plugin::default();
     let held = with_plugin(&[("secrets", providers)], &plugin);
     plugin.fail();
@@ -253,24 +262,25 @@ async fn plaintext_that_is_misplaced_or_no_object_is_found_without_keys() {
     );
 }
 
-/// Field case K19: a rewrite that reached one namespace only leaves the others listed.
+/// A migration has reached only one of two namespaces.
 #[tokio::test]
-async fn k19_what_remains_under_an_old_key_is_told_by_namespace() {
+async fn values_under_an_old_key_are_counted_by_namespace() {
     let world = World::new().await;
-    let (old, new) = (provider("aescbc", "old", 1), provider("aescbc", "new", 2));
+    let old = provider("aescbc", "old", 1);
+    let new = provider("aescbc", "new", 2);
     for (namespace, providers) in [("done", &new), ("forgotten", &old)] {
         for name in ["a", "b"] {
             let key = format!("/registry/secrets/{namespace}/{name}");
             world.write(providers, &key, secret(namespace, name)).await;
         }
     }
+
     let report = world.audit(Some(transformers(&[("secrets", &format!("{new}, {old}"))]))).await;
     let remaining: Vec<_> = report.copies.iter().flat_map(|copies| copies.remaining.clone()).collect();
     assert_eq!(remaining, [("forgotten".to_owned(), 2)]);
     assert!(!report.clean);
 }
 
-/// More copies than one page, at one revision.
 #[tokio::test]
 async fn a_large_store_is_read_page_by_page() {
     let world = World::new().await;
@@ -279,6 +289,7 @@ async fn a_large_store_is_read_page_by_page() {
         let name = format!("s{number}");
         world.put(&format!("/registry/secrets/ns/{name}"), secret("ns", &name)).await;
     }
+
     let auditor =
         Auditor::new("/registry", Some(transformers(&[("secrets", &format!("{gcm}, {IDENTITY}"))])))
             .expect("a prefix");
@@ -292,7 +303,7 @@ async fn a_large_store_is_read_page_by_page() {
     assert_eq!(report.revision, 1_235);
 }
 
-/// An audit may take longer than the store remembers the revision that it began with.
+/// The store compacts the audit's revision after the first page.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_audit_outlives_the_revision_it_began_with() {
     let world = World::new().await;
@@ -306,6 +317,7 @@ async fn an_audit_outlives_the_revision_it_began_with() {
         world.put("/registry/secrets/ns/s000", b"changed".to_vec()).await;
         world.store.compact(603).await.expect("compacted");
     };
+
     let auditor = Auditor::new("/registry", None).expect("a prefix");
     let mut seen = Vec::new();
     let report = live::audit(&[&world.store], &auditor, &mut |done, total| {
@@ -316,14 +328,14 @@ async fn an_audit_outlives_the_revision_it_began_with() {
     })
     .await
     .expect("a report");
-    // Each copy once: s000 has changed behind the reader, s599 has gone before it.
+
+    // Each value is counted once: s000 changed after it was read, and s599 was deleted before it was read.
     assert_eq!((report.findings.len(), report.revision), (599, 603));
     let names: BTreeSet<&str> = report.findings.iter().map(|found| found.name.as_str()).collect();
     assert_eq!((names.len(), names.contains("ns/s000"), names.contains("ns/s599")), (599, true, false));
     assert_eq!(seen, [(500, 600), (599, 599)]);
 }
 
-/// Whatever is stored, nothing of it is in the report.
 #[tokio::test]
 async fn no_report_holds_a_value_or_key() {
     let world = World::new().await;
@@ -333,13 +345,13 @@ async fn no_report_holds_a_value_or_key() {
     world.put("/registry/secrets/ns/c", b"k8s\0password-in-the-clear".to_vec()).await;
     for transformers in [None, Some(transformers(&[("secrets", &format!("{gcm}, {IDENTITY}"))]))] {
         let report = world.audit(transformers).await;
-        let told = format!("{report:?}{}", serde_json::to_string(&report).expect("JSON"));
-        assert!(!told.contains("password"), "{told}");
+        let printed = format!("{report:?}{}", serde_json::to_string(&report).expect("JSON"));
+        assert!(!printed.contains("password"), "{printed}");
     }
 }
 
 #[tokio::test]
-async fn what_only_begins_like_an_object_is_none() {
+async fn a_value_that_only_begins_like_an_object_is_undecodable() {
     let world = World::new().await;
     let gcm = provider("aesgcm", "one", 1);
     world.write(&gcm, "/registry/secrets/ns/a", b"k8s\0\x0a\xffgarbage".to_vec()).await;
@@ -351,13 +363,14 @@ async fn what_only_begins_like_an_object_is_none() {
 }
 
 #[tokio::test]
-async fn a_running_store_tells_its_old_revisions_until_they_are_compacted() {
+async fn old_revisions_of_a_running_store_are_counted_until_they_are_compacted() {
     let world = World::new().await;
     for providers in [IDENTITY, IDENTITY, IDENTITY, &provider("aesgcm", "one", 1)] {
         world.write(providers, "/registry/secrets/ns/a", secret("ns", "a")).await;
     }
     world.put("elsewhere", Vec::new()).await;
-    let old = async || Vec::from_iter(world.audit(None).await.copies.iter().map(|of| of.old_revisions));
+
+    let old = async || Vec::from_iter(world.audit(None).await.copies.iter().map(|group| group.old_revisions));
     assert_eq!(old().await, [Some(0), Some(3)]);
     let last = world.audit(None).await.revision;
     world.store.compact(last - 2).await.expect("compacted");

@@ -14,7 +14,8 @@ pub(crate) const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
 #[derive(Clone, Default)]
 pub(crate) struct FakeApi {
-    /// By path, with or without a query. A number is the status of an error, a string is plain text, and no entry is a 404.
+    /// The responses by path, with or without a query. A number is the status of an error, and a string is plain
+    /// text. A path without an entry gets a 404.
     pub(crate) pages: BTreeMap<String, Json>,
     /// A path whose requests never end, as when the client keeps repeating a throttled request.
     pub(crate) throttled: Option<&'static str>,
@@ -54,6 +55,7 @@ impl FakeApi {
             self.sent.lock().push((head.uri.path().to_owned(), body));
             page = self.patch_errors.lock().pop().map(Json::from).or(page);
         }
+
         let (code, text) = match page.unwrap_or(json!(404)) {
             Json::Number(code) => {
                 let reason = if code.as_u64() == Some(409) { "Conflict" } else { "Rejected" };

@@ -1,8 +1,8 @@
-//! What is told of one stored value.
+//! Explanations of single stored values.
 
 use coffer_keys::inspect::{Stored, explain};
 
-/// Values of all providers, made with other implementations: key names, keys and plaintext are the same.
+/// For each provider: its name, a value in hex that another implementation encrypted, and the expected parts.
 const VECTORS: &[(&str, &str, &str)] = &[
     (
         "aesgcm",
@@ -37,7 +37,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_parts_of_every_providers_values_are_told() {
+fn each_providers_value_is_split_into_its_parts() {
     for (provider, hex, expected) in VECTORS {
         let value = bytes(hex);
         let stored = Stored {
@@ -46,6 +46,7 @@ fn the_parts_of_every_providers_values_are_told() {
             prefix: "/registry",
             transformers: None,
         };
+
         let (explained, plain) = explain(&stored).expect("a prefix");
         assert_eq!((explained.provider.as_str(), plain), (*provider, None));
         let parts = explained.parts.iter();
@@ -58,23 +59,26 @@ fn the_parts_of_every_providers_values_are_told() {
 
 #[test]
 fn an_envelope_names_the_plugins_key_and_how_it_holds_the_data_key() {
-    let told = |number: usize, cut: usize| {
+    // Explains one of the vectors, without its last `cut` bytes.
+    let explain_vector = |number: usize, cut: usize| {
         let value = bytes(VECTORS[number].1);
         let value = &value[..value.len() - cut];
         let stored = Stored { etcd_key: "", value, prefix: "/registry", transformers: None };
         explain(&stored).expect("a prefix").0
     };
-    assert_eq!(told(0, 0).envelope, None);
-    let v1 = told(3, 0).envelope.expect("an envelope");
+
+    assert_eq!(explain_vector(0, 0).envelope, None);
+    let v1 = explain_vector(3, 0).envelope.expect("an envelope");
     assert_eq!((v1.key_id.as_str(), &*v1.source, v1.source_length), ("", "data key", 10));
-    let v2 = told(4, 0).envelope.expect("an envelope");
+    let v2 = explain_vector(4, 0).envelope.expect("an envelope");
     assert_eq!((v2.key_id.as_str(), &*v2.source, v2.source_length), ("key-id-1", "seed", 11));
     assert_eq!(v2.annotations, [("a.example.com".to_owned(), 1)]);
-    // One that is cut says nothing, and nothing panics.
+
+    // A truncated envelope is reported as damaged, and causes no panic.
     for cut in 1..140 {
-        let explained = told(4, cut);
+        let explained = explain_vector(4, cut);
         assert_eq!(explained.parts.iter().map(|part| part.length).sum::<usize>(), explained.bytes, "{cut}");
-        // Cut before a field, it is a shorter envelope.
+        // A cut between two fields leaves a valid, shorter envelope, and a cut of 120 or more leaves none.
         if cut < 120 && cut != 2 && cut != 22 {
             assert_eq!((explained.envelope, &*explained.parts[1].name), (None, "damaged envelope"), "{cut}");
         }

@@ -1,4 +1,4 @@
-//! Tests of the audit through its public interface.
+//! Tests of `coffer-keys` through its public interface.
 
 mod audit;
 mod doctor;

@@ -1,4 +1,4 @@
-//! Migrations against an API that misbehaves on purpose, on a clock that stands still.
+//! Migrations against an API that fails on purpose, on a simulated clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
@@ -12,10 +12,10 @@ use coffer_sim::SimClock;
 use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
 
-/// An API with pages of objects, and errors that come first.
+/// An API with fixed pages of objects. A call returns its queued errors before it succeeds.
 #[derive(Default)]
 struct World {
-    /// By token; the first one is "".
+    /// The pages by their continue token, which is empty for the first.
     pages: BTreeMap<String, Page>,
     /// Errors of the page with a token, each given once.
     page_errors: Mutex<BTreeMap<String, VecDeque<CallError>>>,
@@ -53,7 +53,7 @@ impl World {
         self
     }
 
-    /// Runs to the end; time passes whenever everything waits.
+    /// Runs a migration to its end, and advances the clock whenever it waits. `kept` receives each saved progress.
     async fn run(self: &Arc<Self>, progress: &mut Progress, kept: &mut Vec<Progress>) -> Result<(), Stopped> {
         let rate = NonZeroU32::new(20).expect("not zero");
         let options = Options { rate, clock: Arc::new(self.clock.clone()) };
@@ -113,15 +113,15 @@ fn secrets() -> Progress {
     Progress::new("https://one", &["secrets".to_owned()], false)
 }
 
-/// `done rewritten gone failed` of the only resource.
+/// Returns how many objects of the only resource are done, rewritten, gone and failed.
 fn counts(progress: &Progress) -> (u64, u64, u64, usize) {
-    let of = &progress.resources[0];
-    (of.done, of.rewritten, of.gone, of.failed.len())
+    let resource = &progress.resources[0];
+    (resource.done, resource.rewritten, resource.gone, resource.failed.len())
 }
 
-/// Field case K1: the list's token expires on the second of three pages; nothing is left out.
+/// The token expires on the second of three pages.
 #[tokio::test]
-async fn k1_an_expired_token_ends_no_migration() {
+async fn a_migration_continues_after_an_expired_token() {
     let mut expired = error(410, "Expired", "The provided continue parameter is too old");
     expired.token = "two-now".to_owned();
     let world = Arc::new(
@@ -131,7 +131,9 @@ async fn k1_an_expired_token_ends_no_migration() {
             .page("two-now", &["c", "d"], "three")
             .page("three", &["e"], ""),
     );
-    let (mut progress, mut kept) = (secrets(), Vec::new());
+    let mut progress = secrets();
+    let mut kept = Vec::new();
+
     world.run(&mut progress, &mut kept).await.expect("done");
     assert_eq!(world.rewritten(), ["a", "b", "c", "d", "e"]);
     assert_eq!(counts(&progress), (5, 5, 0, 0));
@@ -139,25 +141,25 @@ async fn k1_an_expired_token_ends_no_migration() {
     assert_eq!(kept.len(), 3);
 }
 
-/// Field case K1, the other half: an error that lasts stops the run and says so; what is left is
-/// never told as done.
 #[tokio::test]
-async fn k1_a_list_that_fails_is_no_end() {
+async fn a_list_that_fails_stops_the_run_and_leaves_the_resource_unfinished() {
     let mut world = World::new().page("", &["a"], "two");
     for _ in 0..20 {
         world = world.page_error("two", error(500, "InternalError", "no"));
     }
     let world = Arc::new(world);
-    let (mut progress, mut kept) = (secrets(), Vec::new());
+    let mut progress = secrets();
+    let mut kept = Vec::new();
+
     let stopped = world.run(&mut progress, &mut kept).await.expect_err("stopped");
     assert_eq!(stopped.to_string(), "cannot list secrets: no");
     assert!(!progress.resources[0].finished);
     assert_eq!(kept.last().expect("one page").resources[0].token, "two");
 }
 
-/// Field case K35: an admission webhook refuses one object; the others are rewritten, once each.
+/// An admission webhook rejects one object. The others are rewritten, once each.
 #[tokio::test]
-async fn k35_a_refused_object_stops_nothing_and_is_named() {
+async fn a_rejected_object_is_reported_and_does_not_stop_the_run() {
     let refused = error(403, "Forbidden", "admission webhook \"x\" denied the request");
     let world = Arc::new(World::new().page("", &["a", "bad", "c"], "").rewrite_error("bad", refused));
     let mut progress = secrets();
@@ -187,13 +189,13 @@ async fn busy_servers_are_waited_for_as_long_as_they_say() {
     let mut progress = secrets();
     world.run(&mut progress, &mut Vec::new()).await.expect("done");
     assert_eq!(counts(&progress), (1, 1, 0, 0));
-    // Half a second for the list; then what the server wants, and pauses of one and two seconds.
+    // The list waits half a second. The rewrite waits as long as the server asks, and then one and two seconds.
     let at = world.rewrites.lock()[0].1;
     assert_eq!(at, Duration::from_millis(500 + 7_000 + 1_000 + 2_000));
 }
 
 #[tokio::test]
-async fn an_object_that_stays_busy_is_named_at_last() {
+async fn an_object_that_keeps_timing_out_is_reported_after_the_last_attempt() {
     let mut world = World::new().page("", &["a", "b"], "");
     for _ in 0..20 {
         world = world.rewrite_error("a", error(504, "Timeout", "too slow"));
@@ -206,7 +208,7 @@ async fn an_object_that_stays_busy_is_named_at_last() {
 }
 
 #[tokio::test]
-async fn what_is_gone_needs_nothing() {
+async fn a_deleted_or_recreated_object_counts_as_gone() {
     let world = Arc::new(
         World::new()
             .page("", &["a", "b"], "")
@@ -231,27 +233,29 @@ async fn missing_rights_stop_the_run_at_once() {
     assert!(!progress.resources[0].finished);
 }
 
-/// Two runs do what one does, and nothing twice that was kept.
 #[tokio::test]
-async fn a_run_goes_on_where_the_last_one_stopped() {
+async fn a_run_resumes_from_the_saved_progress() {
     let world =
         || World::new().page("", &["a", "b"], "two").page("two", &["c"], "three").page("three", &["d"], "");
     let first = Arc::new((0..20).fold(world(), |world, _| world.page_error("three", error(503, "", "down"))));
-    let (mut progress, mut kept) = (secrets(), Vec::new());
+    let mut progress = secrets();
+    let mut kept = Vec::new();
     first.run(&mut progress, &mut kept).await.expect_err("stopped");
+
     let text = serde_json::to_string(kept.last().expect("kept")).expect("JSON");
     let mut resumed: Progress = serde_json::from_str(&text).expect("a progress");
     assert!(resumed.belongs_to("https://one", &["secrets".to_owned()], false));
     assert!(!resumed.belongs_to("https://two", &["secrets".to_owned()], false));
     assert!(!resumed.belongs_to("https://one", &["configmaps".to_owned()], false));
     assert!(!resumed.belongs_to("https://one", &["secrets".to_owned()], true));
+
     let second = Arc::new(world());
     second.run(&mut resumed, &mut Vec::new()).await.expect("done");
     assert_eq!(second.rewritten(), ["d"]);
     assert_eq!(counts(&resumed), (4, 4, 0, 0));
 }
 
-/// Twenty in a second, evenly, however fast the server is.
+/// At 20 per second, rewrites start 50 ms apart, although the server responds at once.
 #[tokio::test]
 async fn rewrites_keep_to_the_rate() {
     let names: Vec<String> = (0..50).map(|number| format!("s{number:02}")).collect();

@@ -1,4 +1,4 @@
-//! A KMS plugin within the test, of both versions.
+//! An in-process KMS plugin that implements both versions of the protocol.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ thread_local! {
     static SEED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// "Encrypts" by turning the bytes around.
+/// A plugin that "encrypts" by reversing the bytes.
 #[derive(Clone, Default)]
 pub(crate) struct Plugin(Arc<State>);
 
@@ -29,36 +29,36 @@ struct State {
 }
 
 impl Plugin {
-    /// Decrypts nothing any more.
+    /// Makes every later decryption fail.
     pub(crate) fn fail(&self) {
         self.0.failing.store(true, Ordering::SeqCst);
     }
 
-    /// How often it was asked to decrypt.
+    /// Returns how many decryptions were requested.
     pub(crate) fn decrypted(&self) -> usize {
         self.0.decrypted.load(Ordering::SeqCst)
     }
 
-    fn turned(bytes: &[u8]) -> Vec<u8> {
+    fn reversed(bytes: &[u8]) -> Vec<u8> {
         bytes.iter().rev().copied().collect()
     }
 
-    fn open(&self, ciphertext: &[u8]) -> Result<SecretBytes, CallError> {
+    fn decrypt_bytes(&self, ciphertext: &[u8]) -> Result<SecretBytes, CallError> {
         self.0.decrypted.fetch_add(1, Ordering::SeqCst);
         match self.0.failing.load(Ordering::SeqCst) {
             true => Err(CallError::new("Unavailable", "as the test wants it")),
-            false => Ok(SecretBytes::new(Self::turned(ciphertext))),
+            false => Ok(SecretBytes::new(Self::reversed(ciphertext))),
         }
     }
 }
 
 impl KmsV1Service for Plugin {
     fn encrypt(&self, plaintext: &SecretBytes) -> Result<Vec<u8>, CallError> {
-        Ok(Self::turned(plaintext.expose()))
+        Ok(Self::reversed(plaintext.expose()))
     }
 
     fn decrypt(&self, ciphertext: &[u8]) -> Result<SecretBytes, CallError> {
-        self.open(ciphertext)
+        self.decrypt_bytes(ciphertext)
     }
 }
 
@@ -68,25 +68,27 @@ impl KmsV2Service for Plugin {
     }
 
     fn encrypt(&self, _: &str, plaintext: &SecretBytes) -> Result<KmsEncrypted, CallError> {
-        let ciphertext = Self::turned(plaintext.expose());
+        let ciphertext = Self::reversed(plaintext.expose());
         Ok(KmsEncrypted { ciphertext, key_id: "1".to_owned(), annotations: Annotations::new() })
     }
 
     fn decrypt(&self, _: &str, encrypted: &KmsEncrypted) -> Result<SecretBytes, CallError> {
-        self.open(&encrypted.ciphertext)
+        self.decrypt_bytes(&encrypted.ciphertext)
     }
 }
 
 impl KmsPlugins for Plugin {
     fn connect(&mut self, kms: &Kms) -> Result<Arc<dyn Layer>, String> {
-        let (service, clock) = (Arc::new(self.clone()), Arc::new(SimClock::default()));
+        let service = Arc::new(self.clone());
+        let clock = Arc::new(SimClock::default());
         // Another seed each time, as another server would have.
         let random = Arc::new(SeededRandom::new(SEED.replace(SEED.get() + 1)));
         if kms.api_version == "v1" {
             return Ok(Arc::new(KmsV1::new(service, 10, clock, random, Arc::new(Unobserved))));
         }
-        let (name, observer) = (kms.name.clone(), Arc::new(Unobserved));
-        let provider = KmsV2::new(KmsV2Parts { name, service, clock, random, observer });
+
+        let observer = Arc::new(Unobserved);
+        let provider = KmsV2::new(KmsV2Parts { name: kms.name.clone(), service, clock, random, observer });
         provider.probe().map_err(|error| error.text)?;
         Ok(Arc::new(provider))
     }

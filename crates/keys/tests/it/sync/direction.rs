@@ -15,6 +15,7 @@ fn has(store: &Memory, path: &str, value: &str) -> bool {
     store.value(path).is_some_and(|found| found == value)
 }
 
+/// A pair whose marked target has received the Secret `DB` with the value `one`. No replicator is running.
 fn paired() -> Sites {
     let sites = Sites::new();
     sites.source.put(DB, "one");
@@ -23,15 +24,17 @@ fn paired() -> Sites {
     sites
 }
 
-/// Promotes the target, and marks the source as the runbook does.
+/// Promotes the target and marks the source, as the runbook does. Returns the opposite direction, ready to prune.
 fn fail_over(sites: &Sites) -> Sites {
     sites.target.delete(MARKER);
     sites.source.put(MARKER, "");
     let mut back = sites.reversed();
-    (back.options.accept_new_source, back.options.prune) = (true, true);
+    back.options.accept_new_source = true;
+    back.options.prune = true;
     back
 }
 
+/// Stores a checkpoint in the format of the first release, at the source's current revision.
 fn store_old_checkpoint(sites: &Sites, complete: bool) {
     let old =
         json!({"source": "a", "revision": sites.source.revision(), "complete": complete, "marked": false});
@@ -48,7 +51,8 @@ fn a_swapped_first_start_writes_nothing_to_production() {
         let sites = Sites::new();
         sites.source.put(DB, "one");
         let mut swapped = sites.reversed();
-        (swapped.options.prune, swapped.options.accept_new_source) = (prune, true);
+        swapped.options.prune = prune;
+        swapped.options.accept_new_source = true;
         let refusal = swapped.refusal();
         assert!(refusal.contains("\n  /registry/secrets/shop/db\n"), "{refusal}");
         assert!(refusal.ends_with(&format!("--approve {}", swapped.plan().id)), "{refusal}");
@@ -62,6 +66,7 @@ fn a_swap_is_refused_when_production_uses_only_local_namespaces() {
     let refusal = sites.reversed().refusal();
     assert!(refusal.contains("\n  /registry/secrets/default/db\n"), "{refusal}");
     assert!(!sites.plan().needs_approval());
+
     sites.source.put(DB, "one");
     sites.target.put("secrets/cert-manager/ca", "the Standby's own");
     assert!(!sites.plan().needs_approval());
@@ -72,6 +77,7 @@ fn equal_sites_cannot_be_swapped_and_an_old_direction_cannot_resume() {
     let sites = Sites::new();
     sites.source.put(DB, "one");
     sites.synced();
+
     let mut back = sites.reversed();
     assert!(back.refusal().contains("The source is a replica of the target"));
     back.approve();
@@ -87,6 +93,7 @@ fn a_fresh_cluster_needs_no_approval_and_the_source_is_read_once() {
         store.put("clusterroles/admin", json!({"metadata": {"uid": uid, "labels": labels}}).to_string());
     }
     (0..1000).for_each(|index| sites.source.put(&format!("{DB}{index}"), "x"));
+
     sites.synced();
     assert!(has(&sites.target, "secrets/shop/db999", "x"));
     assert!(sites.source.0.lock().items_read < 1100);
@@ -96,10 +103,12 @@ fn a_fresh_cluster_needs_no_approval_and_the_source_is_read_once() {
 fn a_restored_source_does_not_roll_the_standby_back() {
     for (bump, later_writes) in [(true, 0), (true, 9), (false, 0), (false, 9)] {
         let mut sites = paired();
-        let (mut process, backup) = (sites.synced(), sites.source.snapshot());
+        let mut process = sites.synced();
+        let backup = sites.source.snapshot();
         sites.source.put(DB, "two");
         sites.source.put(OWN, "made after the backup");
         process.settle();
+
         sites.source.restore(backup, bump);
         sites.source.disconnect();
         (0..later_writes).for_each(|_| sites.source.put("secrets/shop/later", "x"));
@@ -108,10 +117,12 @@ fn a_restored_source_does_not_roll_the_standby_back() {
         assert!(process.registry.render().contains("key_problem{reason=\"SourceChanged\"} 1"));
         assert_eq!(sites.check().problem.map(|problem| problem.reason), Some(Reason::SourceChanged));
         drop(process);
+
         assert!(sites.refusal().contains("--accept-new-source"));
         sites.options.accept_new_source = true;
         assert!(sites.refusal().contains(DB));
         assert!(has(&sites.target, DB, "two"));
+
         sites.approve();
         sites.synced();
         assert!(has(&sites.target, DB, "one") && sites.target.value(OWN).is_some());
@@ -121,9 +132,11 @@ fn a_restored_source_does_not_roll_the_standby_back() {
 /// Restores the source to before a change of `DB` that the target has, and returns a replicator that was running.
 fn restored(sites: &Sites, bump: i64) -> Process {
     sites.source.put("secrets/shop/earlier", "still current");
-    let (mut process, mut backup) = (sites.synced(), sites.source.snapshot());
+    let mut process = sites.synced();
+    let mut backup = sites.source.snapshot();
     sites.source.put(DB, "two");
     process.settle();
+
     backup.revision += bump;
     backup.compacted = backup.revision;
     sites.source.restore(backup, false);
@@ -133,7 +146,7 @@ fn restored(sites: &Sites, bump: i64) -> Process {
 
 #[test]
 fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
-    // It is seen by a running replicator, by one that starts, or by none.
+    // The restore is seen by a running replicator, by one that starts, or by none.
     for (running, starts, bump) in [(true, false, 1000), (false, true, 1000), (false, false, 1_000_000_000)] {
         let mut sites = paired();
         let mut process = Some(restored(&sites, bump)).filter(|_| running);
@@ -141,11 +154,14 @@ fn a_restore_stays_reported_after_later_writes_have_hidden_it() {
         if starts {
             sites.refusal();
         }
+
         (0..3).for_each(|_| sites.source.put(DB, "one, with a new label"));
         (0..9).for_each(|_| process.iter_mut().for_each(Process::settle));
         drop(process);
+
         assert!(sites.refusal().contains("restored") && has(&sites.target, DB, "two"));
         assert!(sites.plan().new_source.is_some());
+
         sites.options.accept_new_source = true;
         sites.approve();
         assert_eq!(sites.synced().problem(), "");
@@ -161,6 +177,7 @@ fn a_damaged_note_of_a_restore_counts_until_the_next_checkpoint() {
     sites.target.write(Op::Put { key: "coffer-sync/registry/restored".into(), value, lease: 0 });
     assert!(sites.plan().new_source.is_some());
     assert!(sites.refusal().contains("restored"));
+
     sites.options.accept_new_source = true;
     assert_eq!(sites.synced().problem(), "");
     sites.options.accept_new_source = false;
@@ -175,6 +192,7 @@ fn an_approval_does_not_delete_again_what_a_restore_of_the_target_brought_back()
     back.approve();
     back.synced();
     assert!(back.target.value(OWN).is_none());
+
     backup.revision += 1_000_000_000;
     back.target.restore(backup, false);
     assert!(back.refusal().contains(OWN));
@@ -230,9 +248,11 @@ fn an_edit_on_the_standby_is_kept_and_does_not_stop_replication() {
     sites.source.compact_all();
     sites.synced();
     assert!(has(&sites.target, DB, "edited") && has(&sites.target, "secrets/shop/new", "x"));
+
     assert_eq!(sites.approve().endangered[&Harm::Revert], ["/registry/secrets/shop/db"]);
     sites.synced();
     assert!(has(&sites.target, DB, "two"));
+
     sites.target.put(DB, "edited again, with the flag still set");
     sites.synced();
     assert!(!has(&sites.target, DB, "two"));
@@ -253,6 +273,7 @@ fn an_earlier_edit_does_not_look_like_a_restore_after_an_outage_of_a_busy_source
         renew("1");
         process.settle();
         drop(process);
+
         if restored {
             sites.source.restore(backup, true);
         }
@@ -272,10 +293,12 @@ fn an_approval_holds_on_a_busy_source_and_through_a_kill_at_any_request() {
         back.target.put("roles/shop/r", "old");
         back.approve();
         back.source.put(DB, "after the plan");
+
         let mut process = back.start();
         (0..steps).for_each(|_| process.step().expect("approved"));
         let finished = has(&back.target, DB, "after the plan");
         drop(process);
+
         back.synced();
         assert!(back.check().consistent, "{steps}: {}", back.check());
         if finished {
@@ -306,14 +329,17 @@ fn an_approved_copy_outlasts_a_compaction_that_hides_all_witnesses() {
     back.source.put("secrets/shop/edited", "new");
     hot.iter().for_each(|path| back.source.put(path, "1"));
     back.approve();
+
     let mut process = back.start();
     while back.target.value(&hot[3]).is_none() {
         process.step().expect("approved");
     }
+
     back.target.put("secrets/shop/edited", "after the approval");
     hot.iter().for_each(|path| back.source.put(path, "2"));
     back.source.compact_all();
     process.settle();
+
     assert_eq!(process.problem(), "");
     assert!(has(&back.target, DB, "two") && back.target.value(OWN).is_none());
     assert!(has(&back.target, "secrets/shop/edited", "after the approval"));
@@ -327,8 +353,10 @@ fn earlier_copies_of_jobs_do_not_stop_replication_when_jobs_are_copied_again() {
     sites.source.put(JOB, job("1", "new"));
     sites.target.put(JOB, job("2", "own"));
     sites.synced();
+
     sites.rule("sync-prefix-file.txt", "/registry/jobs/");
     assert!(sites.refusal().contains(JOB));
+
     sites.target.put(JOB, job("1", "old"));
     sites.source.put(DB, "two");
     sites.synced();
@@ -344,6 +372,7 @@ fn an_approval_covers_only_the_listed_keys() {
     back.approve();
     back.target.put(OWN, "written after the plan");
     assert!(back.refusal().contains(OWN));
+
     for invalid in ["", "yes", "0-0123456789abcdef", "7-0123"] {
         assert!(invalid.parse::<PlanId>().is_err(), "{invalid}");
     }
@@ -356,9 +385,11 @@ fn removing_an_ignore_rule_waits_visibly_until_the_rule_is_back() {
     sites.source.put(DB, "site-a");
     sites.target.put(DB, "site-b");
     let mut process = sites.synced();
+
     process.replicator.set_rules(Rules::builtin(ROOT));
     process.settle();
     assert!(process.problem().starts_with("ApprovalRequired") && process.problem().contains(DB));
+
     process.replicator.set_rules(sites.rules.clone());
     process.settle();
     assert!(process.problem().is_empty() && has(&sites.target, DB, "site-b"));
@@ -375,6 +406,7 @@ fn ignore_rules_follow_a_failover_until_they_are_dropped() {
     sites.target.put(DB, "site-b");
     sites.target.put(MARKER, "");
     sites.synced();
+
     let mut back = fail_over(&sites);
     let plan = back.plan().to_string();
     assert!(plan.contains("  /registry/secrets/vault/ (ignore-prefix-file.txt)\n"), "{plan}");
@@ -383,10 +415,12 @@ fn ignore_rules_follow_a_failover_until_they_are_dropped() {
     assert!(has(&back.target, "secrets/vault/unseal", "only on a") && has(&back.target, DB, "site-a"));
     assert_eq!(back.target.value("secrets/vault/token"), None);
 
-    (back.options.drop_inherited_rules, back.options.prune) = (true, false);
+    back.options.drop_inherited_rules = true;
+    back.options.prune = false;
     assert!(back.refusal().contains(DB));
     back.approve();
     back.synced();
+
     back.options.drop_inherited_rules = false;
     back.source.put(DB, "shared");
     back.synced();
@@ -396,9 +430,11 @@ fn ignore_rules_follow_a_failover_until_they_are_dropped() {
 #[test]
 fn a_restored_target_gets_again_what_it_lost() {
     let sites = paired();
-    let (mut process, backup) = (sites.synced(), sites.target.snapshot());
+    let mut process = sites.synced();
+    let backup = sites.target.snapshot();
     sites.source.put(DB, "two");
     process.settle();
+
     sites.target.restore(backup, true);
     sites.source.put("leases/kube-system/any", "");
     process.settle();
@@ -420,14 +456,18 @@ fn deleted_seed_bundles_stay_on_the_standby() {
 fn an_oversized_value_is_named_and_does_not_stop_the_rest() {
     let sites = paired();
     sites.target.0.lock().max_request = Some(10_000);
-    let (mut process, large) = (sites.synced(), "x".repeat(20_000));
+    let mut process = sites.synced();
+    let large = "x".repeat(20_000);
+
     sites.source.put(DB, &large);
     sites.source.put("secrets/shop/after", "x");
     process.settle();
     assert!(has(&sites.target, "secrets/shop/after", "x"));
     assert!(process.problem().starts_with("ValueTooLarge") && process.problem().contains(DB));
+
     process = sites.synced();
     assert!(sites.check().to_string().contains(&process.problem()) && process.problem().contains(DB));
+
     sites.source.put(DB, "small");
     process.settle();
     assert!(process.problem().is_empty() && sites.check().consistent);
@@ -455,6 +495,7 @@ fn a_definition_that_both_sites_installed_needs_no_approval_and_keeps_its_uid() 
         sites.source.put(path, definition("1", "Cluster"));
         sites.target.put(path, definition("2", "Namespaced"));
         assert!(sites.plan().needs_approval());
+
         sites.target.put(path, definition("2", "Cluster"));
         sites.synced();
         assert!(has(&sites.target, path, &definition("2", "Cluster")));
@@ -473,6 +514,7 @@ fn an_outage_of_either_store_is_a_problem_until_the_target_has_caught_up() {
         assert!(problem.starts_with("Stalled: the copy is known to be current only until"), "{problem}");
         process.settle();
         assert_eq!(process.problem(), problem);
+
         store.0.lock().down = false;
         process.settle();
         assert_eq!((process.problem(), sites.target.value(DB)), (String::new(), sites.source.value(DB)));
@@ -488,6 +530,7 @@ fn the_plan_of_a_failback_sets_unreplicated_work_apart_from_jobs_and_outdated_ke
     let backup = sites.source.snapshot();
     ["jobs/shop/old", "roles/shop/edited"].iter().for_each(|path| sites.source.put(path, "one"));
     sites.synced();
+
     let back = fail_over(&sites);
     back.source.put(DB, "two");
     back.source.delete("jobs/shop/old");
@@ -496,6 +539,7 @@ fn the_plan_of_a_failback_sets_unreplicated_work_apart_from_jobs_and_outdated_ke
     for path in ["jobs/shop/old", "jobs/shop/by-hand", "roles/shop/edited"] {
         back.target.put(path, "after the failover");
     }
+
     let expected = json!({
         "overwrite": ["/registry/roles/shop/edited"],
         "delete": ["/registry/jobs/shop/by-hand"],
@@ -504,7 +548,7 @@ fn the_plan_of_a_failback_sets_unreplicated_work_apart_from_jobs_and_outdated_ke
     });
     assert_eq!(json!(back.plan().endangered), expected);
 
-    // A restored site uses its revisions again.
+    // A restored site reuses revision numbers, so its new key must not count as one from before the failover.
     back.target.restore(backup, false);
     back.target.put(OWN, "never replicated");
     assert_eq!(back.plan().endangered[&Harm::Delete], ["/registry/secrets/shop/own"]);

@@ -14,6 +14,7 @@ const KEYS: [&str; 6] = [
     "snapshot.storage.k8s.io/volumesnapshots/shop/a",
 ];
 
+/// The built-in rules with this comma-separated list of local namespaces.
 fn local(names: &str) -> Rules {
     Rules::new(ROOT, names.split(','))
 }
@@ -22,6 +23,7 @@ fn with(rules: Rules, file: &str, path: &str) -> Rules {
     rules.with("test", file, &format!("{ROOT}{path}")).expect("valid")
 }
 
+/// The built-in rules with one more line in the rule file `file`.
 fn rule(file: &str, path: &str) -> Rules {
     with(Rules::builtin(ROOT), file, path)
 }
@@ -33,15 +35,17 @@ fn paired(rules: Rules) -> Sites {
     sites
 }
 
+/// Fails over, and returns the opposite direction with these rules.
 fn reverse(sites: &Sites, rules: Rules) -> Sites {
     sites.target.delete(MARKER);
     sites.source.put(MARKER, "");
     let mut back = sites.reversed();
-    (back.rules, back.options.accept_new_source) = (rules, true);
+    back.rules = rules;
+    back.options.accept_new_source = true;
     back
 }
 
-/// Writes all keys, and returns those that arrive.
+/// Approves and runs the replicator, writes all `KEYS` to the source, and returns those that reach the target.
 fn replicated(sites: &mut Sites) -> Vec<&'static str> {
     sites.approve();
     let mut process = sites.synced();
@@ -53,6 +57,7 @@ fn replicated(sites: &mut Sites) -> Vec<&'static str> {
     KEYS.into_iter().filter(|key| sites.target.value(key).as_ref() == Some(&value)).collect()
 }
 
+/// One set of rules for each kind of setting that changes what is replicated.
 fn settings() -> Vec<Rules> {
     vec![
         rule("sync-equal.txt", KEYS[0]),
@@ -72,11 +77,13 @@ fn every_setting_follows_a_failover_even_to_a_rebuilt_site() {
     for rules in settings() {
         let mut sites = paired(rules);
         let before = replicated(&mut sites);
+
         let mut back = reverse(&sites, Rules::builtin(ROOT));
         assert_eq!(replicated(&mut back), before);
         let found = back.check();
         assert!(found.consistent && found.to_string().contains("Inherited from"), "{found}");
         assert!(!found.to_string().contains("No longer"), "{found}");
+
         let mut rebuilt = reverse(&back, Rules::builtin(ROOT));
         rebuilt.target = Memory::cluster("c");
         assert_eq!(replicated(&mut rebuilt), before);
@@ -110,11 +117,13 @@ fn a_start_that_lacks_a_flag_of_the_last_one_needs_approval_to_copy_less() {
             replicated(&mut back);
             sites = reverse(&back, Rules::builtin(ROOT));
         }
+
         sites.rules = Rules::builtin(ROOT);
         let refusal = sites.refusal();
         assert!(refusal.contains("Would stop replicating") && refusal.contains(named), "{refusal}");
         let flag = if rules.provided().is_empty() { "--local-namespaces site" } else { "--rules-dir" };
         assert!(refusal.contains(&format!("last replicator had {flag}")), "{refusal}");
+
         assert!(!replicated(&mut sites).contains(&KEYS[0]));
         assert!(!sites.plan().needs_approval());
     }
@@ -151,6 +160,7 @@ fn a_conflict_keeps_the_key_local_and_is_reported() {
     ] {
         let mut sites = paired(old);
         assert!(replicated(&mut sites).contains(&key));
+
         let mut back = reverse(&sites, new);
         let says = |line: &str| line.starts_with("No longer replicated") && line.contains(named);
         assert!(back.plan().to_string().lines().any(says), "{}", back.plan());
@@ -184,6 +194,7 @@ fn a_check_with_other_flags_compares_what_the_replicator_copies() {
     replicated(&mut sites);
     sites.rules = rule("ignore-prefix-file.txt", "secrets/site/");
     assert!(sites.check().consistent);
+
     sites.source.put(KEYS[0], "not copied yet");
     let found = sites.check();
     assert!(!found.consistent && found.different.keys == [format!("{ROOT}{}", KEYS[0])], "{found}");
@@ -207,7 +218,9 @@ fn a_restore_to_before_the_claim_is_not_called_a_takeover() {
             sites.synced();
             sites.options.identity = "later".to_owned();
         }
-        let (backup, mut process) = (sites.target.snapshot(), sites.synced());
+        let backup = sites.target.snapshot();
+        let mut process = sites.synced();
+
         sites.target.restore(backup, true);
         sites.source.put(KEYS[2], "new");
         let error = (0..10_000).find_map(|_| process.step().err()).expect("an exit").to_string();
@@ -223,6 +236,7 @@ fn a_pair_has_the_preset_that_was_recorded_last_in_either_direction() {
         sites.rules = preset.rules(ROOT, None);
         assert_eq!(replicated(&mut sites).contains(&KEYS[0]), preset == Preset::Standard);
         assert_eq!(sites.preset(), preset);
+
         sites = reverse(&sites, Rules::builtin(ROOT));
         let mut rebuilt = sites.clone();
         rebuilt.target = Memory::cluster("c");

@@ -12,14 +12,14 @@ use super::*;
 const PREFIX: &str = "k8s:enc:aesgcm:v1:key_1:";
 const BUNDLE: &str = "cluster.alauda.io/etcdkeyseedbundles/rev-1";
 
-fn listed(check_value: &str, loaded: bool) -> Json {
+/// The key with the prefix `PREFIX`, as a keyring lists it.
+fn published_key(check_value: &str, loaded: bool) -> Json {
     json!({"prefix": PREFIX, "checkValue": check_value, "loaded": loaded})
 }
 
-/// Publishes a keyring with key 1, except for `changes`.
+/// A write that publishes a keyring with `key_1`. The fields in `changes` replace the defaults.
 fn keyring(changes: Json) -> Op {
-    let mut keyring =
-        json!({"group": "g", "rootCheckValue": "r", "resources": ["secrets"], "keys": [listed("a", true)]});
+    let mut keyring = json!({"group": "g", "rootCheckValue": "r", "resources": ["secrets"], "keys": [published_key("a", true)]});
     for (field, value) in changes.as_object().into_iter().flatten() {
         keyring[field] = value.clone();
     }
@@ -29,6 +29,7 @@ fn keyring(changes: Json) -> Op {
     )
 }
 
+/// A pair whose sites publish the default keyring with these changes, and whose source has the seed bundle.
 async fn paired(active: Json, standby: Json) -> Pair {
     let pair = Pair::new().await;
     pair.source.write(vec![keyring(active), put(BUNDLE, r#"{"spec":{"revision":1}}"#)]).await;
@@ -37,11 +38,13 @@ async fn paired(active: Json, standby: Json) -> Pair {
 }
 
 impl Running {
+    /// Waits until the replicator reports a problem with this reason.
     async fn reports(&self, reason: Reason) {
         let reported = async || self.replicator.problem().is_some_and(|problem| problem.reason == reason);
         until(&format!("{reason:?}"), reported).await;
     }
 
+    /// Waits until the replicator holds a value back for this reason.
     async fn holds(&self, reason: Reason) {
         until("a held value", async || self.metric("coffer_sync_held") == 1.0).await;
         self.reports(reason).await;
@@ -51,11 +54,12 @@ impl Running {
 #[tokio::test]
 async fn unreadable_values_wait_in_order_until_the_standby_has_the_key() {
     let same = || json!({});
-    let both = json!({"keys": [listed("a", true), listed("b", true), {"prefix": "", "loaded": true}]});
+    let both =
+        json!({"keys": [published_key("a", true), published_key("b", true), {"prefix": "", "loaded": true}]});
     for (active, standby, value, reason) in [
         (same(), json!({"keys": []}), PREFIX, Reason::KeyNotLoaded),
-        (same(), json!({"keys": [listed("a", false)]}), PREFIX, Reason::KeyNotLoaded),
-        (same(), json!({"keys": [listed("b", true)]}), PREFIX, Reason::KeyCheckMismatch),
+        (same(), json!({"keys": [published_key("a", false)]}), PREFIX, Reason::KeyNotLoaded),
+        (same(), json!({"keys": [published_key("b", true)]}), PREFIX, Reason::KeyCheckMismatch),
         (both.clone(), same(), PREFIX, Reason::KeyCheckMismatch),
         (same(), json!({"keys": [], "rootCheckValue": "other"}), PREFIX, Reason::KeyCheckMismatch),
         (same(), json!({"keys": [], "group": "other"}), PREFIX, Reason::GroupMismatch),
@@ -72,10 +76,12 @@ async fn unreadable_values_wait_in_order_until_the_standby_has_the_key() {
         {
             pair.source.put(path, value).await;
         }
+
         let running = pair.start();
         running.holds(reason).await;
         assert_eq!(pair.target.names("roles/shop/").await, ["before"]);
         assert!(pair.target.names("secrets/").await.is_empty());
+
         for store in [&pair.source, &pair.target] {
             store.write(vec![keyring(both.clone())]).await;
         }
@@ -99,8 +105,9 @@ async fn a_key_that_the_standby_lacks_is_a_problem_only_until_a_later_one_writes
     const NEXT: &str = "k8s:enc:aesgcm:v1:key_2:";
     let next = json!({"prefix": NEXT, "checkValue": "c", "loaded": true});
     for (write, consistent) in [(PREFIX, false), (NEXT, true)] {
-        let active = json!({"keys": [listed("a", true), listed("b", true), next], "writePrefix": write});
-        let pair = paired(active, json!({"keys": [listed("a", true), next]})).await;
+        let active =
+            json!({"keys": [published_key("a", true), published_key("b", true), next], "writePrefix": write});
+        let pair = paired(active, json!({"keys": [published_key("a", true), next]})).await;
         let found = pair.synced().await.replicator.check().await.expect("checked");
         assert_eq!(found.consistent, consistent, "{found}");
     }
@@ -118,11 +125,14 @@ async fn an_ignored_bundle_is_reported_before_its_key_is_used() {
 async fn bundles_overtake_a_held_copy_and_a_rewritten_value_releases_it() {
     let pair = paired(json!({}), json!({})).await;
     pair.source.put("secrets/shop/db", "k8s:enc:aescbc:v1:retired:").await;
+
     let running = pair.start();
     running.holds(Reason::KeyUnknown).await;
     until("the lag to grow", async || running.metric("coffer_sync_lag_seconds") > 0.05).await;
+
     pair.source.put(&format!("{BUNDLE}0"), "{}").await;
     until("the bundle", async || pair.target.names(BUNDLE).await.len() == 2).await;
+
     pair.source.put("secrets/shop/db", PREFIX).await;
     pair.catch_up(&running).await;
     let stored = &pair.target.items("secrets/", 0).await[0];
@@ -134,7 +144,7 @@ async fn bundles_overtake_a_held_copy_and_a_rewritten_value_releases_it() {
 async fn withdrawing_a_key_stops_a_transaction_in_flight() {
     let pair = paired(json!({}), json!({})).await;
     let running = pair.synced().await;
-    *pair.target.fault.lock() = Some(Fault::Overtaken(keyring(json!({"keys": [listed("a", false)]}))));
+    *pair.target.fault.lock() = Some(Fault::Overtaken(keyring(json!({"keys": [published_key("a", false)]}))));
     pair.source.put("secrets/shop/db", PREFIX).await;
     running.holds(Reason::KeyNotLoaded).await;
     assert!(pair.target.names("secrets/").await.is_empty());
@@ -148,18 +158,25 @@ fn transformers(key_seed: u64, nonce_seed: u64) -> Transformers {
 
 #[tokio::test]
 async fn a_configuration_file_admits_and_compares_values_by_decrypting_them() {
-    let (mut pair, path, installed) = (Pair::new().await, "secrets/shop/db", Arc::new(Mutex::new(2)));
+    let mut pair = Pair::new().await;
+    let path = "secrets/shop/db";
+    // The seed of the key in the Standby's file. The source encrypts with that of seed 1.
+    let installed = Arc::new(Mutex::new(2));
     let encrypt = |nonce| transformers(1, nonce).transformer_for("", "secrets").to_storage(b"{}", &key(path));
     let file = installed.clone();
     pair.proof = KeyProof::Decryption(Arc::new(move || Ok(transformers(*file.lock(), 0))));
     pair.source.put(path, encrypt(1).expect("encrypted")).await;
+
     let running = pair.start();
     running.holds(Reason::KeyUnknown).await;
     assert!(pair.target.names("secrets/").await.is_empty());
+
     *installed.lock() = 1;
     pair.catch_up(&running).await;
+
     pair.target.put(path, encrypt(2).expect("encrypted")).await;
     assert!(running.replicator.check().await.expect("checked").consistent);
+
     *installed.lock() = 2;
     assert_eq!(running.replicator.check().await.expect("checked").undecryptable.count, 1);
 }

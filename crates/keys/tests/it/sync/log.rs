@@ -1,4 +1,4 @@
-//! What the replicator tells its operator.
+//! The warnings that the replicator logs.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 use super::memory::Sites;
 
+/// A subscriber that collects the text of all warnings.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<String>>);
 
@@ -34,12 +35,15 @@ impl Subscriber for Warnings {
 
 #[test]
 fn a_full_copy_warns_of_what_a_failover_would_lack() {
-    let (sites, warnings) = (Sites::new(), Warnings::default());
+    let sites = Sites::new();
+    let warnings = Warnings::default();
     sites.source.put("jobs/shop/report", "{}");
     sites.source.put("persistentvolumes/data", "{}");
+
     // With a single dispatcher, another test's thread can disable a call site for all threads.
     let _second = Dispatch::new(Warnings::default());
     tracing::subscriber::with_default(warnings.clone(), || sites.synced());
+
     let left_out = sites.check().left_out;
     assert_eq!(left_out.len(), 2);
     for message in left_out {

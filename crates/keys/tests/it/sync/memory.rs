@@ -39,7 +39,8 @@ impl Data {
     }
 
     fn apply(&mut self, ops: &[Op]) {
-        let (mod_revision, logged) = (self.revision + 1, self.log.len());
+        let mod_revision = self.revision + 1;
+        let logged = self.log.len();
         for op in ops {
             let (key, value) = match op {
                 Op::Put { key, value, .. } => (key.clone(), Some(value.0.clone())),
@@ -47,18 +48,21 @@ impl Data {
                 Op::Range(_) => continue,
                 _ => unreachable!("the replicator writes single keys"),
             };
-            let (previous, deleted) = (self.get(&key, self.revision).cloned(), value.is_none());
+            let previous = self.get(&key, self.revision).cloned();
+            let deleted = value.is_none();
             let (create_revision, version) = match &previous {
                 None if deleted => continue,
                 Some(_) if deleted => (0, 0),
                 Some(item) => (item.create_revision, item.version + 1),
                 None => (mod_revision, 1),
             };
+
             let value = value.unwrap_or_default();
             let kv = KeyValue { key: key.clone(), value, create_revision, mod_revision, version, lease: 0 };
             self.keys.entry(key).or_default().push(kv.clone());
             self.log.push(KvEvent { kv, previous, deleted });
         }
+
         self.revision += Revision::from(logged < self.log.len());
     }
 }
@@ -74,10 +78,12 @@ pub(super) struct State {
     pub(super) items_read: usize,
 }
 
+/// An in-memory store with etcd's revisions, which a test can compact, restore and disconnect.
 #[derive(Clone, Default)]
 pub(super) struct Memory(pub(super) Arc<Mutex<State>>);
 
 impl Memory {
+    /// A store that contains only a `kube-system` namespace with this UID.
     pub(super) fn cluster(uid: &str) -> Self {
         let store = Self::default();
         store.put("namespaces/kube-system", format!(r#"{{"metadata":{{"uid":"{uid}"}}}}"#));
@@ -114,7 +120,7 @@ impl Memory {
         self.0.lock().data.clone()
     }
 
-    /// `bump` is etcdutl's `--bump-revision` with `--mark-compacted`.
+    /// Replaces the content with a snapshot. `bump` acts like etcdutl's `--bump-revision` with `--mark-compacted`.
     pub(super) fn restore(&self, mut data: Data, bump: bool) {
         if bump {
             data.revision = self.revision() + 1_000_000;
@@ -127,9 +133,10 @@ impl Memory {
         self.0.lock().connection += 1;
     }
 
-    /// Lets other things happen before a request arrives.
+    /// Yields once, so that a test can act while a request is in flight. Fails if the connection is lost meanwhile.
     async fn travel(&self) -> Result<(), KvError> {
-        let (connection, mut sent) = (self.0.lock().connection, false);
+        let connection = self.0.lock().connection;
+        let mut sent = false;
         let wait = |context: &mut Context<'_>| {
             context.waker().wake_by_ref();
             if std::mem::replace(&mut sent, true) { Poll::Ready(()) } else { Poll::Pending }
@@ -151,10 +158,12 @@ impl Kv for Memory {
             at if data.revision < at => return Err(KvError::FutureRevision),
             at => at,
         };
+
         let keys = data.keys.range(request.start.clone()..).map(|(key, _)| key);
         let keys = keys.take_while(|key| **key < request.end || **key == request.start);
         let mut items: Vec<_> = keys.filter_map(|key| data.get(key, revision).cloned()).collect();
-        let (count, more) = (items.len() as i64, (1..items.len() as i64).contains(&request.limit));
+        let count = items.len() as i64;
+        let more = (1..count).contains(&request.limit);
         if more || request.count_only {
             items.truncate(request.limit as usize);
         }
@@ -165,17 +174,25 @@ impl Kv for Memory {
     async fn txn(&self, txn: Txn) -> Result<kv::TxnResponse, KvError> {
         self.travel().await?;
         let State { data, max_request, .. } = &mut *self.0.lock();
+
         let read = |op: &Op| {
             let Op::Range(request) = op else { return None };
             let items = Vec::from_iter(data.get(&request.start, Revision::MAX).cloned());
-            let (revision, count) = (data.revision, items.len() as i64);
-            Some(kv::OpResponse::Range(kv::RangeResponse { revision, items, count, more: false }))
+            let count = items.len() as i64;
+            Some(kv::OpResponse::Range(kv::RangeResponse {
+                revision: data.revision,
+                items,
+                count,
+                more: false,
+            }))
         };
         let responses = txn.success.iter().filter_map(read).collect();
+
         let size = |op: &Op| if let Op::Put { value, .. } = op { value.0.len() } else { 0 };
         if max_request.is_some_and(|most| most < txn.success.iter().map(size).sum()) {
             return Err(KvError::TooLarge);
         }
+
         let succeeded = txn.compare.iter().all(|compare| {
             let Compare::ModRevision(key, revision) = compare else { unreachable!("revisions fence") };
             data.get(key, Revision::MAX).map_or(0, |item| item.mod_revision) == *revision
@@ -186,7 +203,9 @@ impl Kv for Memory {
 
     async fn watch(&self, request: kv::WatchRequest) -> Result<kv::WatchStream, KvError> {
         self.travel().await?;
-        let (store, connection, mut from) = (self.0.clone(), self.0.lock().connection, request.from);
+        let store = self.0.clone();
+        let connection = self.0.lock().connection;
+        let mut from = request.from;
         Ok(Box::pin(futures::stream::poll_fn(move |_| {
             let state = store.lock();
             if connection != state.connection {
@@ -195,6 +214,7 @@ impl Kv for Memory {
             if from <= state.data.compacted {
                 return Poll::Ready(Some(Err(KvError::Compacted(state.data.compacted))));
             }
+
             let log = &state.data.log;
             let events = log[log.partition_point(|event| event.kv.mod_revision < from)..].to_vec();
             let Some(last) = events.last() else { return Poll::Pending };
@@ -241,7 +261,7 @@ impl Wake for Woken {
     }
 }
 
-/// Polls once, and lets time pass if nothing else can happen.
+/// Polls the future once, and advances the clock to the next timer if the future waits for nothing else.
 fn advance<T>(clock: &SimClock, future: &mut BoxFuture<'_, T>) -> Poll<T> {
     let woken = Arc::new(Woken::default());
     let result = future.poll_unpin(&mut Context::from_waker(&Waker::from(woken.clone())));
@@ -261,7 +281,7 @@ pub(super) struct Sites {
     clock: SimClock,
 }
 
-/// A replicator. Dropping it is a kill.
+/// A replicator that runs only when it is stepped. Dropping it simulates a kill.
 pub(super) struct Process {
     pub(super) replicator: Arc<Replicator>,
     pub(super) registry: Registry,
@@ -271,8 +291,13 @@ pub(super) struct Process {
 
 impl Sites {
     pub(super) fn new() -> Self {
-        let (source, target, clock) = (Memory::cluster("a"), Memory::cluster("b"), SimClock::default());
-        Self { source, target, rules: Rules::builtin(ROOT), options: Options::new("sync".to_owned()), clock }
+        Self {
+            source: Memory::cluster("a"),
+            target: Memory::cluster("b"),
+            rules: Rules::builtin(ROOT),
+            options: Options::new("sync".to_owned()),
+            clock: SimClock::default(),
+        }
     }
 
     /// The opposite direction, with default rules and flags.
@@ -286,10 +311,9 @@ impl Sites {
     }
 
     fn link(&self) -> Link {
-        let (source, target) = (Arc::new(self.source.clone()), Arc::new(self.target.clone()));
         Link {
-            source,
-            target,
+            source: Arc::new(self.source.clone()),
+            target: Arc::new(self.target.clone()),
             root: ROOT.to_owned(),
             proof: KeyProof::Assumed,
             clock: Arc::new(self.clock.clone()),
@@ -316,6 +340,7 @@ impl Sites {
         self.finish(sync::check(&self.link(), &self.rules, Duration::ZERO).boxed())
     }
 
+    /// Computes the plan, and sets its ID as `--approve` for later starts.
     pub(super) fn approve(&mut self) -> Plan {
         let plan = self.plan();
         self.options.approve = Some(plan.id.parse().expect("an ID"));
@@ -335,13 +360,14 @@ impl Sites {
         }
     }
 
+    /// Starts a replicator, and lets it settle.
     pub(super) fn synced(&self) -> Process {
         let mut process = self.start();
         process.settle();
         process
     }
 
-    /// The error of a start that must leave the target untouched, except for a note that the source was restored.
+    /// Starts a replicator that must stop, and returns its error. It may write only the note of a restored source.
     pub(super) fn refusal(&self) -> String {
         let logged = self.target.0.lock().data.log.len();
         let error = self.start().run_for(Duration::from_secs(5)).expect_err("a refusal");
@@ -367,6 +393,7 @@ impl Process {
         Ok(())
     }
 
+    /// Runs for 20 simulated seconds, which is enough to catch up and to report any problem.
     pub(super) fn settle(&mut self) {
         self.run_for(Duration::from_secs(20)).expect("a running replicator");
     }

@@ -29,6 +29,7 @@ use faulty::Store;
 
 const ROOT: &str = "/registry/";
 
+/// Two embedded stores, and the settings of the replicator between them.
 struct Pair {
     source: Arc<Store>,
     target: Arc<Store>,
@@ -37,6 +38,7 @@ struct Pair {
     proof: KeyProof,
 }
 
+/// A replicator in a task of its own, which ends when this is dropped.
 struct Running {
     replicator: Arc<Replicator>,
     registry: Registry,
@@ -47,15 +49,20 @@ impl Pair {
     async fn new() -> Self {
         let mut options = Options::new("first".to_owned());
         options.poll_interval = Duration::from_millis(10);
-        let (source, target) = (Store::new().await, Store::new().await);
+        let source = Store::new().await;
+        let target = Store::new().await;
         source.put("namespaces/kube-system", r#"{"metadata":{"uid":"active"}}"#).await;
         Self { source, target, options, rules: Rules::builtin(ROOT), proof: KeyProof::Published }
     }
 
     fn link(&self) -> Link {
-        let (source, target, clock) =
-            (self.source.clone(), self.target.clone(), Arc::new(SystemClock::new()));
-        Link { source, target, root: ROOT.to_owned(), proof: self.proof.clone(), clock }
+        Link {
+            source: self.source.clone(),
+            target: self.target.clone(),
+            root: ROOT.to_owned(),
+            proof: self.proof.clone(),
+            clock: Arc::new(SystemClock::new()),
+        }
     }
 
     fn start(&self) -> Running {
@@ -67,6 +74,7 @@ impl Pair {
         Running { replicator, registry, task }
     }
 
+    /// Waits until the replicator has applied everything that the source has now.
     async fn catch_up(&self, running: &Running) {
         let revision = self.source.put("events/shop/barrier", "").await;
         until("the replicator", async || running.metric("coffer_sync_applied_revision") >= revision as f64)
@@ -99,6 +107,7 @@ impl Running {
     }
 }
 
+/// Polls until `condition` holds, and panics with `what` if it never does.
 async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     for _ in 0..12_000 {
         if condition().await {
@@ -144,7 +153,7 @@ impl Store {
         self.items(path, revision).await.into_iter().map(|item| (item.key, item.value)).collect()
     }
 
-    /// The names below `path`.
+    /// Returns the keys below `path`, without that prefix.
     async fn names(&self, path: &str) -> Vec<String> {
         let name = |item: KeyValue| String::from_utf8_lossy(&item.key[key(path).len()..]).into_owned();
         self.items(path, 0).await.into_iter().map(name).collect()

@@ -7,11 +7,14 @@ use super::memory::{MARKER, Sites};
 
 const SET: &str = "replicasets/shop/web-1";
 
-fn object(uid: &str, [version, kind, name, owner]: [&str; 4]) -> String {
-    let owner = json!({"apiVersion": version, "kind": kind, "name": name, "uid": owner, "controller": true});
+/// An object with this UID, whose controller has this API version, kind, name and UID.
+fn object(uid: &str, [version, kind, name, owner_uid]: [&str; 4]) -> String {
+    let owner =
+        json!({"apiVersion": version, "kind": kind, "name": name, "uid": owner_uid, "controller": true});
     json!({"metadata": {"uid": uid, "ownerReferences": [owner]}}).to_string()
 }
 
+/// An object that the controller of a Deployment has created.
 fn generated(uid: &str) -> String {
     object(uid, ["apps/v1", "Deployment", "web", "d"])
 }
@@ -24,7 +27,8 @@ fn marked() -> Sites {
 
 /// The version after each event that a watcher of the target sees: 1 is a creation, and 0 a deletion.
 fn versions(sites: &Sites, path: &str) -> Vec<i64> {
-    sites.target.snapshot().log.iter().filter(|it| it.kv.key == key(path)).map(|it| it.kv.version).collect()
+    let log = sites.target.snapshot().log;
+    log.iter().filter(|event| event.kv.key == key(path)).map(|event| event.kv.version).collect()
 }
 
 #[test]
@@ -46,6 +50,7 @@ fn an_object_with_another_uid_is_deleted_before_it_is_replaced() {
             .put("persistentvolumeclaims/data/db", object("c", ["apps/v1", "StatefulSet", "db", "own"]));
         sites.target.put(path, generated(uid));
         sites.source.put(path, generated("copy"));
+
         process.settle();
         assert_eq!(versions(&sites, path), expected, "{path}");
     }
@@ -60,6 +65,7 @@ fn no_uid_changes_in_place_wherever_a_controller_or_a_kill_interrupts() {
             sites.target.put(SET, generated("own"));
             sites.source.put(SET, generated("copy"));
             (0..steps).for_each(|_| process.step().expect("running"));
+
             match sites.target.value(SET) {
                 None => sites.target.put(SET, generated("recreated")),
                 Some(value) if value == generated("copy") => break,
@@ -68,6 +74,7 @@ fn no_uid_changes_in_place_wherever_a_controller_or_a_kill_interrupts() {
             if killed {
                 process = sites.start();
             }
+
             process.settle();
             assert_eq!(versions(&sites, SET), [1, 0, 1, 0, 1]);
             assert_eq!(sites.target.value(SET), Some(generated("copy")));
@@ -105,6 +112,7 @@ fn a_check_reports_objects_whose_owners_are_proven_gone() {
         sites.source.put(SET, generated("copy"));
         sites.source.put("secrets/shop/db", "k8s:enc:aesgcm:v1:key_1:one");
         sites.synced();
+
         sites.target.put(path, object("a", owner));
         let found = sites.check();
         assert_eq!([!found.consistent, found.to_string().contains(path)], [orphaned; 2], "{found}");

@@ -25,6 +25,7 @@ async fn the_copy_and_the_watch_select_the_same_keys() {
             [SHOP, "secrets/kube-system/", "minions/"].map(|path| put(&format!("{path}{name}"), "x"));
         pair.source.write([&[leased, foreign][..], &others].concat()).await;
     };
+
     write("copied").await;
     let running = pair.synced().await;
     write("watched").await;
@@ -38,8 +39,10 @@ async fn a_restart_replays_deletions_and_rewrites_only_what_differs() {
     pair.source.write(["a", "b", "c"].map(|name| put(&format!("{SHOP}{name}"), "1")).to_vec()).await;
     drop(pair.synced().await);
     let before = pair.target.items("secrets/shop/a", 0).await;
+
     pair.source.delete("secrets/shop/b").await;
     pair.target.put("secrets/shop/c", "edited on the Standby").await;
+
     pair.approve().await;
     pair.synced().await;
     assert_eq!(pair.target.content(SHOP, 0).await, pair.source.content(SHOP, 0).await);
@@ -53,11 +56,13 @@ async fn after_compaction_surplus_keys_are_reported_and_deleted_only_on_request(
     let kept = ["cluster.alauda.io/etcdkeyseedbundles/rev-9", "secrets/kube-system/own"];
     pair.target.write(kept.map(|path| put(path, "{}")).to_vec()).await;
     drop(pair.synced().await);
+
     pair.source.delete("secrets/shop/old").await;
     pair.source.inner.compact(pair.source.put("secrets/shop/new", "1").await).await.expect("compacted");
     let found = pair.synced().await.replicator.check().await.expect("checked");
     assert_eq!((found.consistent, found.missed.count), (false, 0));
     assert_eq!(found.surplus.keys, ["/registry/secrets/shop/old"]);
+
     pair.options.prune = true;
     assert_eq!(pair.synced().await.replicator.check().await.expect("checked").surplus.count, 1);
     pair.approve().await;
@@ -70,10 +75,12 @@ async fn an_ignore_rule_protects_a_local_edit_from_a_full_copy() {
     let pair = Pair::new().await;
     pair.source.put("configmaps/shop/site", "a").await;
     let running = pair.synced().await;
+
     pair.target.put("configmaps/shop/site", "b").await;
     let report = running.replicator.check().await.expect("checked").to_string();
     assert!(report.contains("different keys: 1\n  /registry/configmaps/shop/site\n"), "{report}");
     assert!(report.contains("ignore-equal.txt"), "{report}");
+
     let rules = pair.rules.clone().with("test", "ignore-equal.txt", "/registry/configmaps/shop/site");
     running.replicator.set_rules(rules.expect("valid"));
     until("a second copy", async || running.metric("coffer_sync_full_copies_total") == 2.0).await;
@@ -89,6 +96,7 @@ async fn revisions_and_values_beyond_one_transaction_are_split() {
     }
     let running = pair.synced().await;
     assert_eq!(pair.target.names(SHOP).await.len(), 200);
+
     *pair.target.fault.lock() = Some(Fault::LostResponse);
     pair.source.write(vec![Op::DeleteRange { start: key(SHOP), end: prefix_end(&key(SHOP)) }]).await;
     pair.catch_up(&running).await;
@@ -117,6 +125,7 @@ async fn owners_are_copied_before_their_dependents() {
         ("b.io/results/shop/r", owned("6", "5")),
         ("a.io/cycles/shop/c", owned("4", "4")),
     ];
+
     pair.source.write(objects.iter().map(|(path, value)| put(path, value)).collect()).await;
     pair.synced().await;
     let mut items = pair.target.items("", 0).await;
@@ -135,10 +144,12 @@ async fn a_replaced_or_restored_source_must_be_accepted() {
         pair.options.prune = true;
         pair.source.put("secrets/shop/a", "1").await;
         drop(pair.synced().await);
+
         pair.source = Store::new().await;
         pair.source.put("namespaces/kube-system", json!({"metadata": {"uid": uid}}).to_string()).await;
         pair.start().fails_with(expected).await;
         assert_eq!(pair.target.names(SHOP).await, ["a"]);
+
         pair.options.accept_new_source = true;
         pair.start().fails_with("needs approval").await;
         pair.approve().await;
@@ -152,17 +163,21 @@ async fn stores_that_form_no_pair_are_rejected() {
     let mut pair = Pair::new().await;
     pair.target.put(MARKER, "").await;
     drop(pair.synced().await);
+
     pair.target.delete(MARKER).await;
     pair.start().fails_with("the target was promoted").await;
     pair.target.put(MARKER, "").await;
     pair.start().fails_with("the target was promoted").await;
+
     pair.target = pair.source.clone();
     pair.start().fails_with("the same etcd").await;
+
     pair.target = Store::new().await;
     pair.options.identity = "second".to_owned();
     let running = pair.synced().await;
     pair.source.put(MARKER, "").await;
     running.fails_with("the source is a Standby").await;
+
     pair.source = Store::new().await;
     pair.start().fails_with("the source has no key below /registry/").await;
 }
@@ -191,12 +206,15 @@ async fn a_silent_watch_is_replaced() {
     assert!(running.metric("coffer_sync_errors_total") >= 1.0);
 }
 
-/// `COFFER_SYNC_OPERATIONS` sets the length.
+/// `COFFER_SYNC_OPERATIONS` sets the number of writes.
 #[tokio::test]
 async fn the_target_equals_the_source_at_its_checkpoint_through_crashes_and_lost_messages() {
     let operations = std::env::var("COFFER_SYNC_OPERATIONS").map_or(2000, |n| n.parse().expect("a number"));
-    let (pair, random) = (Pair::new().await, SeededRandom::new(17));
-    let (mut running, mut compared) = (pair.synced().await, 0);
+    let pair = Pair::new().await;
+    let random = SeededRandom::new(17);
+    let mut running = pair.synced().await;
+    let mut compared = 0;
+
     for round in 0..operations / 10_u32 {
         let op = |lane| match format!("{SHOP}{lane}-{}", random.below(20)) {
             path if random.one_in(4) => Op::Delete { key: key(&path) },
@@ -212,11 +230,13 @@ async fn the_target_equals_the_source_at_its_checkpoint_through_crashes_and_lost
             _ => {}
         }
     }
+
     pair.catch_up(&running).await;
     assert_eq!(pair.target.content(SHOP, 0).await, pair.source.content(SHOP, 0).await);
     assert!(compared > 0);
 }
 
+/// Asserts that the target equals the source at the checkpoint's revision. Returns whether there were keys to compare.
 async fn compare_at_checkpoint(pair: &Pair) -> bool {
     let request = RangeRequest { start: "coffer-sync/registry/checkpoint".into(), ..RangeRequest::default() };
     let found = pair.target.range(request).await.expect("read");

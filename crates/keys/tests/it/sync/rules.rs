@@ -10,7 +10,7 @@ use super::*;
 const SYNC: &str = "sync-prefix-file.txt";
 const IGNORE: &str = "ignore-prefix-file.txt";
 
-/// Checks the decisions, and that a full copy agrees with them.
+/// Asserts that the rule files select the keys `copied` and not `ignored`, and that a full copy agrees.
 async fn check(files: &[(&str, &str)], copied: &[&str], ignored: &[&str]) {
     let mut pair = Pair::new().await;
     for (file, text) in files {
@@ -229,16 +229,18 @@ fn the_standard_preset_copies_the_teams_namespaces_and_no_plugins_state() {
         ("configmaps/shop/istio-ca-root-cert", false),
     ] {
         assert_eq!(
-            [&standard, &listed, &legacy].map(|it| it.copies(&key(path))),
+            [&standard, &listed, &legacy].map(|rules| rules.copies(&key(path))),
             [copied, copied, !copied],
             "{path}"
         );
     }
+
     assert!(standard.copies(&key("cilium.io/ciliumnetworkpolicies/shop/a")));
     for file in [SYNC, "sync-equal.txt"] {
         let wide = standard.clone().with("test", file, "/registry/*/shop/*").expect("valid");
         assert!(!wide.copies(&key("cilium.io/ciliumendpoints/shop/a")));
     }
+
     let asked = standard.with("test", SYNC, "/registry/cilium.io/").expect("valid");
     assert!(asked.copies(&key("cilium.io/ciliumidentities/1234")));
 }

@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 use super::memory::{CHECKPOINT, Data, MARKER, Memory, Process, Sites};
 use super::{ROOT, key};
 
-/// Seeds in which the source is restored while the flags of an empty plan are still set.
+/// Seeds in which the source is restored while the approval of an empty plan is still among the flags.
 const STALE_APPROVALS: [u64; 2] = [2376, 9556];
 /// A seed in which the sites fail over before the replicator has applied new rules.
 const LATE_RULES: u64 = 3814;
@@ -29,20 +29,24 @@ const PATHS: [&str; 8] = [
 ];
 const VAULT: &str = "secrets/vault/";
 const EVENTS: usize = 60;
+/// The indexes of the two sites.
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
 
-/// What the observer knows about one store. A restore takes it back too.
+/// What the test knows about one store. A restore of the store resets this to the state of the backup too.
 #[derive(Clone, Default)]
 struct Facts {
-    /// Values that a replicator has written to it.
+    /// The values that a replicator has written to the store.
     received: BTreeSet<u64>,
-    /// The source's revision since which each key has been replicated to it.
+    /// For each replicated key, the source's revision since which it has been replicated to the store.
     tracked: BTreeMap<&'static str, Revision>,
     /// The keys of an approved plan, until its copy is complete.
     approved: Option<BTreeSet<String>>,
-    /// Whether the last replicator that wrote to it had a rule of its own for the vault.
+    /// Whether the last replicator that wrote to the store had a rule of its own that ignores `VAULT`.
     ignores_vault: bool,
-    /// The full copies to it, and those to its peer before the last of them.
+    /// The number of full copies to the store.
     copies: u32,
+    /// The number of full copies to the other store, when the last one to this store began.
     peer_copies: u32,
 }
 
@@ -54,16 +58,17 @@ struct Site {
 struct World {
     random: SeededRandom,
     sites: Sites,
-    /// The source, then the target.
+    /// What is known about each site, at the indexes `SOURCE` and `TARGET`.
     known: [Site; 2],
     process: Option<Process>,
-    /// Whether only things happen that must need no approval.
+    /// Whether the run has only events that must need no approval.
     ordinary: bool,
     /// Whether the sites have API servers, and therefore markers.
     marked: bool,
     ignores_vault: bool,
     /// Whether a replicator has begun with the current rules, which it reads only between requests.
     rules_applied: bool,
+    /// Whether a start with swapped flags must be rejected. After a restore or a failover, it may be legitimate.
     may_swap: bool,
     /// The keys of the plan whose ID is among the flags.
     listed: Vec<String>,
@@ -81,8 +86,8 @@ fn nothing_is_lost_without_approval_and_ordinary_events_need_none() {
         let mut world = World::new(seed);
         for _ in 0..EVENTS {
             world.event();
-            let most = [3, 30, 150][world.random.below(3) as usize];
-            world.run(world.random.below(most));
+            let max_steps = [3, 30, 150][world.random.below(3) as usize];
+            world.run(world.random.below(max_steps));
         }
         world.converge();
     }
@@ -94,13 +99,17 @@ fn time_of(item: &KeyValue) -> u64 {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (random, mut sites) = (SeededRandom::new(seed), Sites::new());
-        let (ordinary, marked) = (random.one_in(3), random.one_in(2));
+        let random = SeededRandom::new(seed);
+        let ordinary = random.one_in(3);
+        let marked = random.one_in(2);
+
+        let mut sites = Sites::new();
         sites.options.max_txn_ops = [2, 3, 128][random.below(3) as usize];
         sites.source.put("secrets/shop/production", "0");
         if marked {
             sites.target.put(MARKER, "");
         }
+
         let site =
             |store: &Memory| Site { facts: Facts::default(), backup: (store.snapshot(), Facts::default()) };
         Self {
@@ -129,10 +138,11 @@ impl World {
         [&self.sites.source, &self.sites.target][site].clone()
     }
 
+    /// Makes one random thing happen. An ordinary run draws only from the first 24 numbers.
     fn event(&mut self) {
         let site = self.random.below(2) as usize;
         let event = match self.random.below(if self.ordinary { 24 } else { 36 }) {
-            0..10 => self.write(0),
+            0..10 => self.write(SOURCE),
             10..12 => {
                 self.sites.source.put("leases/kube-system/node", "");
                 "renew a Lease".to_owned()
@@ -150,11 +160,11 @@ impl World {
                 self.known[site].backup = (self.store(site).snapshot(), self.known[site].facts.clone());
                 format!("back up {site}")
             }
-            21 => self.restore(if self.ordinary { 1 } else { site }),
+            21 => self.restore(if self.ordinary { TARGET } else { site }),
             22 => self.change_rules(),
             23 => self.swap(),
-            24..28 => self.write(1),
-            28..30 => self.restore(0),
+            24..28 => self.write(TARGET),
+            28..30 => self.restore(SOURCE),
             30 => self.fail_over(),
             _ => self.approve(self.random.one_in(2)),
         };
@@ -172,15 +182,18 @@ impl World {
         format!("put {path}={} on {site} at {}", self.time, self.store(site).revision())
     }
 
-    /// Flags of earlier starts stay, as they do in a Deployment.
+    /// Starts a new replicator. The flags of earlier starts stay, as they do in a Deployment.
     fn start(&mut self) -> String {
-        (self.process, self.idle_at, self.rules_applied) = (Some(self.sites.start()), self.time, true);
+        self.process = Some(self.sites.start());
+        self.idle_at = self.time;
+        self.rules_applied = true;
         "start".to_owned()
     }
 
     fn approve(&mut self, prune: bool) -> String {
         self.process = None;
-        (self.sites.options.accept_new_source, self.sites.options.prune) = (true, prune);
+        self.sites.options.accept_new_source = true;
+        self.sites.options.prune = prune;
         let plan = self.sites.approve();
         self.listed = plan.endangered.values().flatten().cloned().collect();
         self.start();
@@ -201,12 +214,12 @@ impl World {
     }
 
     fn restore(&mut self, site: usize) -> String {
-        let (store, (data, facts), bump) =
-            (self.store(site), self.known[site].backup.clone(), self.random.one_in(2));
-        store.restore(data, bump);
+        let (data, facts) = self.known[site].backup.clone();
+        let bump = self.random.one_in(2);
+        self.store(site).restore(data, bump);
         self.known[site].facts = facts;
         self.may_swap = false;
-        // The outage outlasts a request, which a replicator has in flight at most times.
+        // A restore takes longer than the timeout of a request, so a running replicator starts over.
         if self.process.is_some() {
             self.start();
         }
@@ -214,14 +227,17 @@ impl World {
     }
 
     fn fail_over(&mut self) -> String {
-        (self.process, self.ignores_vault, self.may_swap) = (None, false, false);
+        self.process = None;
+        self.ignores_vault = false;
+        self.may_swap = false;
+
         self.sites = self.sites.reversed();
-        self.known.swap(0, 1);
+        self.known.swap(SOURCE, TARGET);
         if self.marked {
             self.sites.source.delete(MARKER);
             self.sites.target.put(MARKER, "");
         }
-        for site in 0..2 {
+        for site in [SOURCE, TARGET] {
             self.known[site].backup = (self.store(site).snapshot(), self.known[site].facts.clone());
         }
         "fail over".to_owned()
@@ -236,6 +252,7 @@ impl World {
         format!("swap: {}", swapped.refusal())
     }
 
+    /// Steps the replicator, and checks every transaction that it writes to the target.
     fn run(&mut self, steps: u64) {
         for _ in 0..steps {
             let Some(process) = &mut self.process else { return };
@@ -244,10 +261,12 @@ impl World {
             // Surplus keys are reported, and hold nothing back.
             let problem = process.problem();
             let waits = !problem.is_empty() && !problem.starts_with("SurplusKeys");
+
             let written = self.sites.target.0.lock().data.log[logged..].to_vec();
             for transaction in written.chunk_by(|one, other| one.kv.mod_revision == other.kv.mod_revision) {
                 self.observe(transaction);
             }
+
             let refused = waits || matches!(result, Err(Error::NewSource(_) | Error::Unapproved(_)));
             self.require(!(self.ordinary && refused), "an ordinary sequence was refused");
             if let Err(error) = result {
@@ -257,49 +276,70 @@ impl World {
         }
     }
 
+    /// Updates what is known about the target from one of the replicator's transactions, and checks its writes.
     fn observe(&mut self, transaction: &[KvEvent]) {
         let Some(event) = transaction.iter().find(|event| event.kv.key == CHECKPOINT) else { return };
         let parse = |item: &KeyValue| serde_json::from_slice::<Json>(&item.value).expect("JSON");
-        let (checkpoint, before) = (parse(&event.kv), event.previous.as_ref().map(parse).unwrap_or_default());
+        let checkpoint = parse(&event.kv);
+        let before = event.previous.as_ref().map(parse).unwrap_or_default();
         let approvals = |checkpoint: &Json| checkpoint["record"]["approvals"].as_u64().unwrap_or(0);
         if approvals(&before) < approvals(&checkpoint) {
-            self.known[1].facts.approved.get_or_insert_default().extend(self.listed.iter().cloned());
+            self.known[TARGET].facts.approved.get_or_insert_default().extend(self.listed.iter().cloned());
         }
-        let (copying, revision) =
-            (checkpoint["complete"] == false, checkpoint["revision"].as_i64().unwrap_or(0));
+
+        let copying = checkpoint["complete"] == false;
+        let revision = checkpoint["revision"].as_i64().unwrap_or(0);
         if let Some(scope) = transaction.iter().find(|event| event.kv.key.ends_with(b"/scope")) {
-            self.trace.push(format!("  a copy begins at {revision}"));
-            // A copy that was surveyed before a change of the rules still begins with the earlier ones.
-            let recorded = parse(&scope.kv)["rules"].to_string().contains(VAULT);
-            let ignores_vault = if self.rules_applied { self.ignores_vault } else { recorded };
-            let keeps_vault = ignores_vault || self.known[0].facts.ignores_vault;
-            let [Site { facts: peer, .. }, Site { facts, .. }] = &mut self.known;
-            if facts.peer_copies < peer.copies {
-                facts.tracked.clear();
-            }
-            (facts.copies, facts.peer_copies) = (facts.copies + 1, peer.copies);
-            facts.ignores_vault = ignores_vault;
-            for path in PATHS {
-                let since = facts.tracked.remove(path).map_or(revision, |since| since.min(revision));
-                facts.tracked.extend((!keeps_vault || !path.starts_with(VAULT)).then_some((path, since)));
-            }
+            self.observe_start_of_copy(&parse(&scope.kv), revision);
         }
+
         for event in transaction {
             if let Some(path) = PATHS.into_iter().find(|path| key(path) == event.kv.key) {
-                self.judge(path, event, copying.then_some(revision));
+                self.check_write(path, event, copying.then_some(revision));
             }
         }
         if !copying {
-            (self.known[1].facts.approved, self.idle_at) = (None, self.time);
+            self.known[TARGET].facts.approved = None;
+            self.idle_at = self.time;
         }
     }
 
+    /// Updates which keys are replicated, from the scope with which a full copy at `revision` has begun.
+    fn observe_start_of_copy(&mut self, scope: &Json, revision: Revision) {
+        self.trace.push(format!("  a copy begins at {revision}"));
+
+        // A copy that was surveyed before a change of the rules still begins with the earlier ones.
+        let recorded = scope["rules"].to_string().contains(VAULT);
+        let ignores_vault = if self.rules_applied { self.ignores_vault } else { recorded };
+        let keeps_vault = ignores_vault || self.known[SOURCE].facts.ignores_vault;
+
+        let [Site { facts: peer, .. }, Site { facts, .. }] = &mut self.known;
+        if facts.peer_copies < peer.copies {
+            facts.tracked.clear();
+        }
+        facts.copies += 1;
+        facts.peer_copies = peer.copies;
+        facts.ignores_vault = ignores_vault;
+
+        for path in PATHS {
+            let since = facts.tracked.remove(path).map_or(revision, |since| since.min(revision));
+            if !keeps_vault || !path.starts_with(VAULT) {
+                facts.tracked.insert(path, since);
+            }
+        }
+    }
+
+    /// Asserts that a write of the replicator touches only a replicated key, and loses nothing without approval.
+    ///
     /// `copy` is the source's revision of the full copy, if the write is part of one.
-    fn judge(&mut self, path: &str, event: &KvEvent, copy: Option<Revision>) {
-        let (old, new) = (event.previous.as_ref().map(time_of), (!event.deleted).then(|| time_of(&event.kv)));
+    fn check_write(&mut self, path: &str, event: &KvEvent, copy: Option<Revision>) {
+        let old = event.previous.as_ref().map(time_of);
+        let new = (!event.deleted).then(|| time_of(&event.kv));
         self.trace.push(format!("  {path}: {old:?} -> {new:?}, copy: {copy:?}"));
-        let facts = &self.known[1].facts;
+
+        let facts = &self.known[TARGET].facts;
         self.require(facts.tracked.contains_key(path) || !self.rules_applied, "a local key was written");
+
         let approved = facts.approved.as_ref().is_some_and(|keys| keys.contains(&format!("{ROOT}{path}")));
         if let Some(old) = old.filter(|_| !approved) {
             let is_replica = facts.received.contains(&old);
@@ -315,9 +355,10 @@ impl World {
                 self.require(changed, "a full copy destroyed a value that it had not written");
             }
         }
-        self.known[1].facts.received.extend(new);
+        self.known[TARGET].facts.received.extend(new);
     }
 
+    /// Ends a run: starts a replicator, with approvals unless the run is ordinary, and asserts that the sites agree.
     fn converge(&mut self) {
         let last = if self.ordinary { self.start() } else { self.approve(true) };
         self.trace.push(last);
@@ -328,10 +369,11 @@ impl World {
             self.trace.push(last);
             self.run(300);
         }
-        for path in self.known[1].facts.tracked.keys() {
+
+        for path in self.known[TARGET].facts.tracked.keys() {
             let (source, target) = (self.sites.source.value(path), self.sites.target.value(path));
             self.require(source == target || (self.ordinary && source.is_none()), &format!("{path} differs"));
         }
-        self.require(self.process.is_some() && self.known[1].facts.tracked.len() >= 6, "no replication");
+        self.require(self.process.is_some() && self.known[TARGET].facts.tracked.len() >= 6, "no replication");
     }
 }

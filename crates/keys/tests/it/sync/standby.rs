@@ -1,4 +1,4 @@
-//! What the Standby can read and what it has in excess, as the commands and the Active learn it.
+//! How the commands and the Active learn what the Standby can read, and which surplus keys it has.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use prost::Message as _;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-use super::procedure::{CONFIG, MARKER, Objects, TIMEOUT, established};
+use super::procedure::{Apis, CONFIG, MARKER, Objects, TIMEOUT, established};
 use super::*;
 
 const REPORT: &str = "/api/v1/namespaces/kube-public/configmaps/etcd-encryption-standby-status";
@@ -20,6 +20,7 @@ const PROBE: &str = "/api/v1/namespaces/kube-system/secrets/coffer-kms-probe";
 const LATE: &str = "/api/v1/namespaces/shop/secrets/late";
 const KMS_CHECK: &str = "/readyz/kms-providers";
 
+/// A stored value that the KMS v2 provider `shared` has encrypted under this key ID.
 fn under_kms_key(key_id: &str) -> Vec<u8> {
     let object = EncryptedObject {
         encrypted_data: vec![1],
@@ -31,53 +32,56 @@ fn under_kms_key(key_id: &str) -> Vec<u8> {
 }
 
 /// A pair whose Secret `late` has a key of its own, and is neither the newest Secret nor the first.
-async fn after_a_kms_rotation() -> (Pair, [Objects; 2]) {
+async fn after_a_kms_rotation() -> (Pair, Apis) {
     let (pair, apis) = established().await;
     for (name, key_id) in [("early", "one"), ("late", "two"), ("newest", "one")] {
         pair.source.put(&format!("secrets/shop/{name}"), under_kms_key(key_id)).await;
     }
     for name in ["early", "newest"] {
-        apis[1].put(&format!("/api/v1/namespaces/shop/secrets/{name}"), json!({}));
+        apis.standby.put(&format!("/api/v1/namespaces/shop/secrets/{name}"), json!({}));
     }
-    apis[1].put(KMS_CHECK, json!({}));
+    apis.standby.put(KMS_CHECK, json!({}));
     let running = pair.synced().await;
     running.task.abort();
     running.task.await.expect_err("stopped");
     (pair, apis)
 }
 
-/// The result of a failover, and all its notes.
+/// Runs a failover, and returns its result and all its notes.
 async fn fail_over(failover: Failover) -> (Result<(), Stopped>, String) {
-    let (clock, mut notes) = (SystemClock::new(), String::new());
+    let clock = SystemClock::new();
+    let mut notes = String::new();
     let mut show = |entry: &Entry| notes.extend(entry.notes.iter().map(String::as_str));
     let result = Box::pin(failover.run(Run::new(&clock, TIMEOUT, &mut show))).await;
     (result, notes)
 }
 
-fn planned(pair: &Pair, apis: &[Objects; 2]) -> Failover {
-    Failover::planned(apis.each_ref().map(Objects::site), pair.link(), pair.rules.clone())
+fn planned(pair: &Pair, apis: &Apis) -> Failover {
+    Failover::planned(apis.sites(), pair.link(), pair.rules.clone())
 }
 
-async fn unplanned(apis: &[Objects; 2]) -> Failover {
-    Failover::unplanned(apis.each_ref().map(Objects::site), Arc::new(SystemClock::new()), true).await
+async fn unplanned(apis: &Apis) -> Failover {
+    Failover::unplanned(apis.sites(), Arc::new(SystemClock::new()), true).await
 }
 
-/// Runs `events` beside a replicator that has both API servers.
-async fn beside_replicator(pair: &Pair, apis: &[Objects; 2], events: impl Future<Output = ()>) {
+/// Runs `events` while a replicator that has both API servers is running.
+async fn with_replicator(pair: &Pair, apis: &Apis, events: impl Future<Output = ()>) {
     let replicator =
         Replicator::new(pair.link(), pair.rules.clone(), pair.options.clone(), &Registry::default());
-    let standby = Standby { replicator: &replicator, api: apis[1].api(), active: Some(apis[0].api()) };
+    let standby =
+        Standby { replicator: &replicator, api: apis.standby.api(), active: Some(apis.active.api()) };
     tokio::select! {
         result = Box::pin(standby.run(CancellationToken::new())) => panic!("{result:?}"),
         () = events => {}
     }
 }
 
+/// The JSON in the marker or the report at `path`, or an empty string.
 fn payload(site: &Objects, path: &str) -> String {
     site.get(path).unwrap_or_default()["data"]["status.json"].as_str().unwrap_or_default().to_owned()
 }
 
-/// `None` until the Active has a report.
+/// The reason of the problem in the Active's report: `None` without a report, and `Some(None)` without a problem.
 fn reported_reason(active: &Objects) -> Option<Option<Reason>> {
     let report: StandbyReport = serde_json::from_str(&payload(active, REPORT)).ok()?;
     Some(report.problem.map(|problem| problem.reason))
@@ -91,15 +95,15 @@ async fn a_check_and_a_planned_failover_need_the_standby_to_read_a_value_under_e
         [(json!({}), true, ""), (json!(500), false, UNREADABLE), (json!(403), true, "was not checked")]
     {
         let (pair, apis) = after_a_kms_rotation().await;
-        apis[1].put(LATE, response);
-        let found = check_with_standby(&pair.link(), &pair.rules, &apis[1].api(), Duration::ZERO).await;
+        apis.standby.put(LATE, response);
+        let found = check_with_standby(&pair.link(), &pair.rules, &apis.standby.api(), Duration::ZERO).await;
         let found = found.expect("compared");
         assert_eq!((found.consistent, found.undecryptable.count), (passes, usize::from(!passes)), "{found}");
         assert!(found.to_string().contains(shown), "{found}");
         assert_eq!(found.to_string().contains("not checked"), shown.contains("not checked"), "{found}");
 
         let (result, notes) = fail_over(planned(&pair, &apis)).await;
-        assert_eq!([apis[0].get(MARKER).is_some(), apis[1].get(MARKER).is_none()], [passes; 2]);
+        assert_eq!([apis.active.get(MARKER).is_some(), apis.standby.get(MARKER).is_none()], [passes; 2]);
         match result {
             Ok(()) => assert!(passes && notes.contains(shown), "{notes}"),
             Err(Stopped::Refused { cause, .. }) => assert!(!passes && cause.contains(shown), "{cause}"),
@@ -114,14 +118,14 @@ async fn a_standby_that_reads_only_with_cached_data_keys_is_promoted_only_withou
     for (code, passes, shown) in [(500, false, DOWN), (403, true, "not checked"), (404, true, "not checked")]
     {
         let (pair, apis) = after_a_kms_rotation().await;
-        apis[1].put(LATE, json!({}));
-        apis[1].put(KMS_CHECK, json!(code));
-        let found = check_with_standby(&pair.link(), &pair.rules, &apis[1].api(), Duration::ZERO).await;
+        apis.standby.put(LATE, json!({}));
+        apis.standby.put(KMS_CHECK, json!(code));
+        let found = check_with_standby(&pair.link(), &pair.rules, &apis.standby.api(), Duration::ZERO).await;
         let found = found.expect("compared");
         assert!(found.consistent == passes && found.to_string().contains(shown), "{found}");
 
         let (result, _) = fail_over(planned(&pair, &apis)).await;
-        assert_eq!([result.is_ok(), apis[0].get(MARKER).is_some()], [passes; 2], "{result:?}");
+        assert_eq!([result.is_ok(), apis.active.get(MARKER).is_some()], [passes; 2], "{result:?}");
         if !passes {
             let (result, notes) = fail_over(unplanned(&apis).await).await;
             assert!(result.is_ok() && notes.contains(DOWN), "{result:?} {notes}");
@@ -132,13 +136,13 @@ async fn a_standby_that_reads_only_with_cached_data_keys_is_promoted_only_withou
 #[tokio::test]
 async fn a_promoted_site_keeps_the_fact_that_there_is_another() {
     let (pair, apis) = established().await;
-    apis[1].put(REPORT, json!({"data": {"status.json": "an earlier report"}}));
+    apis.standby.put(REPORT, json!({"data": {"status.json": "an earlier report"}}));
     fail_over(planned(&pair, &apis)).await.0.expect("promoted");
-    assert_eq!(payload(&apis[1], REPORT), "{}");
+    assert_eq!(payload(&apis.standby, REPORT), "{}");
 
     // A promotion by hand leaves what the replicator has written.
     let (pair, apis) = established().await;
-    beside_replicator(&pair, &apis, until("the record", async || payload(&apis[1], REPORT) == "{}")).await;
+    with_replicator(&pair, &apis, until("the record", async || payload(&apis.standby, REPORT) == "{}")).await;
 }
 
 #[tokio::test]
@@ -154,15 +158,16 @@ async fn the_active_learns_with_which_key_id_the_standby_writes_while_the_eviden
         let agent =
             json!({"loadedGeneration": 0, "rules": rules, "observedAt": agent_at, "evidence": evidence});
         let status = json!({"observedAt": manager_at, "deployStatus": {"b1": agent}});
-        apis[1]
+
+        apis.standby
             .put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {"type": "kms"}, "status": status}));
     };
-    let reported = || KmsReport::of(&payload(&apis[0], REPORT)).map(|kms| kms.write_hashes);
+    let reported = || KmsReport::of(&payload(&apis.active, REPORT)).map(|kms| kms.write_hashes);
     let known = Some(BTreeSet::from(["sha256:1".to_owned()]));
-    apis[1].put(PROBE, json!({}));
+    apis.standby.put(PROBE, json!({}));
     pair.source.put("secrets/kube-system/coffer-kms-probe", under_kms_key("two")).await;
 
-    beside_replicator(&pair, &apis, async {
+    with_replicator(&pair, &apis, async {
         for (manager_at, agent_at) in [(LONG_AGO, now.as_str()), (now.as_str(), LONG_AGO)] {
             set_status(&now, &now);
             until("the hash", async || reported() == Some(known.clone())).await;
@@ -176,19 +181,23 @@ async fn the_active_learns_with_which_key_id_the_standby_writes_while_the_eviden
 #[tokio::test]
 async fn a_key_that_is_lost_after_the_handover_stops_the_promotion() {
     let (pair, apis) = after_a_kms_rotation().await;
-    apis[1].put(LATE, json!({}));
-    let (clock, obstacle) = (SystemClock::new(), Mutex::new(None));
+    apis.standby.put(LATE, json!({}));
+
+    let clock = SystemClock::new();
+    let obstacle = Mutex::new(None);
     let mut show = |entry: &Entry| {
         if entry.step.starts_with("Mark the Active") {
-            apis[1].put(LATE, json!(500));
+            apis.standby.put(LATE, json!(500));
         }
         obstacle.lock().clone_from(&entry.obstacle);
     };
+    let names_the_secret = async || obstacle.lock().as_ref().is_some_and(|text| text.contains("shop/late"));
+
     tokio::select! {
         result = Box::pin(planned(&pair, &apis).run(Run::new(&clock, TIMEOUT, &mut show))) => panic!("{result:?}"),
-        () = until("the obstacle", async || obstacle.lock().as_ref().is_some_and(|it| it.contains("shop/late"))) => {}
+        () = until("the obstacle", names_the_secret) => {}
     }
-    assert!(apis[1].get(MARKER).is_some());
+    assert!(apis.standby.get(MARKER).is_some());
 }
 
 #[tokio::test]
@@ -199,7 +208,7 @@ async fn a_failover_without_the_active_only_warns_of_unreadable_secrets() {
         (json!(403), Some("was not checked")),
     ] {
         let (_pair, apis) = established().await;
-        apis[1].put("/api/v1/secrets", list);
+        apis.standby.put("/api/v1/secrets", list);
         let (result, notes) = fail_over(unplanned(&apis).await).await;
         result.expect("promoted");
         assert!(warning.map_or(!notes.contains("its Secrets"), |warning| notes.contains(warning)), "{notes}");
@@ -217,9 +226,9 @@ async fn deletions_that_were_missed_are_reported_until_each_is_resolved() {
     }
     pair.source.inner.compact(pair.source.put("roles/shop/new", "1").await).await.expect("compacted");
 
-    let names = |path: &str| payload(&apis[1], MARKER).contains(path);
-    beside_replicator(&pair, &apis, async {
-        until("the report", async || reported_reason(&apis[0]) == Some(Some(Reason::SurplusKeys))).await;
+    let names = |path: &str| payload(&apis.standby, MARKER).contains(path);
+    with_replicator(&pair, &apis, async {
+        until("the report", async || reported_reason(&apis.active) == Some(Some(Reason::SurplusKeys))).await;
         until("the marker", async || names("SurplusKeys") && paths.into_iter().all(names)).await;
         pair.source.put(paths[1], "2").await;
         pair.target.delete(paths[2]).await;
@@ -227,18 +236,19 @@ async fn deletions_that_were_missed_are_reported_until_each_is_resolved() {
     })
     .await;
 
-    let marker = apis[1].get(MARKER).expect("a marker");
-    let (clock, mut notes) = (SystemClock::new(), Vec::new());
+    let marker = apis.standby.get(MARKER).expect("a marker");
+    let clock = SystemClock::new();
+    let mut notes = Vec::new();
     let mut show = |entry: &Entry| notes.extend(entry.notes.clone());
     let mut run = Run::new(&clock, TIMEOUT, &mut show);
     run.dry_run = true;
     Box::pin(unplanned(&apis).await.run(run)).await.expect("listed");
     assert_eq!(notes.iter().filter(|note| note.contains(paths[0])).count(), 1, "{notes:?} {marker}");
 
-    apis[1].remove("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror");
-    beside_replicator(&pair, &apis, async {
+    apis.standby.remove("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/etcd-sync-mirror");
+    with_replicator(&pair, &apis, async {
         pair.target.delete(paths[0]).await;
-        until("no problem", async || reported_reason(&apis[0]) == Some(None) && !names("surplus")).await;
+        until("no problem", async || reported_reason(&apis.active) == Some(None) && !names("surplus")).await;
     })
     .await;
 }
@@ -284,20 +294,21 @@ async fn services_that_share_an_address_or_a_node_port_are_named() {
 async fn the_active_learns_whether_the_standby_has_read_the_kms_probe() {
     let (pair, apis) = established().await;
     pair.target.put("secrets/site/own", under_kms_key("one")).await;
-    let kms = || KmsReport::of(&payload(&apis[0], REPORT));
-    let fails_with = |cause: &str| kms().and_then(|kms| kms.failure).is_some_and(|it| it.contains(cause));
-    apis[1].put(PROBE, json!(403));
+    let kms = || KmsReport::of(&payload(&apis.active, REPORT));
+    let fails_with =
+        |cause: &str| kms().and_then(|kms| kms.failure).is_some_and(|failure| failure.contains(cause));
+    apis.standby.put(PROBE, json!(403));
 
-    beside_replicator(&pair, &apis, async {
-        until("a report", async || reported_reason(&apis[0]).is_some()).await;
+    with_replicator(&pair, &apis, async {
+        until("a report", async || reported_reason(&apis.active).is_some()).await;
         assert_eq!(kms(), None);
         pair.source.put("secrets/kube-system/coffer-kms-probe", under_kms_key("two")).await;
         until("the denial", async || fails_with("rbac.yaml")).await;
-        apis[1].put(PROBE, json!(500));
+        apis.standby.put(PROBE, json!(500));
         until("the failure", async || fails_with("cannot read")).await;
         assert!(!kms().expect("a report").has_read("two"));
 
-        apis[1].put(PROBE, json!({}));
+        apis.standby.put(PROBE, json!({}));
         until("the proof", async || kms().is_some_and(|kms| kms.has_read("two") && !kms.has_read("one")))
             .await;
         let uses = |ids: &[&str]| {
@@ -317,22 +328,27 @@ async fn the_active_learns_of_a_silent_manager_or_node_on_the_standby() {
     let (pair, apis) = established().await;
     let now = rfc3339(SystemClock::new().now());
     let set_status = |observed_at: &str, node_down_since: Option<&str>| {
-        let deployed = |since| json!({"type": "Deployed", "status": "Unknown", "reason": "AgentMissing", "message": "b2", "lastTransitionTime": since});
+        let deployed = |since| {
+            json!({
+                "type": "Deployed", "status": "Unknown", "reason": "AgentMissing", "message": "b2",
+                "lastTransitionTime": since,
+            })
+        };
         let status =
             json!({"observedAt": observed_at, "conditions": Json::from_iter(node_down_since.map(deployed))});
-        apis[1].put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {}, "status": status}));
+        apis.standby.put(CONFIG, json!({"metadata": {"name": "default"}, "spec": {}, "status": status}));
     };
     let reports = |cause: &str| {
-        reported_reason(&apis[0]) == Some(Some(Reason::StandbyNotReady))
-            && payload(&apis[0], REPORT).contains(cause)
+        reported_reason(&apis.active) == Some(Some(Reason::StandbyNotReady))
+            && payload(&apis.active, REPORT).contains(cause)
     };
 
-    beside_replicator(&pair, &apis, async {
-        until("a report", async || reported_reason(&apis[0]) == Some(None)).await;
+    with_replicator(&pair, &apis, async {
+        until("a report", async || reported_reason(&apis.active) == Some(None)).await;
         set_status(LONG_AGO, None);
         until("the manager", async || reports("key manager has not reported")).await;
         set_status(&now, Some(&now));
-        until("a restart to be tolerated", async || reported_reason(&apis[0]) == Some(None)).await;
+        until("a restart to be tolerated", async || reported_reason(&apis.active) == Some(None)).await;
         set_status(&now, Some(LONG_AGO));
         until("the node", async || reports("AgentMissing: b2")).await;
     })

@@ -11,6 +11,7 @@ const VOLUME: &str = "persistentvolumes/pv";
 const CLAIM: &str = "persistentvolumeclaims/shop/db";
 const TERMINATING: &str = r#"{"metadata":{"uid":"c","deletionTimestamp":"2026-01-01T00:00:00Z"}}"#;
 
+/// A PersistentVolume whose `claimRef` names the claim `db` with the UID `c` in this namespace.
 fn volume(namespace: &str, phase: &str) -> String {
     let claim = json!({"namespace": namespace, "name": "db", "uid": "c"});
     json!({"metadata": {"uid": "v"}, "spec": {"claimRef": claim}, "status": {"phase": phase}}).to_string()
@@ -25,6 +26,7 @@ fn owned_claim(api_version: &str, kind: &str) -> String {
     json!({"metadata": {"uid": "c", "ownerReferences": [owner]}}).to_string()
 }
 
+/// A pair that replicates volumes and claims. Its source has a bound volume, but not yet the claim.
 fn with_volumes() -> Sites {
     let mut sites = Sites::new();
     sites.rule(
@@ -36,7 +38,9 @@ fn with_volumes() -> Sites {
     sites
 }
 
-/// Checks every revision. A claim must even precede its volume, because their watches are independent.
+/// Asserts that at every revision at which the target has the bound volume, it has the claim too.
+///
+/// That must also hold one revision earlier and later, because controllers watch volumes and claims independently.
 fn assert_never_alone(target: &Memory) {
     let data = target.snapshot();
     for revision in 1..=data.revision {
@@ -61,6 +65,7 @@ fn a_volume_follows_its_claim_in_the_copy_and_in_the_watch() {
         let process = watched.then(|| sites.synced());
         sites.source.put("z.io/databases/shop/db", object("o"));
         sites.source.put(CLAIM, owned_claim("z.io/v1", "Database"));
+
         let mut process = process.unwrap_or_else(|| sites.start());
         process.settle();
         assert!(sites.target.value(VOLUME).is_some() && process.problem().is_empty());
@@ -116,9 +121,11 @@ fn a_volume_leaves_before_its_claim_and_returns_once_it_is_released() {
         sites.source.put("namespaces/shop", object("n"));
         sites.source.put(CLAIM, object("c"));
         let mut process = sites.synced();
+
         remove(&sites.source);
         process.settle();
         assert_never_alone(&sites.target);
+
         sites.source.put(VOLUME, volume("shop", "Released"));
         process.settle();
         assert!(sites.check().consistent && process.problem().is_empty());
@@ -165,10 +172,12 @@ fn an_unbound_volume_stays_behind_and_is_not_missed() {
         let mut process = sites.synced();
         assert!(sites.target.value(VOLUME).is_none() && process.problem().is_empty());
         assert!(sites.check().consistent);
+
         sites.source.put(VOLUME, volume("shop", "Bound"));
         sites.source.put(CLAIM, object("c"));
         process.settle();
         assert!(sites.target.value(VOLUME).is_some());
+
         sites.source.put(VOLUME, unbound.to_string());
         process.settle();
         assert!(sites.target.value(VOLUME).is_none() && sites.check().consistent);
@@ -195,6 +204,7 @@ fn ephemeral_volumes_and_their_claims_belong_to_one_site() {
     sites.source.put(CLAIM, owned_claim("v1", "Pod"));
     assert_eq!(sites.synced().problem(), "");
     assert_eq!(sites.target.value(VOLUME), None);
+
     let own = |text: String| text.replace(r#""c""#, r#""own""#);
     for path in [CLAIM, "persistentvolumeclaims/shop/other"] {
         sites.target.put(path, own(owned_claim("v1", "Pod")));
@@ -204,6 +214,7 @@ fn ephemeral_volumes_and_their_claims_belong_to_one_site() {
     assert_eq!(sites.synced().problem(), "");
     let found = sites.check();
     assert!(found.consistent && sites.target.value(CLAIM) == claim, "{found}");
+
     sites.options.prune = true;
     assert!(!sites.plan().needs_approval());
     sites.target.put(CLAIM, object("own"));
@@ -219,6 +230,7 @@ fn the_watch_leaves_the_claim_and_the_volume_of_a_pod_of_the_standby() {
     sites.target.put("persistentvolumes/own", own(volume("shop", "Bound")));
     let state = || [CLAIM, "persistentvolumes/own"].map(|path| sites.target.value(path));
     let before = state();
+
     sites.source.put(CLAIM, owned_claim("v1", "Pod"));
     process.settle();
     assert_eq!(state(), before);
@@ -236,12 +248,14 @@ fn a_resumed_prune_leaves_the_volume_of_a_pod_of_the_standby() {
     sites.target.put("secrets/shop/surplus", "old");
     sites.options.prune = true;
     sites.approve();
+
     let mut process = sites.start();
     while sites.target.snapshot().get(CHECKPOINT, i64::MAX).is_none() {
         process.step().expect("approved");
     }
     drop(process);
     assert!(sites.target.value("secrets/shop/surplus").is_some(), "the copy was not interrupted");
+
     sites.synced();
     assert!(sites.target.value(VOLUME).is_some() && sites.target.value("secrets/shop/surplus").is_none());
 }

@@ -54,10 +54,11 @@ async fn only_status_and_bookkeeping_may_differ_in_json() {
         ("/spec", "size", json!(2), false),
         ("", "data", json!({"key": "value"}), false),
     ];
+
     for (parent, field, value, expected) in cases {
         let mut target = source.clone();
         target.pointer_mut(parent).expect("a parent")[field] = value;
-        let [source, target] = [&source, &target].map(|it| it.to_string().into_bytes());
+        let [source, target] = [&source, &target].map(|object| object.to_string().into_bytes());
         assert_eq!(
             is_consistent("example.com/things/shop/a", Some(&source), Some(&target)).await,
             expected,
@@ -120,13 +121,18 @@ async fn a_token_secret_may_differ_in_its_ca_and_a_job_not_in_its_completion() {
     let token = "kubernetes.io/service-account-token";
     for (kind, value, expected) in [(token, "YQ==", true), (token, "Yg==", false), ("Opaque", "YQ==", false)]
     {
-        let (source, target) = (secret(kind, "YQ==", "YQ=="), secret(kind, "Yg==", value));
+        let source = secret(kind, "YQ==", "YQ==");
+        let target = secret(kind, "Yg==", value);
         assert_eq!(is_consistent("secrets/shop/a", Some(&source), Some(&target)).await, expected, "{kind}");
     }
+
     let pair = Pair::new().await;
     let rules = pair.rules.clone().with("test", SYNC, "/registry/jobs/").expect("valid");
     pair.target.put("jobs/shop/a", json!({"metadata": {}, "status": {}}).to_string()).await;
-    let condition = |kind: &str, status: &str| json!({"conditions": [{"type": "Suspended", "status": "False"}, {"type": kind, "status": status}]});
+    let condition = |kind: &str, status: &str| {
+        let suspended = json!({"type": "Suspended", "status": "False"});
+        json!({"conditions": [suspended, {"type": kind, "status": status}]})
+    };
     for (status, expected) in [
         (json!({"active": 1}), true),
         (condition("Failed", "False"), true),

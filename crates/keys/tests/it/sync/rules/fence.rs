@@ -13,6 +13,7 @@ const DENIED: &str = "configmaps \"coffer-standby-probe\" is forbidden: Validati
 const NOT_SYNCED: &str = "ValidatingAdmissionPolicy 'coffer-standby' with binding 'coffer-standby' denied request: \
     failed to configure binding: paramKind kind `/v1, Kind=ConfigMap` not yet synced to use for admission";
 
+/// An API server that responds to every dry run with this code and message.
 fn api(code: u16, message: &'static str) -> Api {
     api_in_turn(vec![(code, message)])
 }
@@ -67,6 +68,7 @@ async fn a_check_names_what_is_left_out_and_what_earlier_copies_do() {
         pair.target.put(path, object(path)).await;
     }
     pair.target.put("persistentvolumes/b", object("the Standby's own")).await;
+
     let report = async |rules: &Rules| {
         coffer_keys::sync::check(&pair.link(), rules, Duration::ZERO).await.expect("compared").to_string()
     };
@@ -76,12 +78,14 @@ async fn a_check_names_what_is_left_out_and_what_earlier_copies_do() {
     {
         assert!(text.contains(part), "{part} in {text}");
     }
+
     let fenced = load_rules(&api(403, DENIED), Rules::builtin(ROOT)).await.expect("loaded");
     let text = report(&fenced).await;
     assert!(
         text.contains("missed keys: 1\n  /registry/jobs/shop/one\n") && !text.contains("fence"),
         "{text}"
     );
+
     let text = report(&pair.rules.clone().with("test", SYNC, "/registry/roles/").expect("valid")).await;
     assert!(
         text.contains("Only keys with a sync rule are replicated, because of /registry/roles/ at test/"),

@@ -10,14 +10,15 @@ use std::path::{Path, PathBuf};
 use coffer_types::SecretBytes;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-/// How often a lookup is repeated. A rename anywhere on the machine can interrupt one that passes `..`.
+/// How often a lookup is tried. A rename anywhere on the machine can interrupt a lookup that passes `..`.
 const ATTEMPTS: usize = 16;
 
+/// Opens `path` as an `O_PATH` descriptor, and fails if it leads out of the volume.
 fn open(volume: &File, path: &Path) -> io::Result<File> {
     let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let attempts = (0..ATTEMPTS)
+    let mut attempts = (0..ATTEMPTS)
         .map(|_| rustix::fs::openat2(volume, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules));
-    match attempts.into_iter().find(|opened| !matches!(opened, Err(rustix::io::Errno::AGAIN))) {
+    match attempts.find(|opened| !matches!(opened, Err(rustix::io::Errno::AGAIN))) {
         Some(Err(rustix::io::Errno::XDEV)) | None => {
             Err(io::Error::other("the path leads out of the volume"))
         }
@@ -25,7 +26,7 @@ fn open(volume: &File, path: &Path) -> io::Result<File> {
     }
 }
 
-/// A path that names exactly the open file.
+/// Returns a path in `/proc` that names exactly the open file, even if its original path now leads elsewhere.
 pub(crate) fn pinned(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
@@ -34,7 +35,9 @@ pub(crate) fn pinned(file: &File) -> PathBuf {
 pub(crate) fn open_or_create(volume: &Path, path: &Path) -> io::Result<File> {
     let volume = File::open(volume)?;
     let metadata = volume.metadata()?;
-    let (mut current, mut walked) = (volume.try_clone()?, PathBuf::new());
+
+    let mut current = volume.try_clone()?;
+    let mut walked = PathBuf::new();
     for name in path {
         walked.push(name);
         current = match open(&volume, &walked) {

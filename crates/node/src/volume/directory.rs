@@ -58,7 +58,7 @@ impl VolumeDirectory {
         self.path.exists() && !self.marker.exists()
     }
 
-    /// Whether a version has been written, and is still there.
+    /// Whether a version of the volume has been written and still exists.
     pub(crate) fn has_version(&self) -> bool {
         self.path.join(DATA).exists()
     }

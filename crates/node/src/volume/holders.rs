@@ -1,35 +1,36 @@
-//! Who keeps a mount busy.
+//! Finds the processes that keep a mount busy.
 
 use std::path::Path;
 
-/// How many holders are told.
+/// How many processes are reported at most.
 const MAX_HOLDERS: usize = 16;
 
 /// A process that keeps a mount busy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// Process ID.
+    /// The process ID.
     pub pid: u32,
     /// The command's name, as `/proc/PID/comm` has it.
     pub name: String,
 }
 
-/// Who holds `mount`, from a `/proc`: processes that have their working directory, their root, their
-/// program, an open or a mapped file in it, and those of other mount namespaces that have it mounted.
-/// Processes that may not be looked into are passed over.
+/// Finds the processes that keep `mount` busy, by inspecting the `/proc` file system at `proc`.
+///
+/// A process counts if its working directory, its root, its program, or an open or mapped file is in the mount.
+/// It also counts if it is in another mount namespace and has `device` (major and minor number) mounted there.
+/// Processes that this user may not inspect are skipped.
 pub fn holders_in(proc: &Path, mount: &Path, device: Option<(u32, u32)>) -> Vec<Holder> {
-    let mut pids: Vec<u32> = std::fs::read_dir(proc)
-        .map(|entries| {
-            let names = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-            names.collect()
-        })
-        .unwrap_or_default();
+    let entries = std::fs::read_dir(proc).into_iter().flatten().flatten();
+    let mut pids: Vec<u32> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     pids.sort_unstable();
-    let ours = std::fs::read_link(proc.join("self/ns/mnt")).ok();
+
+    let own_namespace = std::fs::read_link(proc.join("self/ns/mnt")).ok();
     let mut holders = Vec::new();
     for pid in pids {
         let process = proc.join(pid.to_string());
-        if uses(&process, mount) || device.is_some_and(|device| mounts(&process, device, ours.as_deref())) {
+        let is_holder = uses_files_in(&process, mount)
+            || device.is_some_and(|device| has_mounted(&process, device, own_namespace.as_deref()));
+        if is_holder {
             let name = std::fs::read_to_string(process.join("comm")).unwrap_or_default();
             holders.push(Holder { pid, name: name.trim().to_owned() });
             if holders.len() == MAX_HOLDERS {
@@ -40,24 +41,27 @@ pub fn holders_in(proc: &Path, mount: &Path, device: Option<(u32, u32)>) -> Vec<
     holders
 }
 
-fn uses(process: &Path, mount: &Path) -> bool {
-    let inside = |link: &Path| std::fs::read_link(link).is_ok_and(|target| target.starts_with(mount));
-    let any = |directory: &str| {
+fn uses_files_in(process: &Path, mount: &Path) -> bool {
+    let leads_inside = |link: &Path| std::fs::read_link(link).is_ok_and(|target| target.starts_with(mount));
+    let any_leads_inside = |directory: &str| {
         let entries = std::fs::read_dir(process.join(directory));
-        entries.is_ok_and(|entries| entries.flatten().any(|entry| inside(&entry.path())))
+        entries.is_ok_and(|entries| entries.flatten().any(|entry| leads_inside(&entry.path())))
     };
-    ["cwd", "root", "exe"].iter().any(|link| inside(&process.join(link))) || any("fd") || any("map_files")
+    ["cwd", "root", "exe"].iter().any(|link| leads_inside(&process.join(link)))
+        || any_leads_inside("fd")
+        || any_leads_inside("map_files")
 }
 
 /// Whether a process of another mount namespace has the device mounted.
-fn mounts(process: &Path, (major, minor): (u32, u32), ours: Option<&Path>) -> bool {
+fn has_mounted(process: &Path, (major, minor): (u32, u32), own_namespace: Option<&Path>) -> bool {
     let Ok(namespace) = std::fs::read_link(process.join("ns/mnt")) else { return false };
-    if Some(namespace.as_path()) == ours {
+    if Some(namespace.as_path()) == own_namespace {
         return false;
     }
+
     let device = format!("{major}:{minor}");
     let table = std::fs::read_to_string(process.join("mountinfo")).unwrap_or_default();
-    // ID, parent, device, …
+    // The device is the third field of a line, after the mount's ID and its parent's.
     table.lines().any(|line| line.split(' ').nth(2) == Some(&device))
 }
 
@@ -68,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn n15_holders_are_found_under_proc() {
+    fn holders_are_found_under_proc() {
         let base = tempfile::tempdir().expect("a directory");
         let proc = base.path().join("proc");
         let mount = base.path().join("mount");
@@ -83,6 +87,7 @@ mod tests {
             symlink("/elsewhere", directory.join("cwd")).expect("linked");
             directory
         };
+
         let ours = "mnt:[1]";
         let line = "36 35 0:77 / /mnt rw - tmpfs tmpfs rw\n";
         process("self", "coffer", ours, "");
@@ -99,6 +104,7 @@ mod tests {
         process("30", "container", "mnt:[2]", line);
         process("31", "other", "mnt:[2]", "36 35 0:78 / /mnt rw - tmpfs tmpfs rw\n");
         std::fs::create_dir_all(proc.join("32")).expect("a process that is already gone");
+
         let found = holders_in(&proc, &mount, Some((0, 77)));
         let pids: Vec<u32> = found.iter().map(|holder| holder.pid).collect();
         assert_eq!(pids, [20, 21, 22, 30]);
@@ -106,9 +112,9 @@ mod tests {
         assert_eq!(holders_in(&base.path().join("none"), &mount, None), []);
     }
 
-    /// The real `/proc`: this test holds a file itself.
+    /// This test inspects the real `/proc`, and holds a file itself.
     #[test]
-    fn n15_a_real_holder_is_found() {
+    fn a_real_holder_is_found() {
         let base = tempfile::tempdir().expect("a directory");
         let path = base.path().canonicalize().expect("a path");
         let held = std::fs::File::create(path.join("held")).expect("made");

@@ -1,4 +1,4 @@
-//! Volumes: what files Secrets and their like become, and how they get to a tmpfs in one step.
+//! Volumes: which files Secrets, ConfigMaps and tokens become, and how they are written to a tmpfs atomically.
 
 pub mod atomic_writer;
 pub(crate) mod beneath;

@@ -10,7 +10,7 @@ pub(crate) struct MountTable(Vec<Mount>);
 
 struct Mount {
     point: PathBuf,
-    /// Whether mounts below it propagate to other mount namespaces.
+    /// Whether mounts below this one propagate to other mount namespaces.
     is_shared: bool,
 }
 

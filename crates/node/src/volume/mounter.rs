@@ -1,4 +1,4 @@
-//! Mounting as a port, and the kernel behind it.
+//! Mounting behind a trait, so that tests need no privileges.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ const TMPFS_MAGIC: u64 = 0x0102_1994;
 /// `RAMFS_MAGIC` of statfs(2).
 const RAMFS_MAGIC: u64 = 0x8584_58f6;
 
-/// Mounting as a port.
+/// The mount operations that the node needs.
 pub trait Mounter: Send + Sync {
     /// Mounts a tmpfs of at most `size` bytes at `path`.
     fn mount_tmpfs(&self, path: &Path, size: u64) -> io::Result<()>;
-    /// Unmounts; [`io::ErrorKind::ResourceBusy`] while somebody uses it.
+    /// Unmounts `path`. It fails with [`io::ErrorKind::ResourceBusy`] while a process uses the mount.
     fn unmount(&self, path: &Path) -> io::Result<()>;
-    /// Takes a mount out of sight at once; it goes when nobody uses it any more.
+    /// Unmounts `path` lazily: the mount disappears at once, and is freed when no process uses it any more.
     fn detach(&self, path: &Path) -> io::Result<()>;
     /// The processes that use a mount, as far as they can be found.
     fn holders(&self, path: &Path) -> Vec<Holder>;
@@ -33,13 +33,13 @@ pub trait Mounter: Send + Sync {
     fn bind(&self, _source: &Path, _target: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Lets programs on the tmpfs at `path` run.
+    /// Removes the `noexec` option from the tmpfs at `path`, so that programs on it can run.
     fn allow_execution(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// The kernel.
+/// The [`Mounter`] that calls the kernel.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealMounter;
 
@@ -70,12 +70,13 @@ impl Mounter for RealMounter {
     fn mount_tmpfs(&self, path: &Path, size: u64) -> io::Result<()> {
         use rustix::mount::{MountFlags, mount};
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-        let with = |options: String| {
+        let mount_with = |options: String| {
             let options = std::ffi::CString::new(options).map_err(io::Error::other)?;
             mount("tmpfs", path, "tmpfs", flags, Some(options.as_c_str())).map_err(io::Error::from)
         };
-        // `noswap` came with Linux 6.4; older kernels refuse it.
-        with(format!("size={size},mode=0750,noswap")).or_else(|_| with(format!("size={size},mode=0750")))
+        // Kernels before Linux 6.4 reject `noswap`.
+        mount_with(format!("size={size},mode=0750,noswap"))
+            .or_else(|_| mount_with(format!("size={size},mode=0750")))
     }
 
     fn unmount(&self, path: &Path) -> io::Result<()> {

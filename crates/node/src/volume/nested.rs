@@ -16,10 +16,11 @@ use crate::references::containers;
 /// The mounts inside one volume, for each mount of the whole volume.
 pub(crate) struct NestedMounts(Vec<OuterMount>);
 
+/// One container's mount of the whole volume.
 struct OuterMount {
     container: String,
     path: PathBuf,
-    /// The mount points inside it, relative to `path`.
+    /// The container's mount points inside this mount, relative to `path`.
     points: Vec<PathBuf>,
 }
 
@@ -40,6 +41,7 @@ pub(crate) struct HiddenFile {
 }
 
 impl NestedMounts {
+    /// Collects what the pod's containers mount inside the volume with this name.
     pub(crate) fn of(pod: &Pod, volume: &str) -> Self {
         let mut outer_mounts = Vec::new();
         for container in containers(pod) {
@@ -79,7 +81,7 @@ impl NestedMounts {
         Ok(())
     }
 
-    /// A mount point that covers `file`, or that needs a directory in its place.
+    /// Finds a mount point that covers `file`, or that needs a directory where `file` is.
     fn overlapping(&self, file: &Path) -> Option<(&OuterMount, &PathBuf)> {
         let mut points = self.0.iter().flat_map(|outer| outer.points.iter().map(move |point| (outer, point)));
         points.find(|(_, point)| file.starts_with(point) || point.starts_with(file))

@@ -1,4 +1,4 @@
-//! What files a Secret becomes.
+//! The files that a Secret or ConfigMap becomes in a volume.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,22 @@ use crate::data_object::DataObject;
 /// One file of a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileProjection {
-    /// Content.
+    /// The file's content.
     pub content: SecretBytes,
-    /// Permission bits.
+    /// The file's permission bits.
     pub mode: u32,
-    /// The user it belongs to, when that is not the node's.
+    /// The ID of the file's owner. With `None`, the file belongs to the node's user.
     pub owner: Option<u32>,
 }
 
 /// The files of a volume by relative path.
 pub type Payload = BTreeMap<String, FileProjection>;
 
-/// The mode of a file when neither the volume nor the item names one. The API server
-/// defaults `defaultMode`, so this shows only for hand-made pods.
+/// The kubelet's message for a volume without `defaultMode`.
+/// The API server sets a default, so it appears only for a pod that has not passed through one.
 const NO_DEFAULT_MODE: &str = "no defaultMode used, not even the default value for it";
 
-/// Why a Secret cannot become the files that the volume asks for. Texts are the kubelet's.
+/// Why a Secret or ConfigMap cannot become the files that a volume requests. The messages are the kubelet's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
     /// `defaultMode` is unset.
@@ -39,7 +39,7 @@ pub enum PayloadError {
     MissingConfigKey(String),
 }
 
-/// The files of a Secret volume; an absent optional Secret is `None` and gives none.
+/// Computes the files of a Secret volume. `secret` is `None` for an absent optional Secret, which gives no files.
 pub fn secret_payload(
     source: &SecretVolumeSource,
     secret: Option<&DataObject>,
@@ -49,7 +49,8 @@ pub fn secret_payload(
     data_payload(secret, items, default_mode, source.optional == Some(true), PayloadError::MissingKey)
 }
 
-/// The files of the keys that `items` name, or of all keys.
+/// Computes a file for each key that `items` name, or for every key if there are no items.
+/// Unless the source is `optional`, a key that the object lacks gives the error `missing`.
 pub(super) fn data_payload(
     object: Option<&DataObject>,
     items: &[KeyToPath],
@@ -59,16 +60,18 @@ pub(super) fn data_payload(
 ) -> Result<Payload, PayloadError> {
     let mut payload = Payload::new();
     let Some(object) = object else { return Ok(payload) };
+
     if items.is_empty() {
         for (key, value) in object.data.iter().chain(&object.binary_data) {
             payload.insert(key.clone(), file(value, default_mode));
         }
         return Ok(payload);
     }
+
     for KeyToPath { key, path, mode, .. } in items {
         match object.data.get(key).or_else(|| object.binary_data.get(key)) {
             Some(value) => {
-                // Two items of one path: the last wins.
+                // If two items have the same path, the last one wins.
                 payload.insert(path.clone(), file(value, mode.unwrap_or(default_mode)));
             }
             None if optional => {}
@@ -107,6 +110,7 @@ mod tests {
     fn check(source: serde_json::Value, expected: Result<&[(&str, &str, u32)], &str>) {
         let source: SecretVolumeSource = serde_json::from_value(source).expect("a volume source");
         let found = secret_payload(&source, Some(&secret()));
+
         match (found, expected) {
             (Ok(payload), Ok(files)) => {
                 let found: Vec<_> = payload

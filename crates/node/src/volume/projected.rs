@@ -1,7 +1,7 @@
 //! Projected volumes: one directory made of Secrets, ConfigMaps, fields of the pod and tokens.
 //!
-//! Absent: trust bundles and pod certificates. A volume that asks for one fails whole, as
-//! every source that cannot be had does.
+//! Trust bundles and pod certificates are not supported. Like any source that is unavailable, such a source
+//! fails the whole volume.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::payload::{FileProjection, Payload, PayloadError, data_payload, file};
-use super::tmpfs::check_pod_size;
+use super::tmpfs::{PodTooLarge, check_pod_size};
 use crate::data_object::DataObject;
-use crate::env;
+use crate::env::{self, EnvError};
 use crate::references::containers;
 
-/// Where the content comes from. Objects are `Ok(None)` when they do not exist.
+/// Provides the objects and tokens of a projected volume. An object that does not exist is `Ok(None)`.
 pub trait ProjectedSources {
     /// A Secret of the pod's namespace.
     fn secret(&self, name: &str) -> Result<Option<Arc<DataObject>>, String>;
@@ -31,13 +31,14 @@ pub trait ProjectedSources {
 /// The mode and owner of a token's file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TokenFile {
-    /// Permission bits, before `fsGroup` adds the group's.
+    /// The permission bits, before `fsGroup` adds the group's.
     pub mode: i32,
-    /// The user it is given to.
+    /// The ID of the file's owner. With `None`, the file belongs to the node's user.
     pub owner: Option<u32>,
 }
 
-/// The kubelet's table (field case N19); `fsGroup` then makes 0600 into 0640 of the group.
+/// Chooses a token's mode and owner as the kubelet does.
+/// With `fsGroup`, the writer later turns 0600 into 0640 for that group.
 ///
 /// | pod | file |
 /// |---|---|
@@ -52,7 +53,7 @@ pub fn token_file(default_mode: i32, common_user: Option<u32>, has_fs_group: boo
     }
 }
 
-/// The user that every container of a pod runs as, ephemeral ones included, when there is one.
+/// Returns the user ID that all containers of a pod run as, including ephemeral ones, if they all set the same one.
 pub fn common_user(pod: &Pod) -> Option<u32> {
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.run_as_user);
@@ -66,24 +67,27 @@ pub fn common_user(pod: &Pod) -> Option<u32> {
     }
 }
 
-/// The files of a projected volume, or the errors of all sources together, as the kubelet writes them.
+/// Computes the files of a projected volume. The error combines the distinct errors of all sources, as in the kubelet.
 pub fn projected_payload(
     source: &ProjectedVolumeSource,
     pod: &Pod,
     sources: &dyn ProjectedSources,
 ) -> Result<Payload, String> {
     let default_mode = source.default_mode.ok_or_else(|| PayloadError::NoDefaultMode.to_string())?;
+
     let mut payload = Payload::new();
     let mut errors: Vec<String> = Vec::new();
     let mut size = Size::default();
     for projection in source.sources.iter().flatten() {
-        match one(projection, default_mode, pod, sources, &mut size) {
-            // A later source wins.
+        let files = source_payload(projection, default_mode, pod, sources, &mut size);
+        match files.map_err(|error| error.to_string()) {
+            // If two sources have the same path, the later one wins.
             Ok(files) => payload.extend(files),
             Err(error) if errors.contains(&error) => {}
             Err(error) => errors.push(error),
         }
     }
+
     match errors.as_slice() {
         [] => Ok(payload),
         [error] => Err(error.clone()),
@@ -91,17 +95,38 @@ pub fn projected_payload(
     }
 }
 
+/// Why one source of a projected volume cannot become files.
+#[derive(Debug, thiserror::Error)]
+enum SourceError {
+    /// [`ProjectedSources`] could not provide an object or token, for this reason.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{kind} {name:?} not found")]
+    NotFound { kind: &'static str, name: String },
+    #[error(transparent)]
+    Key(#[from] PayloadError),
+    #[error(transparent)]
+    Field(#[from] EnvError),
+    #[error("item {0:?} has no source")]
+    ItemWithoutSource(String),
+    #[error(transparent)]
+    TooLarge(#[from] PodTooLarge),
+    #[error("this node serves no clusterTrustBundle and podCertificate sources")]
+    Unsupported,
+}
+
 /// The bytes of a volume, counted before they are copied: a small pod can list one large key thousands of times.
 #[derive(Default)]
 struct Size(u64);
 
 impl Size {
-    fn add(&mut self, bytes: usize) -> Result<(), String> {
+    fn add(&mut self, bytes: usize) -> Result<(), PodTooLarge> {
         self.0 += bytes as u64;
         check_pod_size(self.0)
     }
 
-    fn add_keys(&mut self, object: Option<&DataObject>, items: &[KeyToPath]) -> Result<(), String> {
+    /// Counts the values of the keys that `items` name, or of all keys if there are no items.
+    fn add_keys(&mut self, object: Option<&DataObject>, items: &[KeyToPath]) -> Result<(), PodTooLarge> {
         let Some(DataObject { data, binary_data, .. }) = object else { return Ok(()) };
         let all = data.keys().chain(binary_data.keys()).filter(|_| items.is_empty());
         let keys = all.chain(items.iter().map(|item| &item.key));
@@ -110,50 +135,61 @@ impl Size {
     }
 }
 
-fn one(
+/// Computes the files of one source of a projected volume.
+fn source_payload(
     projection: &VolumeProjection,
     default_mode: i32,
     pod: &Pod,
     sources: &dyn ProjectedSources,
     size: &mut Size,
-) -> Result<Payload, String> {
+) -> Result<Payload, SourceError> {
     if let Some(secret) = &projection.secret {
         let optional = secret.optional == Some(true);
-        let found = required(sources.secret(&secret.name)?, optional, "secret", &secret.name)?;
+        let found = sources.secret(&secret.name).map_err(SourceError::Unavailable)?;
+        let found = required(found, optional, "secret", &secret.name)?;
         let items = secret.items.as_deref().unwrap_or_default();
         size.add_keys(found.as_deref(), items)?;
-        return data_payload(found.as_deref(), items, default_mode, optional, PayloadError::MissingKey)
-            .map_err(|error| error.to_string());
+        return Ok(data_payload(found.as_deref(), items, default_mode, optional, PayloadError::MissingKey)?);
     }
+
     if let Some(map) = &projection.config_map {
         let optional = map.optional == Some(true);
-        let found = required(sources.config_map(&map.name)?, optional, "configmap", &map.name)?;
+        let found = sources.config_map(&map.name).map_err(SourceError::Unavailable)?;
+        let found = required(found, optional, "configmap", &map.name)?;
         let items = map.items.as_deref().unwrap_or_default();
         size.add_keys(found.as_deref(), items)?;
-        return data_payload(found.as_deref(), items, default_mode, optional, PayloadError::MissingConfigKey)
-            .map_err(|error| error.to_string());
+        return Ok(data_payload(
+            found.as_deref(),
+            items,
+            default_mode,
+            optional,
+            PayloadError::MissingConfigKey,
+        )?);
     }
+
     if let Some(token) = &projection.service_account_token {
         let has_fs_group =
             pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group).is_some();
         let TokenFile { mode, owner } = token_file(default_mode, common_user(pod), has_fs_group);
-        let content = sources.token(token)?;
+        let content = sources.token(token).map_err(SourceError::Unavailable)?;
         return Ok(Payload::from([(token.path.clone(), FileProjection { owner, ..file(&content, mode) })]));
     }
+
     if let Some(downward) = &projection.downward_api {
         return downward_payload(downward, default_mode, pod, size);
     }
-    Err("this node serves no clusterTrustBundle and podCertificate sources".to_owned())
+    Err(SourceError::Unsupported)
 }
 
+/// Turns an absent object into an error, unless its source is optional.
 fn required(
     found: Option<Arc<DataObject>>,
     optional: bool,
-    kind: &str,
+    kind: &'static str,
     name: &str,
-) -> Result<Option<Arc<DataObject>>, String> {
+) -> Result<Option<Arc<DataObject>>, SourceError> {
     match found {
-        None if !optional => Err(format!("{kind} {name:?} not found")),
+        None if !optional => Err(SourceError::NotFound { kind, name: name.to_owned() }),
         found => Ok(found),
     }
 }
@@ -163,15 +199,13 @@ fn downward_payload(
     default_mode: i32,
     pod: &Pod,
     size: &mut Size,
-) -> Result<Payload, String> {
+) -> Result<Payload, SourceError> {
     let mut payload = Payload::new();
     for item in downward.items.iter().flatten() {
         let text = match (&item.field_ref, &item.resource_field_ref) {
-            (Some(field), _) => {
-                env::volume_field(pod, &field.field_path).map_err(|error| error.to_string())?
-            }
-            (None, Some(selector)) => env::resources::field(pod, "", selector)?,
-            (None, None) => return Err(format!("item {:?} has no source", item.path)),
+            (Some(field), _) => env::volume_field(pod, &field.field_path)?,
+            (None, Some(selector)) => env::resources::field(pod, "", selector).map_err(EnvError)?,
+            (None, None) => return Err(SourceError::ItemWithoutSource(item.path.clone())),
         };
         size.add(text.len())?;
         payload.insert(item.path.clone(), file(&SecretBytes::from(text), item.mode.unwrap_or(default_mode)));
@@ -187,8 +221,7 @@ mod tests {
 
     use super::*;
 
-    fn pod(spec: serde_json::Value) -> Pod {
-        let mut spec = spec;
+    fn pod(mut spec: serde_json::Value) -> Pod {
         spec.as_object_mut().expect("an object").entry("containers").or_insert(json!([{"name": "c"}]));
         serde_json::from_value(json!({
             "metadata": {
@@ -200,7 +233,7 @@ mod tests {
         .expect("a pod")
     }
 
-    struct Fixed;
+    struct FakeSources;
 
     fn object(pairs: &[(&str, &str)]) -> Option<Arc<DataObject>> {
         let bytes = |(key, value): &(&str, &str)| ((*key).to_owned(), SecretBytes::from((*value).to_owned()));
@@ -216,7 +249,7 @@ mod tests {
         }))
     }
 
-    impl ProjectedSources for Fixed {
+    impl ProjectedSources for FakeSources {
         fn secret(&self, name: &str) -> Result<Option<Arc<DataObject>>, String> {
             Ok(if name == "db" { object(&[("password", "p")]) } else { None })
         }
@@ -237,10 +270,11 @@ mod tests {
         }
     }
 
+    /// Renders each file of the volume as `PATH OWNER MODE CONTENT`.
     fn payload(spec: serde_json::Value, sources: serde_json::Value) -> Result<Vec<String>, String> {
         let source =
             serde_json::from_value(json!({"defaultMode": 420, "sources": sources})).expect("a source");
-        projected_payload(&source, &pod(spec), &Fixed).map(|payload| {
+        projected_payload(&source, &pod(spec), &FakeSources).map(|payload| {
             let show = |(path, file): (&String, &FileProjection)| {
                 let content = std::str::from_utf8(file.content.expose()).expect("text");
                 let owner = file.owner.map_or("root".to_owned(), |owner| owner.to_string());
@@ -250,18 +284,18 @@ mod tests {
         })
     }
 
-    /// Field case N19: the kubelet's four rows, for each way in which a pod can say who runs.
+    /// Covers each row of the table at [`token_file`], and each way in which a pod can set its user.
     #[test]
-    fn n19_the_modes_of_token_files_follow_the_kubelets_table() {
+    fn the_modes_of_token_files_follow_the_kubelets_table() {
         let token = json!([{"serviceAccountToken": {"path": "token"}}]);
         let user = |user: u32| json!({"name": "c", "securityContext": {"runAsUser": user}});
         let cases = [
-            // The four rows.
+            // These are the four rows of the table.
             (json!({}), "token root 0644 TOKEN"),
             (json!({"securityContext": {"runAsUser": 1000}}), "token 1000 0600 TOKEN"),
             (json!({"securityContext": {"fsGroup": 2000}}), "token root 0600 TOKEN"),
             (json!({"securityContext": {"runAsUser": 1000, "fsGroup": 2000}}), "token 1000 0600 TOKEN"),
-            // Who the common user is.
+            // These vary whether all containers have the same user.
             (json!({"containers": [user(7), user(7)]}), "token 7 0600 TOKEN"),
             (json!({"containers": [user(7), user(8)]}), "token root 0644 TOKEN"),
             (json!({"containers": [user(7), {"name": "d"}]}), "token root 0644 TOKEN"),
@@ -294,10 +328,10 @@ mod tests {
     }
 
     #[test]
-    fn sources_in_order_and_errors_together() {
+    fn later_sources_win_and_errors_are_combined() {
         let cases: [(serde_json::Value, Result<&[&str], &str>); 11] = [
             (
-                // What admission mounts into every container.
+                // The ServiceAccount admission plugin mounts this volume into every container.
                 json!([
                     {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},
                     {"configMap": {"name": "ca", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
@@ -347,8 +381,9 @@ mod tests {
                 .map_err(str::to_owned);
             assert_eq!(payload(json!({}), sources), expected, "{label}");
         }
+
         let no_mode = ProjectedVolumeSource::default();
-        let error = projected_payload(&no_mode, &pod(json!({})), &Fixed).expect_err("refused");
+        let error = projected_payload(&no_mode, &pod(json!({})), &FakeSources).expect_err("refused");
         assert_eq!(error, "no defaultMode used, not even the default value for it");
     }
 }

@@ -13,7 +13,7 @@ pub(crate) fn of(mount: &VolumeMount) -> Option<String> {
     path.or_else(|| mount.sub_path_expr.clone().filter(|expression| !expression.is_empty()))
 }
 
-/// The file at `path`, or all files below it.
+/// Selects the file at `path` from a payload, or all files below it. The error quotes the mount's unexpanded subPath.
 pub(crate) fn select(payload: &Payload, mount: &VolumeMount, path: &str) -> Result<Payload, String> {
     let prefix = in_version(path);
     let files = payload.iter().filter(|(name, _)| clean(name).starts_with(&prefix));
@@ -26,13 +26,13 @@ pub(crate) fn select(payload: &Payload, mount: &VolumeMount, path: &str) -> Resu
     Ok(files)
 }
 
-/// Where a path of a written volume leads in the directory of its current version.
+/// Converts a path in a written volume to the path in its current version's directory, by removing a leading `..data`.
 pub(crate) fn in_version(path: &str) -> PathBuf {
     let path = clean(path);
     path.strip_prefix(DATA).unwrap_or(&path).to_owned()
 }
 
-/// A path without `.` and empty elements.
+/// Removes the `.` and empty elements of a path.
 pub(crate) fn clean(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
 }

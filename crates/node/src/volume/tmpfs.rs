@@ -1,4 +1,4 @@
-//! Where secret bytes may be: on a tmpfs, never on a disk.
+//! Chooses and clears the directory of the node's volumes, which is always on a tmpfs and never on a disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,24 +8,24 @@ use coffer_types::time::Clock;
 use super::mounter::Mounter;
 use super::unmount::{self, Detached};
 
-/// Where the volumes of this node are, chosen once at start.
+/// The directory of this node's volumes, which is chosen once at the start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// Below the root directory, a tmpfs mounted on it.
+    /// The node's root directory, on which a tmpfs is mounted.
     Mounted(PathBuf),
-    /// A directory of an existing tmpfs, since this process may not mount.
+    /// A directory inside an existing tmpfs, which is not a mount of its own.
     Existing(PathBuf),
 }
 
 impl Place {
-    /// The directory below which all volumes are.
+    /// The directory that contains all volumes.
     pub fn directory(&self) -> &Path {
         match self {
             Self::Mounted(path) | Self::Existing(path) => path,
         }
     }
 
-    /// What the pod's status says about it.
+    /// Describes the location for a pod's status, in words that continue "secret volumes are".
     pub fn describe(&self) -> String {
         match self {
             Self::Mounted(path) => format!("on a tmpfs mounted at {}", path.display()),
@@ -37,7 +37,7 @@ impl Place {
     }
 }
 
-/// No tmpfs is to be had. Secret volumes are not materialised then.
+/// The node has no tmpfs that it can use for volumes, so it does not start.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct NoMemory(NoMemoryCause);
@@ -51,7 +51,8 @@ enum NoMemoryCause {
         candidates.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
     )]
     NoTmpfs { root: PathBuf, mount: String, candidates: Vec<PathBuf> },
-    /// The message of an [`InUse`]. That type can hold an I/O error, which would keep [`NoMemory`] from being `UnwindSafe`.
+    /// The message of an [`InUse`].
+    /// That type can hold an I/O error, which would keep [`NoMemory`] from being `UnwindSafe`.
     #[error("{0}")]
     InUse(String),
 }
@@ -79,7 +80,7 @@ pub fn check_unused(mounter: &dyn Mounter, root: &Path) -> Result<(), InUse> {
     }
 }
 
-/// Size limit of the node's tmpfs in bytes: Secrets are at most 1 MiB each.
+/// The size limit in bytes of the tmpfs that all pods share on a node without a runtime.
 pub const TMPFS_SIZE: u64 = 512 * 1024 * 1024;
 
 /// The limit on the current files of one pod's volumes, in bytes.
@@ -89,16 +90,21 @@ pub(crate) const RETIRED_VERSIONS: usize = 2;
 /// The size of a pod's own tmpfs: the old versions, the current one, the next one, and subPath copies.
 pub(crate) const POD_TMPFS_SIZE: u64 = POD_FILES_LIMIT * (RETIRED_VERSIONS as u64 + 3);
 
-/// Checks the size of a pod's volume files.
-pub(crate) fn check_pod_size(bytes: u64) -> Result<(), String> {
+/// The current files of a pod's volumes would exceed [`POD_FILES_LIMIT`].
+#[derive(Debug, thiserror::Error)]
+#[error("the pod's volumes exceed their limit of {} MiB", POD_FILES_LIMIT >> 20)]
+pub(crate) struct PodTooLarge;
+
+/// Checks that a pod's volume files of this total size are within the limit.
+pub(crate) fn check_pod_size(bytes: u64) -> Result<(), PodTooLarge> {
     if POD_FILES_LIMIT < bytes {
-        return Err(format!("the pod's volumes exceed their limit of {} MiB", POD_FILES_LIMIT >> 20));
+        return Err(PodTooLarge);
     }
     Ok(())
 }
 
-/// Chooses where volumes go: a tmpfs already at or mounted on `root`, else a directory below
-/// the first of `candidates` (the user's runtime directory, /dev/shm) that is on a tmpfs.
+/// Chooses the directory for volumes. It is `root` if that is on a tmpfs or one can be mounted there, and otherwise a
+/// directory in the first usable tmpfs among `candidates`, such as the user's runtime directory and /dev/shm.
 /// It never falls back to a disk, and fails if containers [may use `root`](check_unused).
 pub fn choose(
     mounter: &dyn Mounter,
@@ -108,19 +114,23 @@ pub fn choose(
 ) -> Result<Place, NoMemory> {
     check_unused(mounter, root).map_err(|in_use| NoMemory(NoMemoryCause::InUse(in_use.to_string())))?;
 
-    let made = private_directory(root);
-    let mounted = match made {
+    let mounted = match private_directory(root) {
         Err(error) => Err(error),
         Ok(()) if mounter.in_memory(root).unwrap_or(false) => {
-            let own = mounter.is_mount_point(root).unwrap_or(false);
-            return Ok(if own { Place::Mounted(root.to_owned()) } else { Place::Existing(root.to_owned()) });
+            let is_mount_point = mounter.is_mount_point(root).unwrap_or(false);
+            return Ok(if is_mount_point {
+                Place::Mounted(root.to_owned())
+            } else {
+                Place::Existing(root.to_owned())
+            });
         }
         Ok(()) => mounter.mount_tmpfs(root, TMPFS_SIZE),
     };
-    let refused = match mounted {
+    let mount_error = match mounted {
         Ok(()) => return Ok(Place::Mounted(root.to_owned())),
         Err(error) => error.to_string(),
     };
+
     for candidate in candidates {
         if mounter.in_memory(candidate).unwrap_or(false) {
             let directory = candidate.join(directory_name(instance));
@@ -131,13 +141,13 @@ pub fn choose(
     }
     Err(NoMemory(NoMemoryCause::NoTmpfs {
         root: root.to_owned(),
-        mount: refused,
+        mount: mount_error,
         candidates: candidates.to_vec(),
     }))
 }
 
-/// Wipes everything below `root` and the directory in memory that [`choose`] would take for it, and unmounts:
-/// for a node that will not come back. A mount that stays busy is detached, and told.
+/// Wipes the volumes of a node that will not be restarted, both below `root` and in the directories that [`choose`]
+/// could have chosen instead, and unmounts `root`. If the mount stays busy, it is detached and described in the result.
 /// It leaves `root` alone and fails if containers [may use it](check_unused).
 pub async fn clear(
     mounter: &dyn Mounter,
@@ -152,25 +162,29 @@ pub async fn clear(
     if !root.exists() {
         return Ok(None);
     }
+
     check_unused(mounter, root).map_err(io::Error::other)?;
     crate::files::wipe_and_remove(&root.join(PODS))?;
+
     if !mounter.is_mount_point(root)? {
         return Ok(None);
     }
     unmount::unmount(mounter, clock, root).await
 }
 
-/// The directory of the pods' volumes, as the kubelet names it.
+/// The name of the directory that contains one directory per pod, as in the kubelet.
 pub const PODS: &str = "pods";
 
 fn directory_name(instance: &str) -> String {
     format!("coffer-node-{instance}")
 }
 
-/// Makes a directory that only we can enter; one that is there must be ours and closed to others.
+/// Creates a directory that other users cannot enter.
+/// An existing one must belong to this user, and is closed to others.
 pub(crate) fn private_directory(path: &Path) -> io::Result<()> {
     use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
     std::fs::DirBuilder::new().recursive(true).mode(0o750).create(path)?;
+
     let metadata = std::fs::symlink_metadata(path)?;
     if !metadata.is_dir() || metadata.uid() != rustix::process::geteuid().as_raw() {
         return Err(io::Error::new(
@@ -190,13 +204,13 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// A kernel that mounts or refuses, and calls directories with `shm` in their path tmpfs.
-    struct Fake {
+    /// A mounter that mounts only if it `may_mount`, and treats every path that contains `shm` as a tmpfs.
+    struct FakeMounter {
         may_mount: bool,
         mounted: Mutex<Vec<PathBuf>>,
     }
 
-    impl Mounter for Fake {
+    impl Mounter for FakeMounter {
         fn mount_tmpfs(&self, path: &Path, _: u64) -> io::Result<()> {
             if !self.may_mount {
                 return Err(io::Error::from_raw_os_error(1));
@@ -231,21 +245,22 @@ mod tests {
         }
     }
 
+    /// Returns the chosen directory, relative to a temporary one, and the number of mounts that choosing it
+    /// has created.
     fn place(may_mount: bool, root: &str, candidate: &str) -> Result<(Place, usize), NoMemory> {
         let base = tempfile::tempdir().expect("a directory");
         let candidate = base.path().join(candidate);
         std::fs::create_dir_all(&candidate).expect("made");
-        let fake = Fake { may_mount, mounted: Mutex::default() };
+        let fake = FakeMounter { may_mount, mounted: Mutex::default() };
         let place = choose(&fake, &base.path().join(root), &[candidate], "n1")?;
+
         let strip = |path: &Path| path.strip_prefix(base.path()).expect("below").to_owned();
         let mounts = fake.mounted.lock().expect("no panic").len();
-        Ok((
-            match &place {
-                Place::Mounted(path) => Place::Mounted(strip(path)),
-                Place::Existing(path) => Place::Existing(strip(path)),
-            },
-            mounts,
-        ))
+        let relative = match &place {
+            Place::Mounted(path) => Place::Mounted(strip(path)),
+            Place::Existing(path) => Place::Existing(strip(path)),
+        };
+        Ok((relative, mounts))
     }
 
     #[test]
@@ -265,18 +280,21 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_does_not_come_back_leaves_nothing() {
         let base = tempfile::tempdir().expect("a directory");
-        let (root, candidate) = (base.path().join("shm"), base.path().join("other"));
+        let root = base.path().join("shm");
+        let candidate = base.path().join("other");
         for directory in [root.join(PODS), candidate.join("coffer-node-n1").join(PODS)] {
             std::fs::create_dir_all(&directory).expect("made");
             std::fs::write(directory.join("password"), "x").expect("written");
         }
-        let fake = Fake { may_mount: true, mounted: Mutex::default() };
+
+        let fake = FakeMounter { may_mount: true, mounted: Mutex::default() };
         let clock = coffer_sim::clock::SimClock::default();
         let candidates = [candidate.clone()];
         let done = clear(&fake, &clock, &root, &candidates, "n1").await.expect("cleared");
         assert_eq!(done, None);
         assert!(!root.join(PODS).exists());
         assert!(!candidate.join("coffer-node-n1").exists());
+
         let never = base.path().join("never");
         clear(&fake, &clock, &never, &candidates, "n1").await.expect("nothing to clear");
     }
@@ -287,7 +305,7 @@ mod tests {
         let pod = root.path().join("pods/uid");
         std::fs::create_dir_all(&pod).expect("created");
         std::fs::write(pod.join("password"), "x").expect("written");
-        let fake = Fake { may_mount: true, mounted: Mutex::new(vec![pod.clone()]) };
+        let fake = FakeMounter { may_mount: true, mounted: Mutex::new(vec![pod.clone()]) };
 
         let error = choose(&fake, root.path(), &[], "n1").expect_err("in use").to_string();
         assert!(error.starts_with("containers may still use"), "{error}");
@@ -301,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_others_is_closed() {
+    fn a_directory_that_is_open_to_others_is_closed() {
         use std::os::unix::fs::PermissionsExt;
         let base = tempfile::tempdir().expect("a directory");
         let path = base.path().join("open");

@@ -1,11 +1,11 @@
-//! Unmounting a tmpfs that somebody may still look at (field case N15).
+//! Unmounts a tmpfs that a process may still be using.
 //!
-//! | attempt | the system says | then |
+//! | attempt | result | next step |
 //! |---|---|---|
-//! | any | done | done |
-//! | below the last | busy | wait, twice as long each time, and try again |
-//! | the last | busy | wipe what is left, detach lazily, and tell who holds it |
-//! | any | anything else | an error |
+//! | any | unmounted | none |
+//! | before the last | busy | wait, twice as long each time, and try again |
+//! | the last | busy | wipe the remaining files, detach lazily, and report the processes that hold the mount |
+//! | any | another error | return the error |
 
 use std::fmt;
 use std::io;
@@ -18,17 +18,17 @@ use super::holders::Holder;
 use super::mounter::Mounter;
 use crate::files::wipe;
 
-/// How often a busy mount is tried before it is detached: for a second and a half in all.
+/// How often unmounting is tried before a busy mount is detached. The pauses add up to 1.5 seconds.
 const ATTEMPTS: u32 = 5;
-/// How long after the first attempt the second comes.
+/// The pause between the first and the second attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// A mount that was busy to the end: it is out of sight, and goes when its holders do.
+/// A mount that stayed busy and was detached. The kernel frees it when its holders release it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Detached {
-    /// Where it was.
+    /// The former mount point.
     pub path: PathBuf,
-    /// Who held it.
+    /// The processes that kept the mount busy.
     pub holders: Vec<Holder>,
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for Detached {
     }
 }
 
-/// What comes after an attempt.
+/// The step that follows an attempt to unmount.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     Done,
@@ -57,7 +57,7 @@ enum Next {
     Fail,
 }
 
-/// The table.
+/// Chooses the next step by the table in this module's documentation. Attempts are counted from 1.
 fn next(attempt: u32, outcome: Result<(), io::ErrorKind>) -> Next {
     match outcome {
         Ok(()) => Next::Done,
@@ -69,7 +69,7 @@ fn next(attempt: u32, outcome: Result<(), io::ErrorKind>) -> Next {
     }
 }
 
-/// Unmounts `path`; detaches it when it stays busy.
+/// Unmounts `path`. If it stays busy, this wipes its files, detaches it, and returns the processes that hold it.
 pub async fn unmount(mounter: &dyn Mounter, clock: &dyn Clock, path: &Path) -> io::Result<Option<Detached>> {
     for attempt in 1.. {
         let outcome = mounter.unmount(path);
@@ -80,8 +80,9 @@ pub async fn unmount(mounter: &dyn Mounter, clock: &dyn Clock, path: &Path) -> i
             Next::Fail => return outcome.map(|()| None),
         }
     }
+
     let holders = mounter.holders(path);
-    // Whoever holds it sees the mount for as long as it likes: nothing may be left in it.
+    // A holder keeps its access to a detached mount indefinitely, so no content may be left in it.
     wipe(path)?;
     mounter.detach(path)?;
     Ok(Some(Detached { path: path.to_owned(), holders }))
@@ -98,7 +99,7 @@ mod tests {
     use crate::files::wipe_and_remove;
 
     #[test]
-    fn n15_every_attempt_has_one_next_step() {
+    fn every_attempt_has_one_next_step() {
         use io::ErrorKind::{PermissionDenied, ResourceBusy};
         for attempt in 1..=ATTEMPTS {
             assert_eq!(next(attempt, Ok(())), Next::Done);
@@ -112,7 +113,7 @@ mod tests {
         }
     }
 
-    /// A mount that is busy for some attempts, and notes what is done to it.
+    /// A mounter whose first `attempts` unmounts fail with `error`, and which logs its calls.
     struct Busy {
         attempts: Mutex<u32>,
         error: io::ErrorKind,
@@ -135,7 +136,7 @@ mod tests {
         }
 
         fn detach(&self, path: &Path) -> io::Result<()> {
-            let sizes: Vec<u64> = walk(path);
+            let sizes: Vec<u64> = file_sizes(path);
             self.log.lock().push(format!("detach, files of {sizes:?} bytes"));
             Ok(())
         }
@@ -154,15 +155,21 @@ mod tests {
         }
     }
 
-    fn walk(path: &Path) -> Vec<u64> {
+    fn file_sizes(path: &Path) -> Vec<u64> {
         let mut sizes = Vec::new();
         for entry in std::fs::read_dir(path).expect("a directory").flatten() {
             let metadata = entry.metadata().expect("metadata");
-            if metadata.is_dir() { sizes.extend(walk(&entry.path())) } else { sizes.push(metadata.len()) }
+            if metadata.is_dir() {
+                sizes.extend(file_sizes(&entry.path()))
+            } else {
+                sizes.push(metadata.len())
+            }
         }
         sizes
     }
 
+    /// Unmounts through a [`Busy`] mounter, and returns the result, the mounter's log and the simulated time
+    /// that has passed.
     async fn run(
         attempts: u32,
         error: io::ErrorKind,
@@ -171,6 +178,7 @@ mod tests {
         std::fs::create_dir(mount.path().join("late")).expect("made");
         std::fs::write(mount.path().join("late/password"), "hunter2").expect("written");
         let busy = Busy { attempts: Mutex::new(attempts), error, log: Mutex::default() };
+
         let clock = SimClock::default();
         let done = {
             let done = unmount(&busy, &clock, mount.path());
@@ -191,19 +199,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn n15_a_busy_mount_is_wiped_and_detached_and_its_holder_told() {
+    async fn a_busy_mount_is_wiped_and_detached_and_its_holder_is_reported() {
         let (done, log, waited) = run(0, io::ErrorKind::ResourceBusy).await;
         assert_eq!(
             (done.expect("unmounted"), log, waited),
             (None, vec!["unmount".to_owned()], Duration::ZERO)
         );
 
-        // Busy for a while: no more than patience is needed.
+        // A mount that is released before the last attempt is unmounted normally.
         let (done, log, waited) = run(ATTEMPTS - 1, io::ErrorKind::ResourceBusy).await;
         assert_eq!(done.expect("unmounted"), None);
         assert_eq!((log, waited), (vec!["unmount".to_owned(); 5], Duration::from_millis(1_500)));
 
-        // Busy for days.
+        // A mount that is never released is wiped and detached.
         let (done, log, _) = run(u32::MAX, io::ErrorKind::ResourceBusy).await;
         let detached = done.expect("detached").expect("told");
         assert_eq!(log[..5], vec!["unmount".to_owned(); 5]);
@@ -217,9 +225,9 @@ mod tests {
         assert_eq!(log, ["unmount"]);
     }
 
-    /// A process that has a file open reads nothing from it after the wipe, also when it is read-only.
+    /// A process that has a file open reads nothing from it after the wipe, even if the file is read-only.
     #[test]
-    fn n15_an_open_file_is_empty_after_the_wipe() {
+    fn an_open_file_is_empty_after_the_wipe() {
         use std::os::unix::fs::PermissionsExt as _;
         let base = tempfile::tempdir().expect("a directory");
         let volume = base.path().join("volume");
@@ -228,6 +236,7 @@ mod tests {
         std::fs::write(&file, "hunter2").expect("written");
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o400)).expect("read-only");
         let mut open = std::fs::File::open(&file).expect("open");
+
         wipe_and_remove(&volume).expect("wiped");
         let mut read = String::new();
         open.read_to_string(&mut read).expect("read");

@@ -1,3 +1,5 @@
+//! The atomic writer on a real file system: its layout, crashes at each step, concurrent readers and hostile links.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,11 +21,11 @@ fn payload(files: &[(&str, &str)]) -> Payload {
 }
 
 fn writer<'a>(files: &'a dyn Files, directory: &'a Path) -> AtomicWriter<'a> {
-    AtomicWriter { files, directory, group: None, retired: &NONE }
+    AtomicWriter { files, directory, group: None, retired: &NO_RETIRED_VERSIONS }
 }
 
-/// Writes, and removes the old version when its readers have arrived; whether the volume was flipped.
-fn settle(writer: &AtomicWriter<'_>, payload: &Payload, now: Timestamp, suffix: u32) -> bool {
+/// Writes a payload and removes the old version at once. It returns whether the volume has a new version.
+fn write_and_retire(writer: &AtomicWriter<'_>, payload: &Payload, now: Timestamp, suffix: u32) -> bool {
     match writer.write(payload, now, suffix).expect("written") {
         Written::Unchanged => false,
         Written::Flipped { retired } => {
@@ -35,9 +37,9 @@ fn settle(writer: &AtomicWriter<'_>, payload: &Payload, now: Timestamp, suffix: 
     }
 }
 
-static NONE: BTreeSet<String> = BTreeSet::new();
+static NO_RETIRED_VERSIONS: BTreeSet<String> = BTreeSet::new();
 
-/// What a reader finds through the names of the volume.
+/// The content of each file that a reader finds through the volume's top-level names, by path.
 fn read(directory: &Path) -> BTreeMap<String, String> {
     fn below(root: &Path, path: &Path, found: &mut BTreeMap<String, String>) {
         for entry in std::fs::read_dir(path).expect("a directory") {
@@ -51,6 +53,7 @@ fn read(directory: &Path) -> BTreeMap<String, String> {
             }
         }
     }
+
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(directory).expect("a directory") {
         let entry = entry.expect("an entry");
@@ -77,7 +80,7 @@ fn entries(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_path_is_refused_in_upstreams_words() {
+fn an_invalid_path_is_rejected_with_the_kubelets_message() {
     let long = "a".repeat(256);
     let deep = "a/".repeat(2049);
     let cases: &[(&str, Option<&str>)] = &[
@@ -115,7 +118,7 @@ fn the_layout_is_the_kubelets() {
     let now: Timestamp = "2026-01-02T03:04:05Z".parse().expect("a time");
     let writer = writer(&RealFiles, directory.path());
     let first = payload(&[("a", "1"), ("sub/b", "2"), ("sub/deep/c", "3")]);
-    assert!(settle(&writer, &first, now, 7), "flipped");
+    assert!(write_and_retire(&writer, &first, now, 7), "flipped");
     assert_eq!(entries(directory.path()), ["..2026_01_02_03_04_05.7", "..data", "a", "sub"]);
     assert_eq!(
         RealFiles.read_link(&directory.path().join("..data")).expect("a link"),
@@ -123,15 +126,15 @@ fn the_layout_is_the_kubelets() {
     );
     assert_eq!(RealFiles.read_link(&directory.path().join("a")).expect("a link"), Path::new("..data/a"));
     assert_eq!(RealFiles.read_link(&directory.path().join("sub")).expect("a link"), Path::new("..data/sub"));
-    assert!(!settle(&writer, &first, now, 8), "unchanged");
+    assert!(!write_and_retire(&writer, &first, now, 8), "unchanged");
     assert_eq!(read(directory.path()), texts(&[("a", "1"), ("sub/b", "2"), ("sub/deep/c", "3")]));
 
     let second = payload(&[("a", "1"), ("sub/deep/c", "4"), ("z", "5")]);
-    assert!(settle(&writer, &second, now, 9), "flipped");
+    assert!(write_and_retire(&writer, &second, now, 9), "flipped");
     assert_eq!(entries(directory.path()), ["..2026_01_02_03_04_05.9", "..data", "a", "sub", "z"]);
     assert_eq!(read(directory.path()), texts(&[("a", "1"), ("sub/deep/c", "4"), ("z", "5")]));
 
-    assert!(settle(&writer, &Payload::new(), now, 10), "flipped");
+    assert!(write_and_retire(&writer, &Payload::new(), now, 10), "flipped");
     assert_eq!(entries(directory.path()), ["..2026_01_02_03_04_05.10", "..data"]);
 }
 
@@ -152,12 +155,12 @@ fn what_others_put_into_the_volume_is_left() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(directory.path().join("nested")).expect("made");
     let writer = writer(&RealFiles, directory.path());
-    assert!(settle(&writer, &payload(&[("nested", "1"), ("b", "1")]), Timestamp::UNIX_EPOCH, 1));
-    assert!(settle(&writer, &payload(&[("c", "1")]), Timestamp::UNIX_EPOCH, 2));
+    assert!(write_and_retire(&writer, &payload(&[("nested", "1"), ("b", "1")]), Timestamp::UNIX_EPOCH, 1));
+    assert!(write_and_retire(&writer, &payload(&[("c", "1")]), Timestamp::UNIX_EPOCH, 2));
     assert_eq!(entries(directory.path()), ["..1970_01_01_00_00_00.2", "..data", "c", "nested"]);
 }
 
-/// A machine that stops before step `last`: that step and all later ones do nothing.
+/// A file system that crashes after `last` changes: every later change fails.
 struct Crash {
     steps: AtomicUsize,
     last: usize,
@@ -181,7 +184,7 @@ impl Files for Crash {
 
     fn write_new(&self, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
         if self.step().is_err() {
-            // A write that was cut: half of the content is there.
+            // An interrupted write leaves half of the content.
             let _ = RealFiles.write_new(path, &content[..content.len() / 2], mode);
             return Err(io::Error::other("crashed"));
         }
@@ -235,10 +238,10 @@ impl Files for Crash {
     }
 }
 
-/// Field case N17: at every crash point a reader sees all old or all new content of the names
-/// that both versions have, and the next write makes the volume exact, with nothing left over.
+/// After a crash at any step, a reader sees either all old or all new content under the names that both versions
+/// have. The next write then completes the volume and leaves nothing over.
 #[test]
-fn n17_a_crash_at_each_step_leaves_old_or_new_and_is_repaired() {
+fn a_crash_at_each_step_leaves_old_or_new_and_is_repaired() {
     let old = [("a", "old-a"), ("gone", "old-gone"), ("sub/b", "old-b"), ("sub/gone", "old-x")];
     let new = [("a", "new-a"), ("fresh", "new-fresh"), ("sub/b", "new-b"), ("other/c", "new-c")];
     let mut crashes = 0;
@@ -252,7 +255,7 @@ fn n17_a_crash_at_each_step_leaves_old_or_new_and_is_repaired() {
         let seen = read(directory.path());
         let version = if seen["a"] == "old-a" { &old[..] } else { &new[..] };
         for (path, content) in version {
-            // A new name appears, and a gone one vanishes, right after the flip.
+            // The link of a new name is created only after `..data` has been switched.
             if let Some(found) = seen.get(*path) {
                 assert_eq!(found, content, "step {last}, {path}");
             } else {
@@ -261,7 +264,7 @@ fn n17_a_crash_at_each_step_leaves_old_or_new_and_is_repaired() {
         }
         assert_eq!(seen["sub/b"] == "old-b", seen["a"] == "old-a", "step {last}: a mix");
 
-        settle(&writer(&RealFiles, directory.path()), &payload(&new), now, 3);
+        write_and_retire(&writer(&RealFiles, directory.path()), &payload(&new), now, 3);
         assert_eq!(read(directory.path()), texts(&new), "step {last}");
         assert_eq!(entries(directory.path()).len(), 6, "step {last}: {:?}", entries(directory.path()));
         if done.is_ok() {
@@ -272,28 +275,29 @@ fn n17_a_crash_at_each_step_leaves_old_or_new_and_is_repaired() {
     assert!(crashes > 10, "only {crashes} steps were tried");
 }
 
-/// Field case N17: a reader loop sees one version at a time, and never misses a name that all versions
-/// have, however often the volume flips while it resolves a path.
+/// A reader sees one version at a time and never misses a name that all versions have, however often the version
+/// changes while it resolves a path.
 #[test]
-fn n17_a_reader_loop_sees_no_mix_and_misses_nothing() {
+fn a_reader_loop_sees_no_mix_and_misses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let version = |number: usize| {
         let text = number.to_string();
         payload(&[("a", &text), ("b", &text)])
     };
-    settle(&writer(&RealFiles, directory.path()), &version(0), Timestamp::UNIX_EPOCH, 0);
+    write_and_retire(&writer(&RealFiles, directory.path()), &version(0), Timestamp::UNIX_EPOCH, 0);
     let stop = std::sync::atomic::AtomicBool::new(false);
-    // How many reads a reader has finished: an old version goes once a read began and ended after its flip.
+    // This counts the finished reads. An old version is removed once a whole read has run since it was replaced.
     let reads = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 let a = std::fs::read_to_string(directory.path().join("a")).expect("never missing");
-                // Through one resolution of `..data`, as an application that wants a consistent pair reads.
-                let at =
+                // An application that needs a consistent pair of files resolves `..data` once for both.
+                let version_directory =
                     directory.path().join(std::fs::read_link(directory.path().join(DATA)).expect("..data"));
-                let pair =
-                    ["a", "b"].map(|name| std::fs::read_to_string(at.join(name)).expect("never missing"));
+                let pair = ["a", "b"].map(|name| {
+                    std::fs::read_to_string(version_directory.join(name)).expect("never missing")
+                });
                 assert_eq!(pair[0], pair[1]);
                 assert!(a.parse::<usize>().expect("a number") <= pair[0].parse().expect("a number"));
                 reads.fetch_add(1, Ordering::Release);
@@ -320,18 +324,20 @@ fn n17_a_reader_loop_sees_no_mix_and_misses_nothing() {
             retired.push((old, reads.load(Ordering::Acquire)));
         }
         stop.store(true, Ordering::Relaxed);
+
         reader.join().expect("the reader saw no mix and missed nothing");
     });
 }
 
-/// Field case S15 (CVE-2021-25741): whoever may write into the volume puts links that lead outside in the place
-/// of `..data`, of a directory and of a file, 100,000 times, while versions are written and removed. Outside
-/// nothing is made, changed or removed.
+/// This is the race of CVE-2021-25741. While versions are written and removed, another thread replaces `..data`, a
+/// directory and a file 100,000 times with links that lead out of the volume.
+/// Nothing outside is created, changed or removed.
 #[test]
-fn s15_100_000_swapped_links_lead_to_nothing_outside() {
+fn links_that_are_swapped_during_writes_lead_to_nothing_outside() {
     const SWAPS: usize = 100_000;
     let base = tempfile::tempdir().expect("a directory");
-    let (volume, outside) = (base.path().join("volume"), base.path().join("outside"));
+    let volume = base.path().join("volume");
+    let outside = base.path().join("outside");
     for directory in [&volume, &outside, &outside.join("sub")] {
         std::fs::create_dir(directory).expect("made");
     }
@@ -339,13 +345,16 @@ fn s15_100_000_swapped_links_lead_to_nothing_outside() {
     for (path, content) in &theirs {
         std::fs::write(outside.join(path), content).expect("written");
     }
+
     let version = |number: u32| {
         let text = number.to_string();
         payload(&[("a", &text), ("sub/b", &text)])
     };
-    settle(&writer(&RealFiles, &volume), &version(0), Timestamp::UNIX_EPOCH, 0);
+    write_and_retire(&writer(&RealFiles, &volume), &version(0), Timestamp::UNIX_EPOCH, 0);
+
     let done = std::sync::atomic::AtomicBool::new(false);
-    let (mut flips, mut next) = (0, 1);
+    let mut flips = 0;
+    let mut next = 1;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let spare = base.path().join("spare");
@@ -353,7 +362,7 @@ fn s15_100_000_swapped_links_lead_to_nothing_outside() {
             for swap in 0..SWAPS {
                 let name = [DATA, "a", "sub"][swap % 3];
                 std::os::unix::fs::symlink(targets[swap / 3 % 3], &spare).expect("linked");
-                // A directory in its place stays there.
+                // A link cannot replace a real directory.
                 if std::fs::rename(&spare, volume.join(name)).is_err() {
                     std::fs::remove_file(&spare).expect("removed");
                 }
@@ -362,7 +371,7 @@ fn s15_100_000_swapped_links_lead_to_nothing_outside() {
         });
         while !done.load(Ordering::Acquire) {
             let writer = writer(&RealFiles, &volume);
-            // A step may fail under its feet; the next write starts afresh.
+            // A swap may make a step fail, and the next write then starts over.
             if let Ok(Written::Flipped { retired }) =
                 writer.write(&version(next), Timestamp::UNIX_EPOCH, next)
             {
@@ -374,31 +383,35 @@ fn s15_100_000_swapped_links_lead_to_nothing_outside() {
             next += 1;
         }
     });
+
     assert!(100 < flips, "only {flips} versions were written in the race");
     assert_eq!(read(&outside), theirs, "something outside was changed");
     assert_eq!(entries(&outside), ["a", "kept", "sub"]);
+
     for name in ["a", "sub"] {
         let _ = std::fs::remove_file(volume.join(name));
     }
-    settle(&writer(&RealFiles, &volume), &version(next), Timestamp::UNIX_EPOCH, next);
+    write_and_retire(&writer(&RealFiles, &volume), &version(next), Timestamp::UNIX_EPOCH, next);
     let last = next.to_string();
     assert_eq!(read(&volume), texts(&[("a", &last), ("sub/b", &last)]), "the volume is exact again");
 }
 
-/// The same without a race: each of these was once followed.
+/// Without a race, a `..data` link is not followed if its target is anything but a version's name.
 #[test]
-fn s15_a_data_link_that_leads_outside_is_replaced_and_what_is_behind_it_stays() {
+fn a_data_link_that_leads_outside_is_replaced_and_what_is_behind_it_stays() {
     for target in
         ["../outside", "..", ".", "/", "ABSOLUTE", "..1/../../outside", "../volume/..old", DATA, NEW_DATA]
     {
         let base = tempfile::tempdir().expect("a directory");
-        let (volume, outside) = (base.path().join("volume"), base.path().join("outside"));
+        let volume = base.path().join("volume");
+        let outside = base.path().join("outside");
         for directory in [&volume, &outside, &volume.join("..old")] {
             std::fs::create_dir(directory).expect("made");
         }
         std::fs::write(outside.join("a"), "theirs").expect("written");
         let target = if target == "ABSOLUTE" { outside.to_str().expect("text") } else { target };
         std::os::unix::fs::symlink(target, volume.join(DATA)).expect("linked");
+
         let written = writer(&RealFiles, &volume).write(&payload(&[("a", "ours")]), Timestamp::UNIX_EPOCH, 1);
         assert_eq!(written.expect("written"), Written::Flipped { retired: None }, "{target}");
         assert_eq!(read(&volume), texts(&[("a", "ours")]), "{target}");

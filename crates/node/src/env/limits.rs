@@ -1,4 +1,5 @@
-//! The limits of `execve`. Runtimes report them obscurely, and runc's message quotes the value.
+//! The limits of `execve`.
+//! The node checks them itself, because runtimes report them obscurely and runc quotes the value.
 
 use coffer_types::SecretBytes;
 
@@ -8,22 +9,25 @@ const STRING_MAX: usize = 128 * 1024;
 pub(crate) const DEFAULT_ARG_MAX: usize = 2 * 1024 * 1024;
 const ADVICE: &str = "mount the value as a file instead";
 
-/// What one environment or command may copy while it is built, overwritten values included.
+/// How many bytes may be copied while one environment or command is built, including values that are overwritten.
 const BUDGET: usize = 4 * DEFAULT_ARG_MAX;
 
-/// The bytes copied so far. References multiply them, so a small pod could otherwise exhaust the node's memory.
+/// Counts the bytes that have been copied for one environment or command.
+/// References such as `$(A)$(A)` multiply them, so a small pod could otherwise exhaust the node's memory.
 #[derive(Default)]
 pub(crate) struct Budget(usize);
 
+/// An environment or command has grown beyond [`BUDGET`] while it was built.
+#[derive(Debug, thiserror::Error)]
+#[error("the environment or arguments expand to more than {} MiB, which exceeds ARG_MAX; {ADVICE}", BUDGET >> 20)]
+pub(crate) struct BudgetExceeded;
+
 impl Budget {
-    /// Counts one variable or argument.
-    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
+    /// Counts one variable or argument of this size, and the pointer to it.
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         self.0 += bytes + size_of::<usize>();
         if BUDGET < self.0 {
-            let size = BUDGET >> 20;
-            return Err(format!(
-                "the environment or arguments expand to more than {size} MiB, which exceeds ARG_MAX; {ADVICE}"
-            ));
+            return Err(BudgetExceeded);
         }
         Ok(())
     }
@@ -33,23 +37,26 @@ impl Budget {
         &mut self,
         text: &str,
         lookup: impl Fn(&str) -> Option<&'a SecretBytes>,
-    ) -> Result<SecretBytes, String> {
+    ) -> Result<SecretBytes, BudgetExceeded> {
         let value = super::expand_within(text, BUDGET, lookup);
         self.spend(value.len()).map(|()| value)
     }
 }
 
-/// Checks that a process can start with these variables and arguments.
+/// Checks that a process can start with these variables and arguments. The message names a variable, but no value.
 pub(crate) fn check(
     variables: &[(String, SecretBytes)],
     arguments: &[SecretBytes],
     arg_max: usize,
 ) -> Result<(), String> {
+    // Each string has a label for messages, the length of its `NAME=` prefix, and its value.
     let variables =
         variables.iter().map(|(name, value)| (format!("environment variable {name}"), name.len() + 1, value));
     let arguments =
         arguments.iter().enumerate().map(|(index, value)| (format!("argument {index}"), 0, value));
-    let (mut total, mut largest) = (0, (0, String::new()));
+
+    let mut total = 0;
+    let mut largest = (0, String::new());
     for (label, prefix, value) in variables.chain(arguments) {
         let size = prefix + value.len() + 1;
         if value.expose().contains(&0) {
@@ -63,6 +70,7 @@ pub(crate) fn check(
         total += size + size_of::<usize>();
         largest = largest.max((size, label));
     }
+
     if arg_max < total {
         return Err(format!(
             "the environment and arguments take {total} bytes, and ARG_MAX is {arg_max}; the largest is {}: {ADVICE}",

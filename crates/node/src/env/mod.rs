@@ -1,7 +1,7 @@
 //! The environment of a container: what each variable is when the container starts.
 //!
-//! Order and texts are the kubelet's. Values that come from Secrets stay [`SecretBytes`]
-//! to the end and are in no error.
+//! The order of resolution and the messages are the kubelet's. Values that come from Secrets stay [`SecretBytes`]
+//! throughout, and appear in no error.
 
 pub(crate) mod file;
 pub(crate) mod limits;
@@ -16,49 +16,50 @@ use coffer_types::go::quote::go_quote;
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, FileKeySelector, Pod};
 
 use crate::manager::table::Kind;
-use limits::Budget;
+use limits::{Budget, BudgetExceeded};
 
 type Data = BTreeMap<String, SecretBytes>;
 
-/// Variables in a stable order: as declared, a later one of the same name in the earlier one's place.
+/// A container's variables in the order of their declaration.
+/// A repeated name keeps its first position and its last value.
 #[derive(Default, Clone, PartialEq, Eq)]
 pub struct Environment {
     variables: Vec<(String, SecretBytes)>,
-    /// The index of each name.
-    places: BTreeMap<String, usize>,
+    /// The index of each name in `variables`.
+    indexes: BTreeMap<String, usize>,
 }
 
 impl Environment {
-    /// The variables.
+    /// Returns the names and values of all variables, in order.
     pub fn variables(&self) -> &[(String, SecretBytes)] {
         &self.variables
     }
 
-    /// The value of one variable.
+    /// Returns the value of the variable `name`, if it is set.
     pub fn get(&self, name: &str) -> Option<&SecretBytes> {
-        self.places.get(name).map(|place| &self.variables[*place].1)
+        self.indexes.get(name).map(|index| &self.variables[*index].1)
     }
 
-    /// The names that no shell can use, since they are no C identifiers (field case N23).
+    /// Returns the names that a shell cannot use, because they are not C identifiers.
     pub fn odd_names(&self) -> Vec<&str> {
-        let plain = |name: &str| {
+        let is_identifier = |name: &str| {
             let mut bytes = name.bytes();
             bytes.next().is_some_and(|first| first == b'_' || first.is_ascii_alphabetic())
                 && bytes.all(|byte| byte == b'_' || byte.is_ascii_alphanumeric())
         };
-        self.variables.iter().map(|(name, _)| name.as_str()).filter(|name| !plain(name)).collect()
+        self.variables.iter().map(|(name, _)| name.as_str()).filter(|name| !is_identifier(name)).collect()
     }
 
     fn set(&mut self, name: &str, value: SecretBytes) {
-        let place = *self.places.entry(name.to_owned()).or_insert(self.variables.len());
-        match self.variables.get_mut(place) {
+        let index = *self.indexes.entry(name.to_owned()).or_insert(self.variables.len());
+        match self.variables.get_mut(index) {
             Some((_, old)) => *old = value,
             None => self.variables.push((name.to_owned(), value)),
         }
     }
 }
 
-/// Where keys come from. Both give `Ok(None)` when the object does not exist.
+/// The objects and files that variables can refer to. The lookups return `Ok(None)` if the object does not exist.
 pub trait Sources {
     /// The data of a Secret in the pod's namespace.
     fn secret(&self, name: &str) -> Result<Option<BTreeMap<String, SecretBytes>>, String>;
@@ -74,21 +75,27 @@ pub trait Sources {
     }
 }
 
-/// Why a container cannot start; the text becomes its waiting message.
+/// Why a container's environment cannot be resolved. The string becomes the message of the waiting container.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct EnvError(pub String);
 
-/// Reads each Secret and ConfigMap once.
+impl From<BudgetExceeded> for EnvError {
+    fn from(error: BudgetExceeded) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// Reads each Secret and ConfigMap once, so that all variables come from the same version.
 struct Reader<'a> {
     sources: &'a dyn Sources,
-    read: BTreeMap<(Kind, String), Option<Data>>,
+    cache: BTreeMap<(Kind, String), Option<Data>>,
 }
 
 impl Reader<'_> {
-    /// `None` if the object is optional and absent.
+    /// Returns an object's data, or `None` if it is absent and optional. An absent required object is an error.
     fn data(&mut self, kind: Kind, name: &str, optional: Option<bool>) -> Result<Option<&Data>, EnvError> {
-        let data = match self.read.entry((kind, name.to_owned())) {
+        let data = match self.cache.entry((kind, name.to_owned())) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let found = match kind {
@@ -98,6 +105,7 @@ impl Reader<'_> {
                 new.insert(found.map_err(EnvError)?)
             }
         };
+
         if data.is_none() && optional != Some(true) {
             return Err(EnvError(format!("{} {name:?} not found", kind.name())));
         }
@@ -105,36 +113,41 @@ impl Reader<'_> {
     }
 }
 
-/// Resolves the environment of `container`.
+/// Resolves the environment of `container`: first `envFrom`, then `env`, then the Services whose names are still free.
 pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Result<Environment, EnvError> {
     let services = sources.services();
-    let mut reader = Reader { sources, read: BTreeMap::new() };
-    let (mut environment, mut budget) = (Environment::default(), Budget::default());
+    let mut reader = Reader { sources, cache: BTreeMap::new() };
+    let mut environment = Environment::default();
+    let mut budget = Budget::default();
+
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
-        let map = source.config_map_ref.iter().map(|one| (Kind::ConfigMap, &one.name, one.optional));
-        let secret = source.secret_ref.iter().map(|one| (Kind::Secret, &one.name, one.optional));
-        for (kind, name, optional) in map.chain(secret) {
+        let config_map = source.config_map_ref.iter().map(|map| (Kind::ConfigMap, &map.name, map.optional));
+        let secret = source.secret_ref.iter().map(|secret| (Kind::Secret, &secret.name, secret.optional));
+        for (kind, name, optional) in config_map.chain(secret) {
             for (key, value) in reader.data(kind, name, optional)?.into_iter().flatten() {
-                budget.spend(prefix.len() + key.len() + value.len()).map_err(EnvError)?;
+                budget.spend(prefix.len() + key.len() + value.len())?;
                 environment.set(&format!("{prefix}{key}"), value.clone());
             }
         }
     }
+
     for variable in container.env.iter().flatten() {
         let literal = variable.value.as_deref().unwrap_or_default();
         if !literal.is_empty() {
-            let value = budget.expand(literal, |name| environment.get(name).or_else(|| services.get(name)));
-            environment.set(&variable.name, value.map_err(EnvError)?);
+            let value =
+                budget.expand(literal, |name| environment.get(name).or_else(|| services.get(name)))?;
+            environment.set(&variable.name, value);
         } else if let Some(from) = &variable.value_from {
-            if let Some(value) = from_source(pod, container, from, &mut reader)? {
-                budget.spend(value.len()).map_err(EnvError)?;
+            if let Some(value) = value_from(pod, container, from, &mut reader)? {
+                budget.spend(value.len())?;
                 environment.set(&variable.name, value);
             }
         } else {
             environment.set(&variable.name, SecretBytes::default());
         }
     }
+
     for (name, value) in services {
         if environment.get(&name).is_none() {
             environment.set(&name, value);
@@ -143,8 +156,8 @@ pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Resul
     Ok(environment)
 }
 
-/// `None` means that the variable is left out: what it refers to is optional and absent.
-fn from_source(
+/// Resolves a variable's `valueFrom`. It returns `None` if the source is optional and absent, which omits the variable.
+fn value_from(
     pod: &Pod,
     container: &Container,
     from: &EnvVarSource,
@@ -154,9 +167,15 @@ fn from_source(
     if let Some(field) = &from.field_ref {
         return Ok(Some(SecretBytes::from(pod_field(pod, &field.field_path)?)));
     }
-    let map =
-        from.config_map_key_ref.as_ref().map(|one| (Kind::ConfigMap, &one.name, &one.key, one.optional));
-    let secret = from.secret_key_ref.as_ref().map(|one| (Kind::Secret, &one.name, &one.key, one.optional));
+
+    let map = from
+        .config_map_key_ref
+        .as_ref()
+        .map(|selector| (Kind::ConfigMap, &selector.name, &selector.key, selector.optional));
+    let secret = from
+        .secret_key_ref
+        .as_ref()
+        .map(|selector| (Kind::Secret, &selector.name, &selector.key, selector.optional));
     if let Some((kind, name, key, optional)) = map.or(secret) {
         let value = reader.data(kind, name, optional)?.and_then(|data| data.get(key));
         if value.is_none() && optional != Some(true) {
@@ -164,11 +183,13 @@ fn from_source(
         }
         return Ok(value.cloned());
     }
+
     if let Some(selector) = &from.resource_field_ref {
         return resources::field(pod, &container.name, selector)
             .map(|value| Some(value.into()))
             .map_err(EnvError);
     }
+
     let selector =
         from.file_key_ref.as_ref().ok_or_else(|| EnvError("valueFrom has no known source".to_owned()))?;
     match reader.sources.file_key(selector).map_err(EnvError)? {
@@ -180,18 +201,20 @@ fn from_source(
     }
 }
 
-/// The downward API's fields.
+/// Returns the value of a downward API `fieldPath`. A field that is not set is empty.
 fn pod_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
-    let keyed = |map: &Option<BTreeMap<String, String>>, key: &str| {
+    let value_of = |map: &Option<BTreeMap<String, String>>, key: &str| {
         map.as_ref().and_then(|map| map.get(key)).cloned().unwrap_or_default()
     };
+
     if let Some((field, key)) = path.strip_suffix("']").and_then(|path| path.split_once("['")) {
         match field {
-            "metadata.labels" => return Ok(keyed(&pod.metadata.labels, key)),
-            "metadata.annotations" => return Ok(keyed(&pod.metadata.annotations, key)),
+            "metadata.labels" => return Ok(value_of(&pod.metadata.labels, key)),
+            "metadata.annotations" => return Ok(value_of(&pod.metadata.annotations, key)),
             _ => {}
         }
     }
+
     let spec = pod.spec.as_ref();
     let status = pod.status.as_ref();
     let value = match path {
@@ -213,7 +236,7 @@ fn pod_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
     Ok(value.unwrap_or_default())
 }
 
-/// A field as a file of a volume shows it: labels and annotations whole as well.
+/// Returns the content of a downward API file. Unlike a variable, a file can select all labels or all annotations.
 pub(crate) fn volume_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
     let lines = |map: &Option<BTreeMap<String, String>>| {
         let lines = map.iter().flatten().map(|(key, value)| format!("{key}={}", go_quote(value)));
@@ -226,20 +249,22 @@ pub(crate) fn volume_field(pod: &Pod, path: &str) -> Result<String, EnvError> {
     }
 }
 
-/// Expands `$(NAME)`; `$$` is `$`; what is unknown stays as it is; the result is not scanned again.
+/// Expands each `$(NAME)` in `text`, and `$$` to `$`.
+/// Unknown references stay as written, and values are not expanded again.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a SecretBytes>) -> SecretBytes {
     expand_within(text, usize::MAX, lookup)
 }
 
-/// [`expand`], which stops as soon as the result is longer than `limit`.
+/// Like [`expand`], but it stops as soon as the result is longer than `limit`.
 fn expand_within<'a>(
     text: &str,
     limit: usize,
     lookup: impl Fn(&str) -> Option<&'a SecretBytes>,
 ) -> SecretBytes {
     let bytes = text.as_bytes();
-    // No search for a closing parenthesis goes further, so unclosed references take linear time.
-    let closed = text.rfind(')').map_or(0, |last| last + 1);
+    // The search for a closing parenthesis ends at the last one, so that many unclosed references take linear time.
+    let search_end = text.rfind(')').map_or(0, |last| last + 1);
+
     let mut out = Vec::with_capacity(bytes.len());
     let mut index = 0;
     while index < bytes.len() && out.len() <= limit {
@@ -248,12 +273,13 @@ fn expand_within<'a>(
             index += 1;
             continue;
         }
+
         match bytes[index + 1] {
             b'$' => {
                 out.push(b'$');
                 index += 2;
             }
-            b'(' => match bytes[index + 2..closed.max(index + 2)].iter().position(|byte| *byte == b')') {
+            b'(' => match bytes[index + 2..search_end.max(index + 2)].iter().position(|byte| *byte == b')') {
                 Some(length) => {
                     let end = index + 2 + length;
                     match lookup(&text[index + 2..end]) {
@@ -267,7 +293,7 @@ fn expand_within<'a>(
                     index += 2;
                 }
             },
-            // `$x` stays, x included.
+            // A `$` before any other character is copied together with that character.
             other => {
                 out.extend_from_slice(&[b'$', other]);
                 index += 2;
@@ -282,9 +308,9 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    struct Fixed;
+    struct FakeSources;
 
-    impl Sources for Fixed {
+    impl Sources for FakeSources {
         fn secret(&self, name: &str) -> Result<Option<BTreeMap<String, SecretBytes>>, String> {
             match name {
                 "db" => Ok(Some(
@@ -304,8 +330,7 @@ mod tests {
         }
     }
 
-    fn check(container: serde_json::Value, expected: Result<&[(&str, &str)], &str>) {
-        let mut container = container;
+    fn check(mut container: serde_json::Value, expected: Result<&[(&str, &str)], &str>) {
         container["name"] = json!("c");
         let container: Container = serde_json::from_value(container).expect("a container");
         let pod: Pod = serde_json::from_value(json!({
@@ -313,7 +338,8 @@ mod tests {
             "spec": {"nodeName": "n1", "containers": []},
         }))
         .expect("a pod");
-        match (resolve(&pod, &container, &Fixed), expected) {
+
+        match (resolve(&pod, &container, &FakeSources), expected) {
             (Ok(environment), Ok(variables)) => {
                 let found: Vec<_> = environment
                     .variables()
@@ -356,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn n23_names_that_no_shell_can_use_are_known() {
+    fn names_that_a_shell_cannot_use_are_listed() {
         let mut environment = Environment::default();
         for name in ["PLAIN", "_x1", "1-odd.name", "a-b", "a.b", "", "é"] {
             environment.set(name, SecretBytes::default());
@@ -364,9 +390,9 @@ mod tests {
         assert_eq!(environment.odd_names(), ["1-odd.name", "a-b", "a.b", "", "é"]);
     }
 
-    /// Field case N23: odd keys of `envFrom` are passed on, as since 1.34.
+    /// As in Kubernetes since 1.34, `envFrom` also passes on keys that are not valid shell names.
     #[test]
-    fn n23_env_from_passes_every_key() {
+    fn env_from_passes_every_key() {
         check(
             json!({"envFrom": [{"prefix": "P_", "secretRef": {"name": "db"}}]}),
             Ok(&[("P_1-odd.name", "odd"), ("P_password", "s3cr3t"), ("P_user", "$(HOST)")]),

@@ -20,21 +20,22 @@ use super::{GetError, ObjectManager, Typed, VERSION_PATIENCE, Waiting, typed};
 use crate::data_object::DataObject;
 use crate::env::Sources;
 
+/// How long the Cache strategy uses a value, unless the Node has the annotation below.
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 const TTL_ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
-/// How often a GET is repeated when a watch event overtakes it.
+/// How many GET requests one fetch sends at most, if watch events keep overtaking the responses.
 const ATTEMPTS: usize = 3;
 
-/// `configMapAndSecretChangeDetectionStrategy`.
+/// How the node learns of changes to Secrets and ConfigMaps: `configMapAndSecretChangeDetectionStrategy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Deserialize)]
 pub enum Strategy {
-    /// One watch per object.
+    /// The node has one watch for each object.
     #[default]
     #[serde(alias = "")]
     Watch,
-    /// GET requests with a cache.
+    /// The node sends a GET request when its cached value is older than the TTL.
     Cache,
-    /// A GET request for every use.
+    /// The node sends a GET request for every use.
     Get,
 }
 
@@ -45,34 +46,44 @@ impl ObjectManager {
         self.0.state.lock().ttl = seconds.map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
     }
 
-    /// Registers a pod. Returns its new keys whose cached values may be older than the pod.
+    /// Registers a pod's references.
+    /// It returns the new ones that were already cached, whose values may be older than the pod.
     pub(crate) fn register_new(&self, pod_uid: &str, keys: &BTreeSet<Key>) -> Vec<Key> {
         let state = self.0.state.lock();
-        let known = |key: &Key| state.pods.get(pod_uid).is_some_and(|known| known.contains(key));
-        let shared =
-            keys.iter().filter(|key| !known(key) && state.objects.contains_key(key)).cloned().collect();
+        let is_registered =
+            |key: &Key| state.pods.get(pod_uid).is_some_and(|registered| registered.contains(key));
+        let already_cached = keys
+            .iter()
+            .filter(|key| !is_registered(key) && state.objects.contains_key(key))
+            .cloned()
+            .collect();
         drop(state);
+
         self.register(pod_uid, keys.clone());
-        shared
+        already_cached
     }
 
-    /// Reads registered objects by the strategy's rules. Those in `unconfirmed` come from the server, and leave
-    /// the set once that has succeeded.
+    /// Reads registered objects by the strategy's rules.
+    /// The keys in `unconfirmed` are requested from the API server, and are removed from the set once that
+    /// has succeeded.
     pub(crate) async fn read(&self, keys: &BTreeSet<Key>, unconfirmed: &mut BTreeSet<Key>) -> Objects {
         let mut objects = Objects::default();
+        // After a request without any response, the remaining objects get the same error without a request of
+        // their own.
         let mut unreachable: Option<ApiError> = None;
         for key in keys {
-            let required = unconfirmed.contains(key) || self.0.strategy == Strategy::Get;
+            let needs_server = unconfirmed.contains(key) || self.0.strategy == Strategy::Get;
             let fetched = match &unreachable {
-                _ if !required && !self.expired(key) => Ok(()),
+                _ if !needs_server && !self.expired(key) => Ok(()),
                 Some(error) => Err(error.clone()),
                 None => self.fetch(key).await,
             };
+
             let mut found = self.get(key);
             if let Err(error) = fetched {
                 unreachable = (error.code == 0).then(|| error.clone());
-                if required || matches!(found, Err(GetError::NotSynced(_))) {
-                    objects.retry = true;
+                if needs_server || matches!(found, Err(GetError::NotSynced(_))) {
+                    objects.needs_retry = true;
                     let since =
                         self.0.state.lock().objects.get(key).map(|entry| entry.asked).unwrap_or_default();
                     found = Err(GetError::NotSynced(Waiting {
@@ -84,17 +95,19 @@ impl ObjectManager {
             } else {
                 unconfirmed.remove(key);
             }
+
             objects.found.insert((key.kind, key.name.clone()), found);
         }
         objects
     }
 
-    /// The `type` of a registered Secret.
+    /// Returns the `type` of a registered Secret.
     pub(crate) fn secret_type(&self, secret: &DataObject) -> String {
         let key = Key::secret(&secret.namespace, &secret.name);
         self.0.state.lock().objects.get(&key).map(|entry| entry.secret_type.clone()).unwrap_or_default()
     }
 
+    /// Whether the Cache strategy must request an object again, because it is absent or its value has outlived the TTL.
     fn expired(&self, key: &Key) -> bool {
         let state = self.0.state.lock();
         let fetched =
@@ -106,10 +119,11 @@ impl ObjectManager {
 
     /// Replaces the cached value with the server's.
     pub(crate) async fn fetch(&self, key: &Key) -> Result<(), ApiError> {
-        let turn =
+        let fetch_lock =
             self.0.state.lock().objects.get(key).map(|entry| entry.fetching.clone()).unwrap_or_default();
+
         let attempts = async {
-            let _turn = turn.lock().await;
+            let _guard = fetch_lock.lock().await;
             for _ in 0..ATTEMPTS {
                 let before = self.get(key).ok();
                 if self.accept(key, before.as_deref(), self.request(key).await?) {
@@ -124,13 +138,17 @@ impl ObjectManager {
         }
     }
 
-    /// Stores a response, unless the watch has meanwhile delivered another version, which may be newer.
+    /// Stores a response and returns true. It returns false instead if another version, which may be newer, has
+    /// replaced `before` in the cache since the request was sent.
     fn accept(&self, key: &Key, before: Option<&DataObject>, found: Option<Typed>) -> bool {
-        let version =
-            |object: Option<&DataObject>| object.map(|one| (one.uid.clone(), one.resource_version.clone()));
+        let version = |object: Option<&DataObject>| {
+            object.map(|object| (object.uid.clone(), object.resource_version.clone()))
+        };
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(key) else { return true };
-        (entry.fetched, entry.asked) = (Some(self.0.clock.monotonic()), self.0.clock.now());
+        entry.fetched = Some(self.0.clock.monotonic());
+        entry.asked = self.0.clock.now();
+
         let known = version(entry.value.as_deref());
         if entry.object.synced && known == version(found.as_ref().map(|(object, _)| object)) {
             return true;
@@ -138,7 +156,8 @@ impl ObjectManager {
         if known != version(before) {
             return false;
         }
-        // Restarts the watch, which could otherwise deliver an older version.
+
+        // `Differs` restarts the watch, which could otherwise deliver an older version after this one.
         entry.object.synced = true;
         self.apply(&mut state, key, Event::Differs);
         self.store(&mut state, key, found);
@@ -146,8 +165,10 @@ impl ObjectManager {
         true
     }
 
+    /// Sends one GET request. It returns `None` if the object does not exist.
     async fn request(&self, Key { kind, namespace, name }: &Key) -> Result<Option<Typed>, ApiError> {
-        let (client, clock) = (self.0.client.clone(), &self.0.clock);
+        let client = self.0.client.clone();
+        let clock = &self.0.clock;
         let found = match kind {
             Kind::Secret => Api::<Secret>::namespaced(client, namespace)
                 .get(name)
@@ -158,6 +179,7 @@ impl ObjectManager {
                 .await
                 .map(|map| (DataObject::from_config_map(map, clock.monotonic()), String::new())),
         };
+
         match found.map_err(ApiError::from) {
             Ok((object, _)) if object.name != *name => {
                 Err(ApiError::unreachable("the response is not the requested object"))
@@ -172,12 +194,12 @@ impl ObjectManager {
 #[derive(Default)]
 pub(crate) struct Objects {
     found: BTreeMap<(Kind, String), Result<Arc<DataObject>, GetError>>,
-    /// Whether a request failed that no watch will repeat.
-    pub(crate) retry: bool,
+    /// Whether a GET request has failed. No watch repeats it, so the caller must schedule another read.
+    pub(crate) needs_retry: bool,
 }
 
 impl Objects {
-    /// `None` if the object does not exist.
+    /// Returns an object, or `None` if it does not exist. The error says why it is still unknown.
     pub(crate) fn get(&self, kind: Kind, name: &str) -> Result<Option<Arc<DataObject>>, String> {
         match self.found.get(&(kind, name.to_owned())) {
             Some(Ok(object)) => Ok(Some(object.clone())),
@@ -186,17 +208,18 @@ impl Objects {
         }
     }
 
+    /// Like [`Self::get`], but an object that does not exist is an error with the kubelet's message.
     pub(crate) fn required(&self, kind: Kind, name: &str) -> Result<Arc<DataObject>, String> {
         self.get(kind, name)?.ok_or_else(|| GetError::NotFound(kind, name.to_owned()).to_string())
     }
 
-    /// A Secret's resourceVersion, or "".
+    /// Returns a Secret's resourceVersion, or an empty string if it is absent or unknown.
     pub(crate) fn version(&self, name: &str) -> String {
         self.required(Kind::Secret, name).map(|secret| secret.resource_version.clone()).unwrap_or_default()
     }
 
-    /// Whether some object is still unknown.
-    pub(crate) fn waits(&self) -> bool {
+    /// Whether the API server's response about some object is outstanding.
+    pub(crate) fn awaits_response(&self) -> bool {
         self.found.values().any(|found| matches!(found, Err(GetError::NotSynced(_))))
     }
 }

@@ -18,7 +18,7 @@
 //!
 //! A frozen object has no watch, but it can still be deleted and created again.
 
-/// What is watched.
+/// The kind of an object that pods refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     /// A Secret.
@@ -28,7 +28,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// As the kubelet writes it.
+    /// The kind's name in the kubelet's messages, such as `configmap`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Secret => "secret",
@@ -36,7 +36,7 @@ impl Kind {
         }
     }
 
-    /// As it stands in paths.
+    /// The resource's name in API paths, such as `configmaps`.
     pub fn plural(self) -> &'static str {
         match self {
             Self::Secret => "secrets",
@@ -45,72 +45,72 @@ impl Kind {
     }
 }
 
-/// Kind, namespace and name of an object.
+/// Identifies a Secret or ConfigMap.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
-    /// Kind.
+    /// Whether the object is a Secret or a ConfigMap.
     pub kind: Kind,
-    /// Namespace.
+    /// The object's namespace.
     pub namespace: String,
-    /// Name.
+    /// The object's name.
     pub name: String,
 }
 
 impl Key {
-    /// A Secret.
+    /// The key of a Secret.
     pub fn secret(namespace: &str, name: &str) -> Self {
         Self { kind: Kind::Secret, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
-    /// A ConfigMap.
+    /// The key of a ConfigMap.
     pub fn config_map(namespace: &str, name: &str) -> Self {
         Self { kind: Kind::ConfigMap, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 }
 
-/// The state of one object.
+/// The state of the watch of one Secret or ConfigMap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Object {
-    /// How many pods refer to it.
+    /// How many pods refer to the object.
     pub references: usize,
-    /// Whether the server has answered once.
+    /// Whether the API server has responded about the object at least once.
     pub synced: bool,
-    /// Whether an immutable value was seen: its watch is stopped.
+    /// Whether the watch has been stopped because the object is immutable.
     pub frozen: bool,
 }
 
-/// What happens to it.
+/// An input of the state machine of one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// One more pod refers to it.
+    /// One more pod refers to the object.
     ReferenceAdded,
-    /// One pod less refers to it.
+    /// A pod no longer refers to the object.
     ReferenceDropped,
-    /// The watch answered.
+    /// The API server has delivered the object's current state.
     Observed {
-        /// Whether the object differs from the one before (or is gone, or new).
+        /// Whether the object has a new version, has appeared or has disappeared.
         changed: bool,
-        /// Whether it says `immutable: true`.
+        /// Whether the object has `immutable: true`.
         immutable: bool,
     },
-    /// The server, asked, has another version than the watch told last: an event was lost, or is on its way.
+    /// A direct request has returned another version than the watch last delivered, so an event was lost or is late.
     Differs,
 }
 
-/// What is to be done, in this order.
+/// An effect that the manager must perform after a [`step`], in the order in which that returns them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Start the watch.
     StartWatch,
     /// Stop the watch; the value is kept.
     StopWatch,
-    /// Tell the pods that refer to it.
+    /// Notify the pods that refer to the object.
     Notify,
-    /// Drop the value.
+    /// Remove the object from the cache.
     Forget,
 }
 
-/// The table.
+/// Applies an event by the table in this module's documentation, and returns the next state and the actions.
 pub fn step(object: Object, event: Event) -> (Object, Vec<Action>) {
     match (object.references, event) {
         (0, Event::ReferenceAdded) => {
@@ -155,10 +155,10 @@ mod tests {
         Event::Differs,
     ];
 
-    /// Every sequence of up to seven events: the watch runs exactly while someone refers to a
-    /// Secret that is not frozen, and whoever refers to it is told of each change.
+    /// In every sequence of up to seven events, the watch runs exactly while a pod refers to an object that is not
+    /// frozen, and the pods are notified of each change.
     #[test]
-    fn every_sequence_keeps_the_promises() {
+    fn every_sequence_of_events_keeps_the_invariants() {
         let mut frontier = vec![(Object::default(), false, 0_usize)];
         let mut states = HashSet::new();
         for _ in 0..7 {
@@ -171,6 +171,7 @@ mod tests {
                         Event::ReferenceDropped => references.saturating_sub(1),
                         Event::Observed { .. } | Event::Differs => references,
                     };
+
                     let mut watching = watching;
                     for action in &actions {
                         match action {
@@ -183,21 +184,24 @@ mod tests {
                             Action::Forget => assert_eq!(references, 0, "a value in use was dropped"),
                         }
                     }
+
                     assert_eq!(after.references, references);
                     assert_eq!(watching, references > 0 && !after.frozen, "{object:?} {event:?}");
                     if let Event::Observed { changed: true, .. } = event {
                         assert_eq!(actions.contains(&Action::Notify), references > 0);
                     }
                     if event == Event::Differs && references > 0 {
-                        // Values are kept, and the first answer is still waited for by its own watch.
+                        // The value is kept, and a watch that has not delivered its first response is not restarted.
                         assert_eq!(after, Object { frozen: false, ..object });
                         assert_eq!(actions.is_empty(), !object.synced, "{object:?}");
                     }
                     assert_eq!(actions.contains(&Action::Forget), references == 0, "{object:?} {event:?}");
+
                     states.insert(format!("{after:?}{watching}"));
                     next.push((after, watching, references));
                 }
             }
+
             frontier = next;
             frontier
                 .sort_by_key(|(object, watching, references)| format!("{object:?}{watching}{references}"));

@@ -1,7 +1,7 @@
-//! What the node remembers of a pod's volumes over a restart (field case N25): which Secrets, in which
-//! versions, their files were made from. No value, and no digest of one.
+//! The record of which versions of which Secrets a pod's volumes were written from, which survives a restart of the
+//! node. It contains neither values nor digests of them.
 //!
-//! It lies beside the volumes, on the same tmpfs, and goes with them.
+//! It is stored next to the volumes on the same tmpfs, so it disappears together with them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,25 +13,25 @@ use crate::files::{Files, replace_json};
 
 const FILE: &str = "secrets.json";
 
-/// The volumes of one pod.
+/// The versions that the volumes of one pod hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// Namespace of the pod.
+    /// The pod's namespace.
     pub(super) namespace: String,
-    /// Its name.
+    /// The pod's name.
     pub(super) pod: String,
-    /// Volume → Secret → resourceVersion.
+    /// The resourceVersion of each Secret, by volume name and then by Secret name.
     pub(super) volumes: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Checkpoint {
-    /// What an earlier life of this node left in the directory of a pod. One that cannot be read counts as
-    /// none: the files themselves are compared before they are written.
+    /// Reads the checkpoint in a pod's directory. An unreadable one counts as absent, which is safe because the
+    /// volumes' files are compared before they are written.
     pub(super) fn read(files: &dyn Files, directory: &Path) -> Option<Self> {
         serde_json::from_slice(&files.read(&directory.join(FILE)).ok()?).ok()
     }
 
-    /// Replaces it in one step.
+    /// Replaces the checkpoint in a pod's directory in one step.
     pub(super) fn write(&self, files: &dyn Files, directory: &Path) -> io::Result<()> {
         replace_json(files, &directory.join(FILE), self)
     }
@@ -43,20 +43,22 @@ mod tests {
     use crate::files::RealFiles;
 
     #[test]
-    fn n25_a_checkpoint_is_replaced_whole_and_a_torn_one_counts_as_none() {
+    fn a_checkpoint_is_replaced_whole_and_a_torn_one_counts_as_none() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path();
         assert_eq!(Checkpoint::read(&RealFiles, path), None);
+
         let mut checkpoint =
             Checkpoint { namespace: "ns".into(), pod: "web".into(), volumes: BTreeMap::new() };
         for version in ["1", "2"] {
             let secrets = BTreeMap::from([("db".to_owned(), version.to_owned())]);
             checkpoint.volumes.insert("v".to_owned(), secrets);
-            // What a crash between the two steps leaves is no obstacle.
+            // A crash between the write and the rename leaves this file, which must not block the next write.
             std::fs::write(path.join("secrets.json.next"), "{").expect("written");
             checkpoint.write(&RealFiles, path).expect("written");
             assert_eq!(Checkpoint::read(&RealFiles, path).as_ref(), Some(&checkpoint));
         }
+
         std::fs::write(path.join(FILE), "{\"namesp").expect("torn");
         assert_eq!(Checkpoint::read(&RealFiles, path), None);
     }

@@ -8,7 +8,9 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use super::Agent;
+use super::handle::TokenTimes;
 
+/// How often the gauges are recomputed.
 const PERIOD: Duration = Duration::from_secs(1);
 
 impl Agent {
@@ -22,21 +24,27 @@ impl Agent {
 
     fn count_once(&self) {
         let now = self.config.clock.now().as_second();
-        let [mut stale, mut ages, mut remaining]: [Counted; 3] = Default::default();
+        let mut stale = Counted::default();
+        let mut ages = Counted::default();
+        let mut remaining = Counted::default();
         let mut counts: BTreeMap<[String; 3], f64> = BTreeMap::new();
-        // A pod that is gone from the API can share its name with a new one.
+
+        // A pod that is gone from the API is skipped, because a new one may have the same name and thus the
+        // same labels.
         for handle in self.pods.lock().values().filter(|handle| !handle.removed.is_cancelled()) {
             let shared = handle.shared.lock();
-            let (namespace, name) = (shared.pod.namespace().unwrap_or_default(), shared.pod.name_any());
+            let namespace = shared.pod.namespace().unwrap_or_default();
+            let name = shared.pod.name_any();
             for consumer in &shared.stale {
                 let kind = json!(consumer.kind).as_str().unwrap_or_default().to_owned();
                 *counts.entry([namespace.clone(), consumer.secret.clone(), kind]).or_default() += 1.0;
             }
-            if let Some((issued, expires)) = shared.tokens {
+            if let Some(TokenTimes { issued, expires }) = shared.tokens {
                 ages.number(&[&namespace, &name], (now - issued.as_second()) as f64);
                 remaining.number(&[&namespace, &name], (expires.as_second() - now) as f64);
             }
         }
+
         for (labels, count) in &counts {
             stale.number(&labels.each_ref().map(String::as_str), *count);
         }

@@ -17,6 +17,7 @@ use super::uses::FixedUses;
 use crate::manager::table::Key;
 use crate::report::{ANNOTATION, CONDITION, Consumer};
 
+/// The signals and the shared state of one pod's tasks.
 #[derive(Default)]
 pub(crate) struct PodHandle {
     pub(crate) uid: String,
@@ -25,29 +26,38 @@ pub(crate) struct PodHandle {
     pub(crate) deliver: Notify,
     /// Wakes the loop that runs containers.
     pub(crate) supervise: Notify,
-    /// The pod's deletion was requested.
+    /// Cancelled when the pod's deletion has been requested, or the pod is gone.
     pub(crate) deleted: CancellationToken,
-    /// The pod is gone from the API.
+    /// Cancelled when the pod is gone from the API.
     pub(crate) removed: CancellationToken,
 }
 
+/// The state that a pod's tasks pass to each other.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) pod: Arc<Pod>,
     /// The result of the last attempt to write the volumes.
     pub(crate) volumes: Option<Arc<BTreeMap<String, Materialised>>>,
+    /// What the pod's containers got from Secrets when they started.
     pub(crate) fixed: FixedUses,
-    /// Objects whose cached values may be older than the pod.
+    /// The objects whose cached values may be older than the pod, and which must be read from the API server first.
     pub(crate) unconfirmed: BTreeSet<Key>,
-    /// The status according to the runtime, once it is known.
+    /// The pod's status as the supervisor has built it from the runtime, once it is known.
     pub(crate) status: Option<Json>,
     /// The containers that have not exited, once the runtime has been queried.
     pub(crate) running: Option<Vec<RunningContainer>>,
-    /// Whether a controller has overwritten the node's conditions.
+    /// Whether a controller has overwritten the conditions that this node wrote, so that they must be written again.
     pub(super) overwritten: bool,
+    /// The report's stale entries, for the gauges.
     pub(super) stale: Vec<Consumer>,
-    /// The earliest issue time and the earliest expiry of its tokens.
-    pub(super) tokens: Option<(Timestamp, Timestamp)>,
+    pub(super) tokens: Option<TokenTimes>,
+}
+
+/// The earliest issue time and the earliest expiry among a pod's tokens, for the gauges.
+#[derive(Clone, Copy)]
+pub(super) struct TokenTimes {
+    pub(super) issued: Timestamp,
+    pub(super) expires: Timestamp,
 }
 
 impl PodHandle {
@@ -60,23 +70,26 @@ impl PodHandle {
         self.shared.lock().pod.clone()
     }
 
-    /// Takes a new version of the pod. The echo of the node's own status write starts no new round.
+    /// Stores a new version of the pod, and wakes its loops. The delivery loop is not woken by a change of only the
+    /// status or the report, such as the node's own write, unless a controller has overwritten the node's conditions.
     pub(super) fn update(&self, pod: Pod, removed: bool) {
         let inputs = |pod: &Pod| {
             let mut annotations = pod.annotations().clone();
             annotations.remove(ANNOTATION);
             (pod.spec.clone(), pod.labels().clone(), annotations)
         };
+
         let mut shared = self.shared.lock();
-        let ready = shared
+        let was_ready = shared
             .status
             .as_ref()
             .is_some_and(|status| find(&status["conditions"], "type", "Ready")["status"] == "True");
-        shared.overwritten |=
-            condition(&pod, CONDITION) == "Unknown" || (ready && condition(&pod, "Ready") != "True");
+        let lost_readiness = was_ready && condition(&pod, "Ready") != "True";
+        shared.overwritten |= condition(&pod, CONDITION) == "Unknown" || lost_readiness;
         if shared.overwritten || inputs(&shared.pod) != inputs(&pod) {
             self.deliver.notify_one();
         }
+
         if removed {
             self.removed.cancel();
         }
@@ -97,13 +110,13 @@ impl PodHandle {
     }
 }
 
-/// The status of one of the pod's conditions, or "".
+/// Returns the status of the pod's condition of type `kind`, or an empty string if it has none.
 pub(crate) fn condition<'a>(pod: &'a Pod, kind: &str) -> &'a str {
-    let mut all = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    all.find(|held| held.type_ == kind).map_or("", |held| &held.status)
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.find(|condition| condition.type_ == kind).map_or("", |condition| &condition.status)
 }
 
-/// The item of a list whose `field` is `value`, or `null`.
+/// Finds the item of a JSON array whose `field` is `value`, or returns `null`.
 pub(super) fn find<'a>(list: &'a Json, field: &str, value: &str) -> &'a Json {
     list.as_array().and_then(|items| items.iter().find(|item| item[field] == value)).unwrap_or(&Json::Null)
 }

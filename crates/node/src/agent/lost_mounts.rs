@@ -17,7 +17,7 @@ use crate::volume::sub_path;
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RunningContainer {
     pub(crate) name: String,
-    /// The directories that it was created with, by volume. Coffer 0.1.1 and earlier did not record them.
+    /// The directories that the container was created with, by volume. Coffer 0.1.1 and earlier did not record them.
     pub(crate) directories: Option<BTreeMap<String, DirectoryId>>,
 }
 
@@ -25,9 +25,11 @@ pub(crate) struct RunningContainer {
 pub(super) struct LostMount {
     container: String,
     volume: String,
+    /// Whether the container mounts the whole volume, and not a subPath of it.
     is_whole: bool,
 }
 
+/// Returns each mount of a running container that is not the directory into which the node writes the volume.
 pub(super) fn find(
     pod: &Pod,
     running: &[RunningContainer],
@@ -37,7 +39,10 @@ pub(super) fn find(
     for container in containers(pod) {
         for mount in container.volume_mounts.iter().flatten() {
             let Some(volume) = volumes.get(&mount.name) else { continue };
-            if running.iter().any(|run| run.name == container.name && !run.has(mount, volume)) {
+            if running
+                .iter()
+                .any(|run| run.name == container.name && !run.has_current_directory(mount, volume))
+            {
                 lost.push(LostMount {
                     container: container.name.clone(),
                     volume: mount.name.clone(),
@@ -50,9 +55,10 @@ pub(super) fn find(
 }
 
 impl RunningContainer {
-    fn has(&self, mount: &VolumeMount, volume: &Materialised) -> bool {
+    /// Whether the container's mount is of the directory into which the node now writes the volume.
+    fn has_current_directory(&self, mount: &VolumeMount, volume: &Materialised) -> bool {
         let Some(directories) = &self.directories else {
-            // The versions that kept no record also gave the container a copy for `subPath: .`.
+            // Coffer 0.1.1 and earlier, which recorded no directories, also gave the container a copy for `subPath: .`.
             let has_sub_path = mount.sub_path.as_ref().is_some_and(|path| !path.is_empty());
             let is_copy_of_whole = has_sub_path && sub_path::of(mount).is_none();
             return volume.is_inherited && !is_copy_of_whole;
@@ -73,12 +79,13 @@ impl LostMount {
     pub(super) fn mark_stale(&self, consumers: &mut [Consumer]) {
         for consumer in consumers.iter_mut().filter(|consumer| self.serves(consumer)) {
             consumer.state = ConsumerState::Stale;
-            // The last delivered version would not do: the earlier directory may have been emptied.
+            // The last delivered version cannot be reported, because the earlier directory may have been emptied.
             UNKNOWN_VERSION.clone_into(&mut consumer.resource_version);
             consumer.message = self.message();
         }
     }
 
+    /// Whether a report entry describes this mount.
     fn serves(&self, consumer: &Consumer) -> bool {
         match consumer.kind {
             ConsumerKind::Volume => self.is_whole && consumer.place == self.volume,

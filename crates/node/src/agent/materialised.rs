@@ -1,4 +1,4 @@
-//! What came of a volume: what is told of it, and what it holds.
+//! The result of updating one volume, from which the report and the containers' mounts are built.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -8,26 +8,73 @@ use crate::volume::directory::DirectoryId;
 use crate::volume::payload::Payload;
 
 /// A volume after an attempt to bring it up to date.
-#[derive(Default)]
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct Materialised {
-    /// One entry for each Secret in it.
+    pub(crate) update: Update,
+    /// The report's entry for each Secret in the volume.
     pub(crate) consumers: Vec<Consumer>,
-    /// Its files, when it was brought up to date.
-    pub(crate) payload: Option<Payload>,
-    /// The files of its last version, when it was not brought up to date and a container mounts it by subPath.
-    pub(crate) kept: Option<Payload>,
     /// The paths that come from each Secret. It is empty for a volume with one source, from which all paths come.
     pub(crate) origins: BTreeMap<String, BTreeSet<String>>,
-    /// Its directory, once some version has been written.
+    /// The volume's directory, once some version has been written.
     pub(crate) directory: Option<PathBuf>,
-    /// The identity of that directory.
+    /// The device and inode of the volume's directory.
     pub(crate) id: Option<DirectoryId>,
-    /// Whether that directory was created by a version of Coffer that recorded no identities.
+    /// Whether the directory was created by Coffer 0.1.1 or earlier, which recorded no [`DirectoryId`] on containers.
     pub(crate) is_inherited: bool,
     /// Whether some container mounts the whole volume, and not only parts by subPath.
     pub(crate) mounted_whole: bool,
-    /// Why it was not brought up to date.
-    pub(crate) failure: Option<String>,
-    /// Whether it waits for the first answer about one of its objects.
-    pub(crate) waits: bool,
+}
+
+/// Whether a volume holds the newest content of its sources.
+pub(crate) enum Update {
+    /// The volume holds these files.
+    Succeeded(Payload),
+    /// The volume keeps its earlier files, if it has any.
+    Failed {
+        message: String,
+        /// The earlier files. They are read only if a container mounts the volume by subPath.
+        kept: Option<Payload>,
+        /// Whether the API server's response about one of the volume's objects is outstanding.
+        awaits_response: bool,
+    },
+}
+
+impl Materialised {
+    /// The volume's newest files, or the reason why it could not be updated.
+    pub(crate) fn payload(&self) -> Result<&Payload, String> {
+        match &self.update {
+            Update::Succeeded(payload) => Ok(payload),
+            Update::Failed { message, .. } => Err(message.clone()),
+        }
+    }
+
+    /// The earlier files that a subPath mount gets while the volume cannot be updated.
+    pub(crate) fn kept(&self) -> Option<&Payload> {
+        match &self.update {
+            Update::Succeeded(_) => None,
+            Update::Failed { kept, .. } => kept.as_ref(),
+        }
+    }
+
+    /// Whether a timer must repeat the update. A volume that awaits a response is updated when that arrives.
+    pub(super) fn needs_retry(&self) -> bool {
+        matches!(self.update, Update::Failed { awaits_response: false, .. })
+    }
+}
+
+impl Update {
+    /// The reason why the update has failed, if it has.
+    pub(super) fn failure(&self) -> Option<&String> {
+        match self {
+            Self::Succeeded(_) => None,
+            Self::Failed { message, .. } => Some(message),
+        }
+    }
+}
+
+#[cfg(test)]
+impl Default for Update {
+    fn default() -> Self {
+        Self::Succeeded(Payload::new())
+    }
 }

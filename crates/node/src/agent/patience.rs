@@ -1,32 +1,32 @@
-//! How long the first answer about an object is waited for, and what is said meanwhile (field case N7).
+//! What the node reports about a pod while the API server's first response about one of its objects is outstanding.
 //!
-//! | waited | said | looked at again |
+//! | time waited | report | next round |
 //! |---|---|---|
-//! | less than 10 s | nothing: many pods start together, and an answer moves them by itself | at 10 s |
-//! | less than the mount's deadline | the pod's condition names the request that is slow | after as long again, at the deadline at the latest |
-//! | longer | an event `FailedMount` as well | after as long again, 5 min at most |
+//! | less than 10 s | none, since short delays are normal when many pods start together | at 10 s |
+//! | less than the mount's deadline | the pod's condition names the slow request | after the same time again, but no later than the deadline |
+//! | longer | a `FailedMount` event as well | after the same time again, but within 5 min |
 
 use std::time::Duration;
 
-/// How long nothing is said.
+/// How long a pod waits for a first response before the node reports the delay.
 const QUIET: Duration = Duration::from_secs(10);
 /// How long the kubelet waits for a pod's volumes.
 const MOUNT_DEADLINE: Duration = Duration::from_secs(123);
-/// The longest pause between two looks.
+/// The longest pause between two rounds of a waiting pod.
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// What to do about a pod whose objects have no first answer yet.
+/// How the node reports a pod that still waits for the first response about one of its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Wait without a word.
+    /// The round ends early, and reports nothing.
     Quiet,
-    /// Say which request is slow.
+    /// The pod's condition names the slow request.
     Slow,
-    /// Say that the mount failed.
+    /// A `FailedMount` event is emitted as well.
     Overdue,
 }
 
-/// The stage after `waited`, and how long until the next look.
+/// Returns the stage of a pod that has waited this long, and the pause until its next round.
 pub(super) fn stage(waited: Duration) -> (Stage, Duration) {
     if waited < QUIET {
         (Stage::Quiet, QUIET - waited)
@@ -42,15 +42,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn n7_the_wait_is_quiet_then_tells_and_backs_off_to_the_mounts_deadline() {
+    fn a_delay_is_first_ignored_then_reported_and_fails_the_mount_at_the_deadline() {
         let mut at = Duration::ZERO;
-        let mut looks = Vec::new();
+        let mut rounds = Vec::new();
         for _ in 0..9 {
             let (stage, pause) = stage(at);
-            looks.push((at.as_secs(), stage));
+            rounds.push((at.as_secs(), stage));
             assert!(pause > Duration::ZERO);
             at += pause;
         }
+
         use Stage::{Overdue, Quiet, Slow};
         let expected = [
             (0, Quiet),
@@ -63,6 +64,6 @@ mod tests {
             (492, Overdue),
             (792, Overdue),
         ];
-        assert_eq!(looks, expected);
+        assert_eq!(rounds, expected);
     }
 }

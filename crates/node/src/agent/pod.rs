@@ -1,6 +1,6 @@
 //! One round for one pod: read its objects, write its volumes, and report what it holds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::PodHandle;
+use super::handle::TokenTimes;
 use super::materialised::Materialised;
 use super::patience::{self, Stage};
 use super::state::PodState;
@@ -24,10 +25,12 @@ use crate::volume::source;
 /// The pause after a new pod's first failure. The node authorizer may just not know the pod yet.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
+/// The result of a round for each written volume, by volume name.
 type Volumes = BTreeMap<String, Materialised>;
 
 impl Agent {
-    /// Reads the pod's Secrets and ConfigMaps. None is older than the pod.
+    /// Reads the Secrets and ConfigMaps that a pod refers to.
+    /// No value is older than the pod, even if it was cached before.
     pub(crate) async fn objects(&self, handle: &PodHandle) -> Objects {
         let keys = keys(&handle.pod());
         let mut unconfirmed = {
@@ -35,56 +38,64 @@ impl Agent {
             shared.unconfirmed.extend(self.manager.register_new(&handle.uid, &keys));
             shared.unconfirmed.clone()
         };
+
         let objects = self.manager.read(&keys, &mut unconfirmed).await;
         handle.shared.lock().unconfirmed.retain(|key| unconfirmed.contains(key));
         objects
     }
 
+    /// Runs one round for a pod. Whatever cannot be completed schedules another round in `state`.
     pub(super) async fn sync(&self, handle: &PodHandle, state: &mut PodState, ended: &CancellationToken) {
-        let (uid, pod) = (handle.uid.as_str(), handle.pod());
+        let uid = handle.uid.as_str();
+        let pod = handle.pod();
         let Some(objects) = ended.run_until_cancelled(self.objects(handle)).await else { return };
+
         let now = self.config.clock.monotonic();
-        let retry = now + if state.reported.is_none() { FIRST_RETRY } else { RETRY };
-        state.retry_at = objects.retry.then_some(retry);
-        let stage = wait(&objects, now, state);
+        let retry_at = now + if state.reported.is_none() { FIRST_RETRY } else { RETRY };
+        state.retry_at = objects.needs_retry.then_some(retry_at);
+        let stage = waiting_stage(&objects, now, state);
         if stage == Stage::Quiet {
             return;
         }
+
         if self.settings.runtime.is_some()
             && let Err(error) = storage::prepare(self, uid, &pod)
         {
             self.warn(&pod, "FailedMount", format!("cannot set up the pod's directories: {error}"));
-            return state.try_again(now + RETRY);
+            return state.schedule_round(now + RETRY);
         }
+
         self.remove_retired(state).await;
         let mut volumes = Volumes::new();
         for source in source::written(&pod) {
-            let done = self.sync_volume(uid, &pod, &source, &objects, stage, state).await;
-            // What waits for an object is moved by its watch; the timer is for what no watch tells.
-            if done.failure.is_some() && !done.waits {
-                state.try_again(retry);
+            let volume = self.sync_volume(uid, &pod, &source, &objects, stage, state).await;
+            if volume.needs_retry() {
+                state.schedule_round(retry_at);
             }
-            volumes.insert(source.name, done);
+            volumes.insert(source.name, volume);
         }
         self.save_checkpoint(uid, state);
         if let Some(due) = state.retired.iter().map(|retired| retired.due).min() {
-            state.try_again(due);
+            state.schedule_round(due);
         }
+
         if self.settings.runtime.is_some() && handle.shared.lock().running.is_none() {
             // It is unknown which mounts the containers have. The supervisor starts another round when it knows.
             return;
         }
         let patch = self.publish(handle, &objects, volumes, state);
-        if state.reported.as_ref() != Some(&patch) {
-            match ended.run_until_cancelled(self.write_status(&pod, patch.clone())).await {
-                Some(Err(error)) => {
-                    tracing::warn!(pod = pod.metadata.name, error, "the status of a pod was not written");
-                    state.try_again(now + RETRY);
-                    // The write may have succeeded after all.
-                    state.reported = Some(serde_json::Value::Null);
-                }
-                _ => state.reported = Some(patch),
+        if state.reported.as_ref() == Some(&patch) {
+            return;
+        }
+
+        match ended.run_until_cancelled(self.write_status(&pod, patch.clone())).await {
+            Some(Err(error)) => {
+                tracing::warn!(pod = pod.metadata.name, error, "the status of a pod was not written");
+                state.schedule_round(now + RETRY);
+                // The write may have succeeded after all. No patch equals `null`, so the next round writes in any case.
+                state.reported = Some(serde_json::Value::Null);
             }
+            _ => state.reported = Some(patch),
         }
     }
 
@@ -104,8 +115,8 @@ impl Agent {
                 held_without_runtime(&pod, objects, &volumes, &mut handle.shared.lock().fixed, &mut waiting)
             }
         };
-        consumers
-            .extend(volumes.values().filter(|one| one.mounted_whole).flat_map(|one| one.consumers.clone()));
+        let mounted_whole = volumes.values().filter(|volume| volume.mounted_whole);
+        consumers.extend(mounted_whole.flat_map(|volume| volume.consumers.clone()));
         consumers.extend(self.pull_credentials(handle, objects));
         consumers.sort_by(|a, b| a.order().cmp(&b.order()));
 
@@ -117,10 +128,7 @@ impl Agent {
             lost.push(mount.message());
         }
 
-        let missing =
-            consumers.iter().filter(|one| one.state == ConsumerState::Missing).map(|one| &one.message);
-        let problems = missing.chain(volumes.values().flat_map(|one| &one.failure)).chain(waiting.values());
-        let problems = problems.chain(&lost).filter(|message| !message.is_empty()).cloned().collect();
+        let problems = problems(&consumers, &volumes, waiting.values().chain(&lost));
         let mut shared = handle.shared.lock();
         let status = match self.settings.runtime {
             Some(_) => {
@@ -131,13 +139,12 @@ impl Agent {
         if std::mem::take(&mut shared.overwritten) {
             state.reported = None;
         }
-        shared.stale = consumers.iter().filter(|one| one.state == ConsumerState::Stale).cloned().collect();
-        shared.tokens = state
-            .tokens
-            .values()
-            .map(|one| one.issued)
-            .min()
-            .zip(state.tokens.values().map(|one| one.expires).min());
+
+        shared.stale =
+            consumers.iter().filter(|consumer| consumer.state == ConsumerState::Stale).cloned().collect();
+        let issued = state.tokens.values().map(|token| token.issued).min();
+        let expires = state.tokens.values().map(|token| token.expires).min();
+        shared.tokens = issued.zip(expires).map(|(issued, expires)| TokenTimes { issued, expires });
         if self.settings.runtime.is_some() {
             shared.volumes = Some(Arc::new(volumes));
             handle.supervise.notify_one();
@@ -145,54 +152,73 @@ impl Agent {
         status::patch(&handle.uid, &Report { consumers }, status)
     }
 
-    /// A node that pulls images counts a credential as delivered only if it is usable and no pull is failing.
+    /// The report's entries for the pod's pull Secrets.
+    /// A node that pulls images counts one as delivered only if it is well-formed and no pull of the pod is failing.
     fn pull_credentials(&self, handle: &PodHandle, objects: &Objects) -> Vec<Consumer> {
         let pod = handle.pod();
-        let mut all = uses::pull_credentials(&pod, objects);
-        if self.settings.runtime.is_none() || all.is_empty() {
-            return all;
+        let mut consumers = uses::pull_credentials(&pod, objects);
+        if self.settings.runtime.is_none() || consumers.is_empty() {
+            return consumers;
         }
+
         let failing = containers(&pod).into_iter().find(|container| {
             let status = handle.container_status(&container.name);
             matches!(status["state"]["waiting"]["reason"].as_str(), Some("ErrImagePull" | "ImagePullBackOff"))
         });
-        let failure = failing
-            .map(|one| format!("the image of container {:?} cannot be pulled; see its status", one.name));
-        for consumer in all.iter_mut().filter(|one| one.state == ConsumerState::Current) {
+        let failure = failing.map(|container| {
+            format!("the image of container {:?} cannot be pulled; see its status", container.name)
+        });
+
+        for consumer in consumers.iter_mut().filter(|consumer| consumer.state == ConsumerState::Current) {
             if let Some(message) = pull::defect(self, objects, &consumer.secret).or_else(|| failure.clone()) {
-                (consumer.state, consumer.message) = (ConsumerState::Missing, message);
+                consumer.state = ConsumerState::Missing;
+                consumer.message = message;
                 consumer.resource_version.clear();
             }
         }
-        all
+        consumers
     }
 }
 
-/// How far the wait for first responses has come.
-fn wait(objects: &Objects, now: Duration, state: &mut PodState) -> Stage {
-    if !objects.waits() {
+/// Collects the distinct messages for the pod's condition: those of missing Secrets, of failed volumes, and `others`.
+fn problems<'a>(
+    consumers: &'a [Consumer],
+    volumes: &'a Volumes,
+    others: impl Iterator<Item = &'a String>,
+) -> BTreeSet<String> {
+    let missing = consumers.iter().filter(|consumer| consumer.state == ConsumerState::Missing);
+    let failures = volumes.values().filter_map(|volume| volume.update.failure());
+    let messages = missing.map(|consumer| &consumer.message).chain(failures).chain(others);
+    messages.filter(|message| !message.is_empty()).cloned().collect()
+}
+
+/// Tracks how long the pod has waited for the first response about one of its objects, and schedules the next round.
+/// If it waits for none, the result is [`Stage::Slow`], in which a round runs in full.
+fn waiting_stage(objects: &Objects, now: Duration, state: &mut PodState) -> Stage {
+    if !objects.awaits_response() {
         state.waiting_since = None;
         return Stage::Slow;
     }
+
     let since = *state.waiting_since.get_or_insert(now);
     let (stage, pause) = patience::stage(now.saturating_sub(since));
-    // Each first response starts another round by itself.
-    state.try_again(now + pause);
+    // The timer only advances the stage, since a response starts another round by itself.
+    state.schedule_round(now + pause);
     stage
 }
 
-/// The environments and subPath mounts of the containers that run or wait to run.
+/// The report's entries for the environments and subPath mounts of the containers that run or wait to run.
 fn held_by_containers(handle: &PodHandle, objects: &Objects, volumes: &Volumes) -> Vec<Consumer> {
     let mut consumers = Vec::new();
     for container in containers(&handle.pod()) {
         let state = &handle.container_status(&container.name)["state"];
-        for used in uses::of_environment(&container, objects)
-            .into_iter()
-            .chain(uses::of_sub_paths(&container, volumes))
-        {
+        let mut uses = uses::of_environment(&container, objects);
+        uses.extend(uses::of_sub_paths(&container, volumes));
+        for used in uses {
             if state["running"].is_object() {
                 consumers.push(handle.shared.lock().fixed.compare(used));
             } else if state["terminated"].is_null() {
+                // A container that has not started holds nothing yet.
                 consumers.push(FixedUses::default().compare(used));
             }
         }
@@ -200,7 +226,8 @@ fn held_by_containers(handle: &PodHandle, objects: &Objects, volumes: &Volumes) 
     consumers
 }
 
-/// What containers would hold had they started as soon as possible; `waiting` gets the reasons why they cannot.
+/// The report's entries for environments and subPath mounts on a node without a runtime, which assumes that each
+/// container has started as soon as it could. `waiting` receives the reason for each container that could not start.
 fn held_without_runtime(
     pod: &Pod,
     objects: &Objects,
@@ -213,21 +240,25 @@ fn held_without_runtime(
         let resolved = env::resolve(pod, &container, objects).map_err(|error| error.0).and_then(|resolved| {
             limits::check(resolved.variables(), &[], limits::DEFAULT_ARG_MAX).map(|()| resolved)
         });
-        let mut starts = false;
+
+        let mut has_just_started = false;
         for used in uses::of_environment(&container, objects) {
-            starts |= resolved.is_ok() && fixed.give_once(&used);
+            has_just_started |= resolved.is_ok() && fixed.record_first(&used);
             consumers.push(fixed.compare(used));
         }
         for used in uses::of_sub_paths(&container, volumes) {
-            fixed.give_once(&used);
+            fixed.record_first(&used);
             consumers.push(fixed.compare(used));
         }
+
         match resolved.as_ref().map(env::Environment::odd_names) {
-            Ok(names) if starts && !names.is_empty() => {
+            Ok(names) if has_just_started && !names.is_empty() => {
                 tracing::debug!(container = container.name, ?names, "variables that no shell can use");
             }
             Ok(_) => {}
-            Err(error) => drop(waiting.insert(container.name, error.clone())),
+            Err(error) => {
+                waiting.insert(container.name, error.clone());
+            }
         }
     }
     consumers

@@ -1,47 +1,48 @@
-//! What the node knows of one pod, between two looks at it.
+//! The state that a pod's delivery loop keeps from one round to the next.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::checkpoint::Checkpoint;
-use super::tokens::{HeldToken, Wanted};
+use super::tokens::{IssuedToken, TokenSpec};
 
-/// What the node knows of one pod.
+/// The private state of one pod's delivery loop. All times are monotonic.
 #[derive(Default)]
 pub(super) struct PodState {
-    /// When to look again for a reason that no watch will tell, in monotonic time.
+    /// When the next round is due for a reason that no watch reports, such as a failed write or an expiring token.
     pub(super) retry_at: Option<Duration>,
-    /// Since when the first answer about some object is waited for.
+    /// When the pod began to wait for the first response about one of its objects.
     pub(super) waiting_since: Option<Duration>,
-    /// Which content each volume holds.
-    pub(super) held: Checkpoint,
-    /// The checkpoint as it is on the tmpfs.
-    pub(super) saved: Option<Checkpoint>,
+    /// The versions of the Secrets that each volume's files were written from.
+    pub(super) checkpoint: Checkpoint,
+    /// The checkpoint as it was last stored on the tmpfs.
+    pub(super) saved_checkpoint: Option<Checkpoint>,
     /// The bytes that the current version of each volume occupies.
     pub(super) sizes: BTreeMap<String, u64>,
-    pub(super) tokens: BTreeMap<Wanted, HeldToken>,
-    pub(super) retired: Vec<Retired>,
-    /// What was reported last.
+    pub(super) tokens: BTreeMap<TokenSpec, IssuedToken>,
+    pub(super) retired: Vec<RetiredVersion>,
+    /// The status patch that was sent last. An equal patch is not sent again.
     pub(super) reported: Option<serde_json::Value>,
 }
 
 impl PodState {
-    /// Whether it waits for the first answer about some object.
-    pub(super) fn waits(&self) -> bool {
+    /// Whether the pod waits for the API server's first response about one of its objects.
+    pub(super) fn awaits_response(&self) -> bool {
         self.waiting_since.is_some()
     }
 
-    /// Looks again at a time, or earlier.
-    pub(super) fn try_again(&mut self, at: Duration) {
+    /// Schedules a round at `at`, unless an earlier one is already scheduled.
+    pub(super) fn schedule_round(&mut self, at: Duration) {
         self.retry_at = Some(self.retry_at.map_or(at, |other| other.min(at)));
     }
 }
 
-/// The directory of an old version.
-pub(super) struct Retired {
+/// The directory of a volume's earlier version, which stays for a moment because readers may still be opening
+/// its files.
+pub(super) struct RetiredVersion {
     pub(super) volume: PathBuf,
     pub(super) name: String,
-    /// When it goes, in monotonic time.
+    /// When the directory is removed, in monotonic time.
     pub(super) due: Duration,
 }

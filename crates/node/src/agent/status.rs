@@ -1,4 +1,4 @@
-//! What the node writes about a pod: its condition, its report, events.
+//! What the node writes to the API about a pod: its status, the report in its annotation, and events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,14 +17,15 @@ use crate::report::{ANNOTATION, CONDITION, Report};
 use crate::volume::source::Source;
 use crate::volume::tmpfs::Place;
 
-/// The condition of type [`CONDITION`], without its time.
+/// Builds the pod condition of type [`CONDITION`], without its time.
+/// It is true, with `reason`, unless there are `problems`.
 fn condition(problems: BTreeSet<String>, reason: &str, message: String) -> Json {
     let (status, reason) = if problems.is_empty() { ("True", reason) } else { ("False", "SecretsMissing") };
     let message = problems.into_iter().chain([message]).collect::<Vec<_>>().join("; ");
     json!({"type": CONDITION, "status": status, "reason": reason, "message": message})
 }
 
-/// Adds the node's condition to the status of the containers.
+/// Adds the condition about Secrets to the status that the supervisor has built.
 pub(super) fn with_runtime(status: Option<Json>, problems: BTreeSet<String>, directory: &Path) -> Json {
     let mut status = status.unwrap_or_else(|| json!({"conditions": []}));
     if let Some(conditions) = status["conditions"].as_array_mut() {
@@ -34,7 +35,8 @@ pub(super) fn with_runtime(status: Option<Json>, problems: BTreeSet<String>, dir
     status
 }
 
-/// The status of a pod whose containers nothing runs.
+/// Builds the status of a pod on a node without a runtime, where it stays `Pending`.
+/// `waiting` has a message for each container whose environment cannot be resolved.
 pub(super) fn without_runtime(
     pod: &Pod,
     problems: BTreeSet<String>,
@@ -42,12 +44,13 @@ pub(super) fn without_runtime(
     place: &Place,
 ) -> Json {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let others: Vec<&str> =
+    let not_written: Vec<&str> =
         volumes.filter(|volume| Source::of(volume).is_none()).map(|volume| volume.name.as_str()).collect();
     let mut message = format!("this node runs no containers; secret volumes are {}", place.describe());
-    if !others.is_empty() {
-        message.push_str(&format!("; not materialised: {}", others.join(", ")));
+    if !not_written.is_empty() {
+        message.push_str(&format!("; not materialised: {}", not_written.join(", ")));
     }
+
     let statuses = pod.spec.iter().flat_map(|spec| &spec.containers).map(|container| {
         let (reason, message) = match waiting.get(&container.name) {
             Some(message) => ("CreateContainerConfigError", message.as_str()),
@@ -62,6 +65,7 @@ pub(super) fn without_runtime(
             "state": {"waiting": {"reason": reason, "message": message}},
         })
     });
+
     json!({
         "phase": "Pending",
         "conditions": [condition(problems, "NoContainerRuntime", message)],
@@ -69,14 +73,14 @@ pub(super) fn without_runtime(
     })
 }
 
-/// A strategic merge patch that applies only to the pod with this UID.
+/// Combines a report and a status into a strategic merge patch that applies only to the pod with this UID.
 pub(super) fn patch(uid: &str, report: &Report, status: Json) -> Json {
     let report = serde_json::to_string(report).unwrap_or_default();
     json!({"metadata": {"uid": uid, "annotations": {ANNOTATION: report}}, "status": status})
 }
 
 impl Agent {
-    /// Sends a [`patch`], adding the transition times of its conditions.
+    /// Sends a [`patch`] after adding the transition times of its conditions. It is no error if the pod is gone.
     pub(super) async fn write_status(&self, pod: &Pod, mut patch: Json) -> Result<(), String> {
         let now = json!(coffer_types::time::rfc3339(self.config.clock.now()));
         let before = json!(pod.status.as_ref().map(|status| &status.conditions));
@@ -85,13 +89,11 @@ impl Agent {
             let time = if old["status"] == condition["status"] { &old["lastTransitionTime"] } else { &now };
             condition["lastTransitionTime"] = time.clone();
         }
+
         let api: Api<Pod> = Api::namespaced(self.config.client.clone(), &pod.namespace().unwrap_or_default());
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-        match api
-            .patch_status(&pod.name_any(), &parameters, &Patch::Strategic(patch))
-            .await
-            .map_err(ApiError::from)
-        {
+        let written = api.patch_status(&pod.name_any(), &parameters, &Patch::Strategic(patch)).await;
+        match written.map_err(ApiError::from) {
             Err(error) if !error.is_not_found() => Err(error.message),
             _ => Ok(()),
         }
@@ -110,7 +112,7 @@ impl Agent {
     fn event(&self, pod: &Pod, severity: Severity, reason: &str, message: String) {
         let Some(name) = pod.metadata.name.clone() else { return };
         tracing::debug!(pod = name, reason, "{message}");
-        let about = Reference {
+        let involved_object = Reference {
             api_version: "v1".to_owned(),
             kind: "Pod".to_owned(),
             namespace: pod.namespace().unwrap_or_default(),
@@ -118,6 +120,6 @@ impl Agent {
             uid: pod.uid().unwrap_or_default(),
             resource_version: String::new(),
         };
-        self.events.record(&about, severity, reason, message);
+        self.events.record(&involved_object, severity, reason, message);
     }
 }

@@ -1,5 +1,5 @@
-//! Tokens of service accounts for projected volumes: asked for when a volume is made, and again well
-//! before they end, by the kubelet's rule.
+//! Service account tokens for projected volumes. A token is requested when its volume is first written, and is
+//! replaced well before it expires, by the kubelet's rule.
 
 use std::collections::BTreeMap;
 
@@ -12,33 +12,58 @@ use kube::api::PostParams;
 
 use super::Agent;
 
-/// What the API server sets when a volume does not say.
+/// The lifetime in seconds of a token whose projection sets none, which is also the API server's default.
 const DEFAULT_EXPIRATION: i64 = 3600;
-/// No token is kept for longer, however long it lasts.
+/// The age at which a token is replaced even if it is valid for much longer.
 const LONGEST_USE: SignedDuration = SignedDuration::from_hours(24);
 /// Refreshes are spread over this many seconds.
 const JITTER_SECONDS: u32 = 10;
 
-/// Audience and seconds: what tells the tokens of one pod apart.
-pub(super) type Wanted = (String, i64);
+/// The token that a projection requests. The volumes of a pod share one token for each distinct value.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TokenSpec {
+    /// The audience, which is empty for the API server's own.
+    audience: String,
+    expiration_seconds: i64,
+}
 
-/// A token that is in use.
-pub(crate) struct HeldToken {
-    pub(crate) text: SecretBytes,
+impl TokenSpec {
+    pub(super) fn of(projection: &ServiceAccountTokenProjection) -> Self {
+        Self {
+            audience: projection.audience.clone().unwrap_or_default(),
+            expiration_seconds: projection.expiration_seconds.unwrap_or(DEFAULT_EXPIRATION),
+        }
+    }
+}
+
+/// A token that the API server has issued for a pod.
+pub(crate) struct IssuedToken {
+    pub(crate) value: SecretBytes,
     pub(super) issued: Timestamp,
     pub(super) expires: Timestamp,
+    /// The time after which the token is replaced.
     refresh: Timestamp,
 }
 
-/// What a volume asks for.
-pub(super) fn wanted(projection: &ServiceAccountTokenProjection) -> Wanted {
-    (
-        projection.audience.clone().unwrap_or_default(),
-        projection.expiration_seconds.unwrap_or(DEFAULT_EXPIRATION),
-    )
+/// Why a request for a token has failed. No message quotes a response that may contain a token.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TokenError {
+    #[error("the node is stopping")]
+    Stopping,
+    /// The API server has rejected the request with this message.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("no successful response to the token request for service account {0:?}")]
+    NoResponse(String),
+    #[error("the response contains no token")]
+    NoToken,
+    /// The jitter of the refresh time could not be generated.
+    #[error("{0}")]
+    Random(String),
 }
 
-/// When a token is to be replaced: after 24 h or four fifths of its life, a little earlier by chance.
+/// Returns when a token is replaced: `jitter_seconds` before it is 24 hours old or has used four fifths of
+/// its lifetime.
 fn refresh_time(expires: Timestamp, lifetime_seconds: i64, jitter_seconds: u32) -> Timestamp {
     let lifetime = SignedDuration::from_secs(lifetime_seconds);
     let by_age = expires.saturating_sub(lifetime).and_then(|issued| issued.saturating_add(LONGEST_USE));
@@ -51,61 +76,70 @@ fn refresh_time(expires: Timestamp, lifetime_seconds: i64, jitter_seconds: u32) 
 }
 
 impl Agent {
-    /// The tokens that a volume asks for, each new only when it has to be; and when to look again.
+    /// Returns the token or an error message for each projection, and the time at which the first token must
+    /// be replaced.
+    /// It requests only the tokens that are missing from `cache` or due for a refresh.
     pub(super) async fn tokens(
         &self,
         pod: &Pod,
         projections: Vec<&ServiceAccountTokenProjection>,
-        held: &mut BTreeMap<Wanted, HeldToken>,
-    ) -> (BTreeMap<Wanted, Result<SecretBytes, String>>, Option<Timestamp>) {
+        cache: &mut BTreeMap<TokenSpec, IssuedToken>,
+    ) -> (BTreeMap<TokenSpec, Result<SecretBytes, String>>, Option<Timestamp>) {
         let mut tokens = BTreeMap::new();
-        let mut look_again: Option<Timestamp> = None;
+        let mut next_refresh: Option<Timestamp> = None;
         for projection in projections {
-            let key = wanted(projection);
+            let spec = TokenSpec::of(projection);
             let now = self.config.clock.now();
-            let due = held.get(&key).is_none_or(|token| now > token.refresh);
-            let mut refused = None;
-            if due {
-                match self.request_token(pod, &key).await {
-                    Ok(token) => drop(held.insert(key.clone(), token)),
-                    Err(error) => refused = Some(error),
+
+            let mut failure = None;
+            if cache.get(&spec).is_none_or(|token| now > token.refresh) {
+                match self.request_token(pod, &spec.audience, spec.expiration_seconds).await {
+                    Ok(token) => {
+                        cache.insert(spec.clone(), token);
+                    }
+                    Err(error) => failure = Some(error.to_string()),
                 }
             }
-            let given = match (held.get(&key), refused) {
-                (None, refused) => Err(format!("failed to fetch token: {}", refused.unwrap_or_default())),
-                (Some(held), Some(refused)) if now > held.expires => {
-                    Err(format!("token expired and refresh failed: {refused}"))
+
+            let value = match (cache.get(&spec), failure) {
+                (None, failure) => Err(format!("failed to fetch token: {}", failure.unwrap_or_default())),
+                (Some(token), Some(failure)) if now > token.expires => {
+                    Err(format!("token expired and refresh failed: {failure}"))
                 }
-                (Some(held), Some(_)) => {
+                (Some(token), Some(_)) => {
                     tracing::warn!(
                         pod = pod.metadata.name,
                         "a token was not refreshed; the old one is still good"
                     );
-                    Ok(held.text.clone())
+                    Ok(token.value.clone())
                 }
-                (Some(held), None) => {
-                    look_again = Some(look_again.map_or(held.refresh, |other| other.min(held.refresh)));
-                    Ok(held.text.clone())
+                (Some(token), None) => {
+                    next_refresh = Some(next_refresh.map_or(token.refresh, |other| other.min(token.refresh)));
+                    Ok(token.value.clone())
                 }
             };
-            tokens.insert(key, given);
+            tokens.insert(spec, value);
         }
-        (tokens, look_again)
+        (tokens, next_refresh)
     }
 
+    /// Requests a token of the pod's service account that is bound to the pod.
+    /// An empty `audience` means the API server.
     pub(crate) async fn request_token(
         &self,
         pod: &Pod,
-        (audience, seconds): &Wanted,
-    ) -> Result<HeldToken, String> {
+        audience: &str,
+        expiration_seconds: i64,
+    ) -> Result<IssuedToken, TokenError> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
         let account = account.filter(|name| !name.is_empty()).unwrap_or("default");
         let api: Api<ServiceAccount> = Api::namespaced(self.config.client.clone(), namespace);
+
         let request = TokenRequest {
             spec: Some(TokenRequestSpec {
-                audiences: Some(if audience.is_empty() { Vec::new() } else { vec![audience.clone()] }),
-                expiration_seconds: Some(*seconds),
+                audiences: Some(if audience.is_empty() { Vec::new() } else { vec![audience.to_owned()] }),
+                expiration_seconds: Some(expiration_seconds),
                 bound_object_ref: Some(BoundObjectReference {
                     api_version: Some("v1".to_owned()),
                     kind: Some("Pod".to_owned()),
@@ -116,22 +150,24 @@ impl Agent {
             }),
             ..TokenRequest::default()
         };
+
         let parameters = PostParams::default();
-        let answer =
+        let response =
             self.stop.run_until_cancelled(api.create_token_request(account, &parameters, &request)).await;
-        let answer = answer.ok_or("the node is stopping")?;
-        let answer = answer.map_err(|error| match error {
-            kube::Error::Api(status) => status.message.clone(),
-            // Other texts may quote the answer.
-            _ => format!("no successful response to the token request for service account {account:?}"),
+        let response = response.ok_or(TokenError::Stopping)?.map_err(|error| match error {
+            kube::Error::Api(status) => TokenError::Rejected(status.message.clone()),
+            // The messages of other errors may quote the response.
+            _ => TokenError::NoResponse(account.to_owned()),
         })?;
-        let lifetime = answer.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(*seconds);
-        let given = answer.status.and_then(|status| Some((status.token?, status.expiration_timestamp?.0)));
-        let (token, expires) = given.ok_or_else(|| "the response contains no token".to_owned())?;
+
+        let lifetime = response.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(expiration_seconds);
+        let issued = response.status.and_then(|status| Some((status.token?, status.expiration_timestamp?.0)));
+        let (token, expires) = issued.ok_or(TokenError::NoToken)?;
+
         let mut jitter = [0_u8; 4];
-        self.config.random.fill(&mut jitter).map_err(|error| error.to_string())?;
-        Ok(HeldToken {
-            text: SecretBytes::from(token),
+        self.config.random.fill(&mut jitter).map_err(|error| TokenError::Random(error.to_string()))?;
+        Ok(IssuedToken {
+            value: SecretBytes::from(token),
             issued: self.config.clock.now(),
             expires,
             refresh: refresh_time(expires, lifetime, u32::from_le_bytes(jitter) % JITTER_SECONDS),
@@ -143,11 +179,11 @@ impl Agent {
 mod tests {
     use super::*;
 
-    /// The kubelet's own cases: a token of an hour is replaced after 48 min, one of a week after a day.
+    /// As in the kubelet, a token for an hour is replaced after 48 minutes, and one for a week after a day.
     #[test]
     fn tokens_are_replaced_by_the_kubelets_rule() {
         let hour = 3600;
-        for (lifetime, jitter, after) in [
+        for (lifetime, jitter, replaced_after) in [
             (hour, 0, 2880),
             (hour, 9, 2871),
             (600, 9, 471),
@@ -159,7 +195,11 @@ mod tests {
             let issued = Timestamp::from_second(1_700_000_000).expect("in range");
             let expires = issued.checked_add(SignedDuration::from_secs(lifetime)).expect("in range");
             let found = refresh_time(expires, lifetime, jitter);
-            assert_eq!(found.as_second() - issued.as_second(), after, "{lifetime} s, jitter {jitter} s");
+            assert_eq!(
+                found.as_second() - issued.as_second(),
+                replaced_after,
+                "{lifetime} s, jitter {jitter} s"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The volumes of a pod: what they should hold, and holding it.
+//! Updates one volume of a pod: computes its files, writes them, and records which versions of Secrets they come from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,31 +10,57 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, VolumeMount
 
 use super::Agent;
 use super::checkpoint::Checkpoint;
-use super::materialised::Materialised;
+use super::materialised::{Materialised, Update};
 use super::patience::Stage;
-use super::state::{PodState, Retired};
-use super::tokens::{self, Wanted};
+use super::state::{PodState, RetiredVersion};
+use super::tokens::TokenSpec;
 use crate::data_object::DataObject;
 use crate::files::blocking;
 use crate::manager::Objects;
 use crate::manager::table::Kind;
 use crate::references::containers;
 use crate::report::{Consumer, ConsumerKind, ConsumerState};
-use crate::volume::atomic_writer::{AtomicWriter, Written};
+use crate::volume::atomic_writer::{AtomicWriter, WriteError, Written};
 use crate::volume::directory::{DirectoryId, VolumeDirectory};
-use crate::volume::nested::NestedMounts;
+use crate::volume::nested::{HiddenFile, NestedMounts};
 use crate::volume::payload::Payload;
 use crate::volume::projected::{ProjectedSources, projected_payload};
 use crate::volume::source::{Source, fs_group};
 use crate::volume::sub_path::{self, clean};
-use crate::volume::tmpfs::{RETIRED_VERSIONS, check_pod_size};
+use crate::volume::tmpfs::{PodTooLarge, RETIRED_VERSIONS, check_pod_size};
 
 /// A file on a tmpfs occupies whole pages. A directory counts as one.
 const PAGE: u64 = 4096;
-/// How long the directory of an old version stays for readers that are on their way to it (field case N17).
+/// How long the directory of an old version stays, so that a reader which has just resolved `..data` still
+/// finds its file.
 const READERS_GRACE: Duration = Duration::from_secs(2);
 
+/// The resourceVersion of each Secret in a volume, by name. It is empty for a Secret that is absent.
+type Versions = BTreeMap<String, String>;
+
+/// Why a volume was not updated. It keeps the files that it had.
+#[derive(Debug, thiserror::Error)]
+enum VolumeError {
+    /// The files could not be computed. The message combines the errors of all sources, as in the kubelet.
+    #[error("{0}")]
+    Sources(String),
+    #[error(transparent)]
+    HiddenFile(#[from] HiddenFile),
+    #[error(transparent)]
+    TooLarge(#[from] PodTooLarge),
+    #[error("{}: {cause}", path.display())]
+    Directory { path: PathBuf, cause: std::io::Error },
+    /// No random name could be generated for the new version.
+    #[error("{0}")]
+    Random(String),
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    #[error("the writer stopped")]
+    WriterStopped,
+}
+
 impl Agent {
+    /// Brings one volume up to date, and emits a `FailedMount` event if that fails.
     pub(super) async fn sync_volume(
         &self,
         uid: &str,
@@ -46,72 +72,79 @@ impl Agent {
     ) -> Materialised {
         let volume = source.name.as_str();
         let directory = VolumeDirectory::new(&self.pod_directory(uid), source);
-        if !directory.has_version() && state.held.volumes.remove(volume).is_some() {
+        if !directory.has_version() && state.checkpoint.volumes.remove(volume).is_some() {
             // The directory or the whole tmpfs is gone, and perhaps the checkpoint with it.
-            state.saved = None;
+            state.saved_checkpoint = None;
         }
 
-        let waits = named_objects(source, objects).any(|object| object.is_err());
-        let mut payload = self.payload(pod, source, objects, state).await;
-        let mut versions: BTreeMap<String, String> = source
-            .names(Kind::Secret)
-            .into_iter()
-            .map(|name| (name.clone(), objects.version(&name)))
-            .collect();
-
-        // An uninstallation deletes a pod together with its Secrets, which the pod may need to shut down.
-        let is_terminating = pod.metadata.deletion_timestamp.is_some();
-        if is_terminating
-            && named_objects(source, objects).any(|object| matches!(object, Ok(None)))
-            && let Some(held) = state.held.volumes.get(volume)
-            && let Ok(newest) = payload
-        {
-            payload = with_earlier_files(newest, &directory).await;
-            for (secret, version) in versions.iter_mut().filter(|(_, version)| version.is_empty()) {
-                *version = held.get(secret).cloned().unwrap_or_default();
-            }
-        }
-
-        let written = match &payload {
-            Ok(payload) => self.write_volume(pod, volume, &directory, payload, state).await,
-            Err(message) => Err(message.clone()),
-        };
-        let failure = match written {
-            Ok(flipped) => {
-                let before = state.held.volumes.insert(volume.to_owned(), versions.clone());
-                // A volume that was only mended says nothing about how long news takes.
-                if flipped && before.as_ref() != Some(&versions) {
-                    self.note_delay(objects, source);
-                }
-                None
-            }
-            Err(message) => {
-                if !waits || stage == Stage::Overdue {
-                    let text = format!("MountVolume.SetUp failed for volume {volume:?} : {message}");
-                    self.warn(pod, "FailedMount", text);
-                }
-                Some(message)
-            }
-        };
-
-        let held = state.held.volumes.get(volume);
+        let awaits_response = named_objects(source, objects).any(|object| object.is_err());
         let mounts = mounts_of(pod, volume);
-        let needs_kept_files = failure.is_some() && mounts.iter().any(|mount| sub_path::of(mount).is_some());
+        let update = match self.update_volume(pod, source, &directory, objects, state).await {
+            Ok(payload) => Update::Succeeded(payload),
+            Err(error) => {
+                if !awaits_response || stage == Stage::Overdue {
+                    let message = format!("MountVolume.SetUp failed for volume {volume:?} : {error}");
+                    self.warn(pod, "FailedMount", message);
+                }
+                let has_sub_path = mounts.iter().any(|mount| sub_path::of(mount).is_some());
+                let kept = if has_sub_path { read_files(&directory).await.ok() } else { None };
+                Update::Failed { message: error.to_string(), kept, awaits_response }
+            }
+        };
+
+        let held = state.checkpoint.volumes.get(volume);
         Materialised {
-            consumers: consumers(source, &directory.path, objects, held, failure.as_deref()),
-            payload: payload.ok().filter(|_| failure.is_none()),
-            kept: if needs_kept_files { read(&directory).await.ok() } else { None },
+            consumers: consumers(
+                source,
+                &directory.path,
+                objects,
+                held,
+                update.failure().map(String::as_str),
+            ),
+            update,
             origins: origins(source, objects),
             id: held.and_then(|_| DirectoryId::of(&directory.path).ok()),
             is_inherited: directory.is_inherited(),
             directory: held.map(|_| directory.path),
             mounted_whole: mounts.iter().any(|mount| sub_path::of(mount).is_none()),
-            failure,
-            waits,
         }
     }
 
-    /// The files that the volume should hold now. It also schedules the next refresh of the volume's tokens.
+    /// Computes and writes a volume's files, and records their versions in the checkpoint. It returns the files.
+    async fn update_volume(
+        &self,
+        pod: &Pod,
+        source: &Source,
+        directory: &VolumeDirectory,
+        objects: &Objects,
+        state: &mut PodState,
+    ) -> Result<Payload, VolumeError> {
+        let mut payload = self.payload(pod, source, objects, state).await.map_err(VolumeError::Sources)?;
+        let secrets = source.names(Kind::Secret).into_iter();
+        let mut versions: Versions = secrets.map(|name| (name.clone(), objects.version(&name))).collect();
+
+        // An uninstallation deletes a pod together with its Secrets, which the pod may need to shut down.
+        let is_terminating = pod.metadata.deletion_timestamp.is_some();
+        if is_terminating
+            && named_objects(source, objects).any(|object| matches!(object, Ok(None)))
+            && let Some(held) = state.checkpoint.volumes.get(&source.name)
+        {
+            payload = with_earlier_files(payload, directory).await?;
+            for (secret, version) in versions.iter_mut().filter(|(_, version)| version.is_empty()) {
+                *version = held.get(secret).cloned().unwrap_or_default();
+            }
+        }
+
+        let has_new_files = self.write_volume(pod, &source.name, directory, &payload, state).await?;
+        let before = state.checkpoint.volumes.insert(source.name.clone(), versions.clone());
+        // A write that only repairs the files delivers no new version, so it is not a sample of the propagation delay.
+        if has_new_files && before.as_ref() != Some(&versions) {
+            self.observe_propagation_delay(objects, source);
+        }
+        Ok(payload)
+    }
+
+    /// Computes the files that the volume should hold now. It also schedules the next refresh of the volume's tokens.
     async fn payload(
         &self,
         pod: &Pod,
@@ -119,19 +152,22 @@ impl Agent {
         objects: &Objects,
         state: &mut PodState,
     ) -> Result<Payload, String> {
-        let wanted =
-            source.projections().iter().filter_map(|one| one.service_account_token.as_ref()).collect();
-        let (tokens, refresh) = self.tokens(pod, wanted, &mut state.tokens).await;
+        let projections = source
+            .projections()
+            .iter()
+            .filter_map(|projection| projection.service_account_token.as_ref())
+            .collect();
+        let (tokens, refresh) = self.tokens(pod, projections, &mut state.tokens).await;
         if let Some(refresh) = refresh {
             let left =
                 Duration::try_from(refresh.duration_since(self.config.clock.now())).unwrap_or_default();
-            // The rule says later than, not at.
-            state.try_again(self.config.clock.monotonic() + left + Duration::from_secs(1));
+            // A token is replaced only after its refresh time, so the round comes a second later.
+            state.schedule_round(self.config.clock.monotonic() + left + Duration::from_secs(1));
         }
-        projected_payload(&source.projected, pod, &Seen { objects, tokens })
+        projected_payload(&source.projected, pod, &RoundSources { objects, tokens })
     }
 
-    /// Whether the volume was flipped.
+    /// Writes `payload` into a volume's directory, and returns whether that has created a new version.
     async fn write_volume(
         &self,
         pod: &Pod,
@@ -139,7 +175,7 @@ impl Agent {
         volume: &VolumeDirectory,
         payload: &Payload,
         state: &mut PodState,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, VolumeError> {
         let mount_points = self.mount_points(pod, name, volume, payload)?;
         reserve(&mut state.sizes, name, payload)?;
 
@@ -149,25 +185,25 @@ impl Agent {
         let payload = payload.clone();
         let now = self.config.clock.now();
         let mut suffix = [0_u8; 4];
-        self.config.random.fill(&mut suffix).map_err(|error| error.to_string())?;
+        self.config.random.fill(&mut suffix).map_err(|error| VolumeError::Random(error.to_string()))?;
         let group = fs_group(pod);
+
         // The writer removes the versions that are not named here.
         let of_volume = state.retired.iter().rev().filter(|retired| retired.volume == directory);
         let retired: BTreeSet<String> =
             of_volume.take(RETIRED_VERSIONS).map(|retired| retired.name.clone()).collect();
-        let write = move || {
-            volume.create().map_err(|error| format!("{}: {error}", volume.path.display()))?;
-            AtomicWriter { files: &*files, directory: &volume.path, group, retired: &retired }
-                .write_around(&mount_points, &payload, now, u32::from_le_bytes(suffix))
-                .map_err(|error| error.to_string())
+
+        let write = move || -> Result<Written, VolumeError> {
+            volume.create().map_err(|cause| VolumeError::Directory { path: volume.path.clone(), cause })?;
+            let writer = AtomicWriter { files: &*files, directory: &volume.path, group, retired: &retired };
+            Ok(writer.write_around(&mount_points, &payload, now, u32::from_le_bytes(suffix))?)
         };
-        let written = tokio::task::spawn_blocking(write).await;
-        match written.unwrap_or_else(|_| Err("the writer stopped".to_owned()))? {
+        match tokio::task::spawn_blocking(write).await.unwrap_or(Err(VolumeError::WriterStopped))? {
             Written::Unchanged => Ok(false),
             Written::Flipped { retired: None } => Ok(true),
             Written::Flipped { retired: Some(name) } => {
                 let due = self.config.clock.monotonic() + READERS_GRACE;
-                state.retired.push(Retired { volume: directory.to_owned(), name, due });
+                state.retired.push(RetiredVersion { volume: directory.to_owned(), name, due });
                 Ok(true)
             }
         }
@@ -180,17 +216,17 @@ impl Agent {
         name: &str,
         volume: &VolumeDirectory,
         payload: &Payload,
-    ) -> Result<BTreeSet<PathBuf>, String> {
+    ) -> Result<BTreeSet<PathBuf>, HiddenFile> {
         // An inherited directory keeps its links, because running containers may have mounted through them.
         if self.settings.runtime.is_none() || volume.is_inherited() {
             return Ok(BTreeSet::new());
         }
         let nested = NestedMounts::of(pod, name);
-        nested.check(payload).map_err(|hidden| hidden.to_string())?;
+        nested.check(payload)?;
         Ok(nested.points())
     }
 
-    /// Removes the old versions whose readers have had their time.
+    /// Removes the directories of old versions whose [`READERS_GRACE`] has passed.
     pub(super) async fn remove_retired(&self, state: &mut PodState) {
         let now = self.config.clock.monotonic();
         let (due, kept): (Vec<_>, Vec<_>) = state.retired.drain(..).partition(|retired| retired.due <= now);
@@ -198,43 +234,49 @@ impl Agent {
         if due.is_empty() {
             return;
         }
+
         let files = self.config.files.clone();
         let remove = move || {
             let none = BTreeSet::new();
-            let removed = due.into_iter().map(|Retired { volume, name, .. }| {
-                AtomicWriter { files: &*files, directory: &volume, group: None, retired: &none }
-                    .remove_retired(&name)
-            });
-            removed.fold(Ok(()), Result::and)
+            let mut first_result = Ok(());
+            for RetiredVersion { volume, name, .. } in due {
+                let writer = AtomicWriter { files: &*files, directory: &volume, group: None, retired: &none };
+                first_result = first_result.and(writer.remove_retired(&name));
+            }
+            first_result
         };
-        // What is left over is removed by the next write.
+
+        // A directory that cannot be removed now is removed by the volume's next write.
         if !matches!(tokio::task::spawn_blocking(remove).await, Ok(Ok(()))) {
             tracing::warn!("an old version of a volume was not removed");
         }
     }
 
-    /// Writes down what the volumes hold, when that has changed.
+    /// Stores the pod's checkpoint on the tmpfs if it has changed. A failure is only logged.
     pub(super) fn save_checkpoint(&self, uid: &str, state: &mut PodState) {
-        if state.saved.as_ref() == Some(&state.held) || state.held.volumes.is_empty() {
+        let is_saved = state.saved_checkpoint.as_ref() == Some(&state.checkpoint);
+        if is_saved || state.checkpoint.volumes.is_empty() {
             return;
         }
-        match state.held.write(&*self.config.files, &self.pod_directory(uid)) {
-            Ok(()) => state.saved = Some(state.held.clone()),
+
+        match state.checkpoint.write(&*self.config.files, &self.pod_directory(uid)) {
+            Ok(()) => state.saved_checkpoint = Some(state.checkpoint.clone()),
             Err(error) => tracing::warn!(pod_uid = uid, %error, "the volume checkpoint was not written"),
         }
     }
 
-    /// What an earlier life of this node wrote down.
+    /// Loads the checkpoint that an earlier run of the node has stored for a pod, or starts an empty one.
     pub(super) fn load_checkpoint(&self, uid: &str, pod: &Pod, state: &mut PodState) {
         let found = Checkpoint::read(&*self.config.files, &self.pod_directory(uid));
-        state.held = found.clone().unwrap_or_default();
-        state.held.namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        state.held.pod = pod.metadata.name.clone().unwrap_or_default();
-        state.saved = found;
+        state.checkpoint = found.clone().unwrap_or_default();
+        state.checkpoint.namespace = pod.metadata.namespace.clone().unwrap_or_default();
+        state.checkpoint.pod = pod.metadata.name.clone().unwrap_or_default();
+        state.saved_checkpoint = found;
     }
 
-    /// From learning of the newest version to its files (field case N1).
-    fn note_delay(&self, objects: &Objects, source: &Source) {
+    /// Records in the propagation metric how long ago the node received the newest Secret in a volume that it
+    /// has just written.
+    fn observe_propagation_delay(&self, objects: &Objects, source: &Source) {
         let secrets = source.names(Kind::Secret);
         let found = secrets.iter().filter_map(|name| objects.required(Kind::Secret, name).ok());
         if let Some(seen) = found.map(|secret| secret.seen).max() {
@@ -244,7 +286,8 @@ impl Agent {
     }
 }
 
-/// What the node knows of each Secret and ConfigMap in a volume.
+/// Looks up each Secret and ConfigMap in a volume.
+/// An absent object is `Ok(None)`, and one that is still unknown is an error.
 fn named_objects<'a>(
     source: &'a Source,
     objects: &'a Objects,
@@ -253,14 +296,20 @@ fn named_objects<'a>(
     [Kind::Secret, Kind::ConfigMap].into_iter().flat_map(of_kind)
 }
 
-async fn read(directory: &VolumeDirectory) -> std::io::Result<Payload> {
+/// Reads the files of a volume's current version.
+async fn read_files(directory: &VolumeDirectory) -> std::io::Result<Payload> {
     let directory = directory.clone();
     blocking(move || directory.read()).await
 }
 
 /// Adds the files that the volume has and `payload` lacks.
-async fn with_earlier_files(mut payload: Payload, directory: &VolumeDirectory) -> Result<Payload, String> {
-    let earlier = read(directory).await.map_err(|error| format!("{}: {error}", directory.path.display()))?;
+async fn with_earlier_files(
+    mut payload: Payload,
+    directory: &VolumeDirectory,
+) -> Result<Payload, VolumeError> {
+    let earlier = read_files(directory).await;
+    let earlier = earlier.map_err(|cause| VolumeError::Directory { path: directory.path.clone(), cause })?;
+
     let paths: BTreeSet<PathBuf> = payload.keys().map(|path| clean(path)).collect();
     payload.extend(earlier.into_iter().filter(|(path, _)| !paths.contains(Path::new(path))));
     Ok(payload)
@@ -271,7 +320,7 @@ fn consumers(
     source: &Source,
     directory: &Path,
     objects: &Objects,
-    held: Option<&BTreeMap<String, String>>,
+    held: Option<&Versions>,
     failure: Option<&str>,
 ) -> Vec<Consumer> {
     let consumer = |secret: String| {
@@ -281,7 +330,7 @@ fn consumers(
             Some(version) if failure.is_none() && *version == objects.version(&secret) => {
                 ConsumerState::Current
             }
-            // What was there before is still there: a failed update touches nothing.
+            // A failed update leaves the earlier files in place.
             Some(_) => ConsumerState::Stale,
         };
         Consumer {
@@ -299,24 +348,27 @@ fn consumers(
     source.names(Kind::Secret).into_iter().map(consumer).collect()
 }
 
-/// Counts a volume against its pod's limit.
-fn reserve(sizes: &mut BTreeMap<String, u64>, volume: &str, payload: &Payload) -> Result<(), String> {
+/// Records the space that a volume's files will occupy, unless the pod's volumes would then exceed their limit.
+fn reserve(sizes: &mut BTreeMap<String, u64>, volume: &str, payload: &Payload) -> Result<(), PodTooLarge> {
     let files: u64 =
         payload.values().map(|file| (file.content.len() as u64).max(1).next_multiple_of(PAGE)).sum();
     let directories: BTreeSet<&str> =
         payload.keys().flat_map(|path| path.match_indices('/').map(move |(end, _)| &path[..end])).collect();
     let size = files + directories.len() as u64 * PAGE;
+
     let others: u64 = sizes.iter().filter(|(name, _)| *name != volume).map(|(_, size)| size).sum();
     check_pod_size(size + others)?;
     sizes.insert(volume.to_owned(), size);
     Ok(())
 }
 
+/// Computes [`Materialised::origins`]: the paths that each Secret contributes to a volume with several sources.
 fn origins(source: &Source, objects: &Objects) -> BTreeMap<String, BTreeSet<String>> {
     let mut origins: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     if source.projections().len() == 1 {
         return origins;
     }
+
     for secret in source.projections().iter().filter_map(|projection| projection.secret.as_ref()) {
         let paths = origins.entry(secret.name.clone()).or_default();
         match (secret.items.as_deref().unwrap_or_default(), objects.required(Kind::Secret, &secret.name)) {
@@ -327,13 +379,13 @@ fn origins(source: &Source, objects: &Objects) -> BTreeMap<String, BTreeSet<Stri
     origins
 }
 
-/// What the node knows now.
-struct Seen<'a> {
+/// The objects and tokens from which one round computes a volume's files.
+struct RoundSources<'a> {
     objects: &'a Objects,
-    tokens: BTreeMap<Wanted, Result<SecretBytes, String>>,
+    tokens: BTreeMap<TokenSpec, Result<SecretBytes, String>>,
 }
 
-impl ProjectedSources for Seen<'_> {
+impl ProjectedSources for RoundSources<'_> {
     fn secret(&self, name: &str) -> Result<Option<Arc<DataObject>>, String> {
         self.objects.get(Kind::Secret, name)
     }
@@ -343,7 +395,7 @@ impl ProjectedSources for Seen<'_> {
     }
 
     fn token(&self, projection: &ServiceAccountTokenProjection) -> Result<SecretBytes, String> {
-        let token = self.tokens.get(&tokens::wanted(projection));
+        let token = self.tokens.get(&TokenSpec::of(projection));
         token.cloned().unwrap_or_else(|| Err("failed to fetch token: not requested".to_owned()))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+// The values of CRI's enums, which the messages below hold as plain integers.
 pub(crate) const SANDBOX_READY: i32 = 0;
 pub(crate) const CONTAINER_CREATED: i32 = 0;
 pub(crate) const CONTAINER_RUNNING: i32 = 1;
@@ -12,6 +13,9 @@ pub(crate) const NAMESPACE_NODE: i32 = 2;
 pub(crate) const PROFILE_RUNTIME_DEFAULT: i32 = 0;
 pub(crate) const PROFILE_UNCONFINED: i32 = 1;
 pub(crate) const PROFILE_LOCALHOST: i32 = 2;
+pub(crate) const PROTOCOL_TCP: i32 = 0;
+pub(crate) const PROTOCOL_UDP: i32 = 1;
+pub(crate) const PROTOCOL_SCTP: i32 = 2;
 pub(crate) const CGROUP_SYSTEMD: i32 = 0;
 
 /// Declares messages with one line per field: `[prost's encoding and tag] name: type`.

@@ -20,9 +20,9 @@ use messages::{
     ListSandboxesResponse, ListedContainer, Sandbox, SandboxFilter,
 };
 
-/// The kubelet's `runtimeRequestTimeout`.
+/// The default time limit of a request, which is the kubelet's default `runtimeRequestTimeout`.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// The kubelet's limit on a response.
+/// The largest response in bytes, as in the kubelet.
 const RESPONSE_LIMIT: usize = 16 * 1024 * 1024;
 
 /// A gRPC connection that reconnects on demand.
@@ -33,6 +33,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Creates a client for `url`, which connects at its first request.
     pub(crate) fn new(url: String, clock: Arc<dyn Clock>) -> Result<Self, String> {
         Ok(Self {
             channel: Endpoint::from_shared(url).map_err(|error| error.to_string())?.connect_lazy(),
@@ -49,12 +50,12 @@ impl Client {
         self.call(&format!("/runtime.v1.RuntimeService/{method}"), request, TIMEOUT).await
     }
 
-    /// Calls a method that takes an ID and returns nothing.
+    /// Calls a method of the runtime service that takes an ID and returns nothing, such as `StopPodSandbox`.
     pub(crate) async fn act(&self, method: &str, id: &str) -> Result<(), String> {
         self.runtime::<Empty>(method, Id { id: id.to_owned() }).await.map(drop)
     }
 
-    /// The sandboxes and containers that have these labels.
+    /// Lists the sandboxes and the containers that have all of these labels.
     pub(crate) async fn list(
         &self,
         labels: BTreeMap<String, String>,
@@ -62,12 +63,14 @@ impl Client {
         let filter = Some(SandboxFilter { label_selector: labels.clone() });
         let sandboxes: ListSandboxesResponse =
             self.runtime("ListPodSandbox", ListSandboxesRequest { filter }).await?;
+
         let filter = Some(ContainerFilter { label_selector: labels });
         let listed: ListContainersResponse =
             self.runtime("ListContainers", ListContainersRequest { filter }).await?;
         Ok((sandboxes.items, listed.containers))
     }
 
+    /// Calls the gRPC method at `path`. The error is the server's message, or says that no valid response came in time.
     pub(crate) async fn call<R: Message + Default>(
         &self,
         path: &str,
@@ -78,6 +81,7 @@ impl Client {
         R::decode(response).map_err(|_| format!("{path}: invalid response"))
     }
 
+    /// Sends an encoded request, and returns the encoded response. It is not generic, so that it is compiled only once.
     fn exchange<'a>(
         &'a self,
         path: &'a str,
@@ -89,9 +93,10 @@ impl Client {
                 tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_LIMIT);
             grpc.ready().await.map_err(|error| error.to_string())?;
             let path = path.parse().map_err(|_| "invalid method".to_owned())?;
-            let response = grpc.unary(tonic::Request::new(request), path, Raw).await;
+            let response = grpc.unary(tonic::Request::new(request), path, RawCodec).await;
             response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
         };
+
         async move {
             tokio::select! {
                 response = exchange => response,
@@ -102,10 +107,10 @@ impl Client {
     }
 }
 
-/// Passes encoded messages through, so that tonic's generic code is compiled once and not per method.
-struct Raw;
+/// A codec that passes encoded messages through, so that tonic's generic code is compiled once and not per method.
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Vec<u8>;
     type Decode = Bytes;
     type Encoder = Self;
@@ -120,7 +125,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -130,7 +135,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -14,10 +14,11 @@ use crate::data_object::DataObject;
 use crate::digest::sha256;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
-/// The limit on the Secrets or service accounts of one repository; the oldest must authenticate again.
+/// How many Secrets or service accounts a record lists for one repository. The oldest is dropped and must pull again.
 const MAX_GRANTS: usize = 100;
 
-/// `imagePullCredentialsVerificationPolicy`.
+/// `imagePullCredentialsVerificationPolicy`, which says when a pod needs credentials for an image that is
+/// already cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Deserialize)]
 pub(crate) enum Verification {
     NeverVerify,
@@ -29,11 +30,13 @@ pub(crate) enum Verification {
 }
 
 impl Verification {
+    /// Validates `preloadedImagesVerificationAllowlist` for this policy.
     pub(crate) fn check(self, allowlist: &[String]) -> Result<(), String> {
         const FIELD: &str = "preloadedImagesVerificationAllowlist";
         if !allowlist.is_empty() && self != Self::NeverVerifyAllowlistedImages {
             return Err(format!("{FIELD} needs the policy NeverVerifyAllowlistedImages"));
         }
+
         for pattern in allowlist {
             let example = pattern.strip_suffix("/*").map_or(pattern.clone(), |prefix| format!("{prefix}/a"));
             if super::reference::repository(&example).is_none() || untagged(&example) != example {
@@ -59,17 +62,19 @@ impl Verification {
     }
 }
 
+/// An image name without its tag and digest.
 fn untagged(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or(image);
     name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
 }
 
-/// Who may use an image.
+/// The pods that may use a cached image without pulling it again.
 #[derive(Clone, Default)]
 pub(super) enum Grant {
+    /// The image was pulled anonymously or with the node's own credentials.
     #[default]
     AllPods,
-    /// The name of a list in the record, and the entry.
+    /// The image was pulled with one Secret or service account. The values are the record's list and the entry for it.
     Listed(&'static str, Json),
 }
 
@@ -92,16 +97,25 @@ impl Grant {
     pub(super) fn is_in(&self, record: &Json, repository: &str) -> bool {
         let mapping = &record["credentialMapping"][repository];
         let Self::Listed(list, entry) = self else { return mapping["nodePodsAccessible"] == true };
-        let same = |other: &Json| {
+        let is_same = |other: &Json| {
             ["uid", "credentialHash"]
                 .iter()
                 .any(|field| entry[field].is_string() && entry[field] == other[field])
         };
-        mapping[list].as_array().is_some_and(|entries| entries.iter().any(same))
+        mapping[list].as_array().is_some_and(|entries| entries.iter().any(is_same))
     }
 }
 
-/// The directory `image_manager`.
+/// Why the pulls in progress are unknown. No cached image is used until that is repaired.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IntentError {
+    #[error("cannot read {}: {cause}", path.display())]
+    Unreadable { path: PathBuf, cause: io::Error },
+    #[error("{} is not an ImagePullIntent; remove it", .0.display())]
+    Damaged(PathBuf),
+}
+
+/// The directory `image_manager`, which has the intents in `pulling` and the records in `pulled`.
 pub(super) struct Records(pub(super) PathBuf);
 
 impl Records {
@@ -109,7 +123,7 @@ impl Records {
         self.0.join(kind).join(format!("sha256-{}", sha256(name.as_bytes())))
     }
 
-    /// The record of an image ID; `None` only if there certainly is none.
+    /// Reads the record of an image ID. It is `None` only if no file exists; an unreadable file gives `null`.
     pub(super) fn read(&self, id: &str) -> Option<Json> {
         match std::fs::read(self.path("pulled", id)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -117,10 +131,12 @@ impl Records {
         }
     }
 
+    /// Records that `grant` has pulled the image `id` from a repository.
     pub(super) fn add(&self, id: &str, repository: &str, grant: &Grant, now: Timestamp) -> io::Result<()> {
         let old = self.read(id).unwrap_or_default();
         let mut mappings = old["credentialMapping"].as_object().cloned().unwrap_or_default();
         let mut mapping = mappings.remove(repository).filter(Json::is_object).unwrap_or_default();
+
         match grant {
             Grant::AllPods => mapping = json!({"nodePodsAccessible": true}),
             Grant::Listed(list, entry) => {
@@ -133,6 +149,7 @@ impl Records {
             }
         }
         mappings.insert(repository.to_owned(), mapping);
+
         let record = json!({
             "kind": "ImagePulledRecord", "apiVersion": API_VERSION,
             "lastUpdatedTime": rfc3339(now), "imageRef": id, "credentialMapping": mappings,
@@ -141,29 +158,32 @@ impl Records {
     }
 
     /// The images whose pulls have begun and have no known result.
-    pub(super) fn intents(&self) -> Result<Vec<String>, String> {
+    pub(super) fn intents(&self) -> Result<Vec<String>, IntentError> {
         let directory = self.0.join("pulling");
-        let unreadable = |path: &Path, error: io::Error| format!("cannot read {}: {error}", path.display());
+        let unreadable = |path: &Path, cause| IntentError::Unreadable { path: path.to_owned(), cause };
         let files = match std::fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             files => files.map_err(|error| unreadable(&directory, error))?,
         };
+
         let mut images = Vec::new();
         for file in files {
             let path = file.map_err(|error| unreadable(&directory, error))?.path();
             let content = match std::fs::read(&path) {
-                // An unfinished write, or a pull that has just ended.
+                // A file with an extension is an unfinished write, and a missing one belongs to a pull that
+                // has just ended.
                 _ if path.extension().is_some() => continue,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 content => content.map_err(|error| unreadable(&path, error))?,
             };
             let intent: Json = serde_json::from_slice(&content).unwrap_or_default();
-            let damaged = || format!("{} is not an ImagePullIntent; remove it", path.display());
-            images.push(intent["image"].as_str().ok_or_else(damaged)?.to_owned());
+            let image = intent["image"].as_str().ok_or(IntentError::Damaged(path))?;
+            images.push(image.to_owned());
         }
         Ok(images)
     }
 
+    /// Writes the intent to pull an image.
     pub(super) fn begin(&self, image: &str) -> io::Result<()> {
         write(
             &self.path("pulling", image),
@@ -171,19 +191,23 @@ impl Records {
         )
     }
 
+    /// Removes the intent to pull an image.
     pub(super) fn end(&self, image: &str) -> io::Result<()> {
         std::fs::remove_file(self.path("pulling", image))
     }
 }
 
-/// Replaces a file durably.
+/// Replaces a file in one step, and syncs both the file and its directory.
 fn write(path: &Path, content: &Json) -> io::Result<()> {
-    let (directory, next) = (path.parent().unwrap_or(path), path.with_extension("tmp"));
+    let directory = path.parent().unwrap_or(path);
+    let next = path.with_extension("tmp");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+
     let mut file =
         std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
     file.write_all(content.to_string().as_bytes())?;
     file.sync_all()?;
+
     std::fs::rename(next, path)?;
     std::fs::File::open(directory)?.sync_all()
 }
@@ -199,12 +223,14 @@ mod tests {
         let grant =
             |uid, hash| Grant::Listed("kubernetesSecrets", json!({"uid": uid, "credentialHash": hash}));
         records.add("testimageref", "r/a", &grant("u", "h"), Timestamp::default()).unwrap();
+
         let granted = |repository| {
             let record = records.read("testimageref").unwrap();
             [grant("u", "rotated"), grant("copy", "h"), grant("x", "y"), Grant::AllPods]
-                .map(|one| one.is_in(&record, repository))
+                .map(|grant| grant.is_in(&record, repository))
         };
         assert_eq!((granted("r/a"), granted("r/b")), ([true, true, false, false], [false; 4]));
+
         let file = "pulled/sha256-b3c0cc4278800b03a308ceb2611161430df571ca733122f0a40ac8b9792a9064";
         std::fs::write(directory.path().join(file), "{").unwrap();
         assert_eq!(granted("r/a"), [false; 4]);
@@ -214,13 +240,15 @@ mod tests {
     fn a_damaged_intent_is_an_error_and_an_unfinished_one_is_none() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records(directory.path().into());
-        assert_eq!(records.intents(), Ok(vec![]));
+        assert!(records.intents().unwrap().is_empty());
+
         records.begin("r/a").unwrap();
         let other = records.path("pulling", "r/b");
         std::fs::write(other.with_extension("tmp"), "{").unwrap();
-        assert_eq!(records.intents(), Ok(vec!["r/a".to_owned()]));
+        assert_eq!(records.intents().unwrap(), ["r/a"]);
+
         std::fs::write(other, "{").unwrap();
-        assert!(records.intents().unwrap_err().contains("is not an ImagePullIntent"));
+        assert!(records.intents().unwrap_err().to_string().contains("is not an ImagePullIntent"));
     }
 
     #[test]

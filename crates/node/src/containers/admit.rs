@@ -23,51 +23,75 @@ const SAFE_IPV4: [&str; 13] = [
     "tcp_wmem",
 ];
 
-/// The reason and message with which the pod fails, if it must.
-pub(super) fn rejection(
-    spec: &PodSpec,
-    modules: Modules,
-    unsafe_sysctls: &[String],
-) -> Option<(&'static str, String)> {
-    let context = spec.security_context.clone().unwrap_or_default();
-    if let Some(sysctl) = context.sysctls.iter().flatten().find(|one| !allowed(&one.name, unsafe_sysctls)) {
-        return Some(("SysctlForbidden", format!("forbidden sysctl: {:?} not allowlisted", sysctl.name)));
+/// Why the node fails a pod instead of running it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("forbidden sysctl: {0:?} not allowlisted")]
+    ForbiddenSysctl(String),
+    #[error("this node cannot enforce {0}; remove it or use another node")]
+    UnsupportedSetting(&'static str),
+}
+
+impl Rejection {
+    /// The `reason` in the failed pod's status.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            Self::ForbiddenSysctl(_) => "SysctlForbidden",
+            Self::UnsupportedSetting(_) => "UnsupportedSetting",
+        }
     }
+}
+
+/// Returns the first setting of a pod that this node forbids or cannot enforce.
+pub(super) fn rejection(spec: &PodSpec, modules: Modules, unsafe_sysctls: &[String]) -> Option<Rejection> {
+    let context = spec.security_context.clone().unwrap_or_default();
+    let mut sysctls = context.sysctls.iter().flatten();
+    if let Some(sysctl) = sysctls.find(|sysctl| !is_allowed_sysctl(&sysctl.name, unsafe_sysctls)) {
+        return Some(Rejection::ForbiddenSysctl(sysctl.name.clone()));
+    }
+
+    let has_pod_limits = spec.resources.as_ref().is_some_and(|resources| resources.limits.is_some());
     let mut settings = vec![
         (spec.host_users == Some(false), "hostUsers: false"),
         (context.supplemental_groups_policy.as_deref() == Some("Strict"), "supplementalGroupsPolicy: Strict"),
         (spec.os.as_ref().is_some_and(|os| os.name != "linux"), "an os other than linux"),
-        (
-            spec.resources.as_ref().is_some_and(|resources| resources.limits.is_some()),
-            "pod-level resource limits",
-        ),
+        (has_pod_limits, "pod-level resource limits"),
         (spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()), "resourceClaims"),
     ];
-    settings.extend(plan::all(spec).into_iter().flat_map(|container| of_container(spec, container, modules)));
-    let (_, setting) = settings.into_iter().find(|(present, _)| *present)?;
-    Some(("UnsupportedSetting", format!("this node cannot enforce {setting}; remove it or use another node")))
+    for container in plan::all(spec) {
+        settings.extend(unsupported_settings(spec, container, modules));
+    }
+
+    let (_, setting) = settings.into_iter().find(|(is_used, _)| *is_used)?;
+    Some(Rejection::UnsupportedSetting(setting))
 }
 
-fn of_container(spec: &PodSpec, container: &Container, modules: Modules) -> [(bool, &'static str); 8] {
+/// The container settings that the node cannot enforce, each with whether `container` uses it.
+fn unsupported_settings(
+    spec: &PodSpec,
+    container: &Container,
+    modules: Modules,
+) -> [(bool, &'static str); 8] {
     let context = effective(spec, container);
     let mounts = || container.volume_mounts.iter().flatten();
     let confined = context.app_armor_profile.is_some_and(|profile| profile.type_ != "Unconfined");
     // Kubernetes' conformance tests require that a pod with only a level runs everywhere.
     let labelled =
         context.se_linux_options.is_some_and(|label| label.user.or(label.role).or(label.type_).is_some());
+
     [
         (confined && !modules.apparmor, "appArmorProfile, because AppArmor is not enabled"),
         (labelled && !modules.selinux, "seLinuxOptions, because SELinux is not enforcing"),
         (context.proc_mount.as_deref() == Some("Unmasked"), "procMount: Unmasked"),
         (
-            mounts().any(|one| one.recursive_read_only.as_deref() == Some("Enabled")),
+            mounts().any(|mount| mount.recursive_read_only.as_deref() == Some("Enabled")),
             "recursiveReadOnly: Enabled",
         ),
         (
-            mounts().any(|one| one.mount_propagation.as_deref() == Some("Bidirectional")),
+            mounts().any(|mount| mount.mount_propagation.as_deref() == Some("Bidirectional")),
             "mountPropagation: Bidirectional",
         ),
-        (mounts().any(|one| one.bind_mount_options.is_some()), "bindMountOptions"),
+        (mounts().any(|mount| mount.bind_mount_options.is_some()), "bindMountOptions"),
         (container.volume_devices.as_ref().is_some_and(|devices| !devices.is_empty()), "volumeDevices"),
         (
             container.restart_policy_rules.iter().flatten().any(|rule| rule.action != "Restart"),
@@ -76,13 +100,16 @@ fn of_container(spec: &PodSpec, container: &Container, modules: Modules) -> [(bo
     ]
 }
 
-fn allowed(name: &str, unsafe_sysctls: &[String]) -> bool {
+/// Whether a sysctl is safe or matches `allowedUnsafeSysctls`, whose patterns may end in `*`.
+fn is_allowed_sysctl(name: &str, unsafe_sysctls: &[String]) -> bool {
     let name = name.replace('/', ".");
-    name == "kernel.shm_rmid_forced"
-        || name.strip_prefix("net.ipv4.").is_some_and(|rest| SAFE_IPV4.contains(&rest))
-        || unsafe_sysctls.iter().any(|pattern| {
-            pattern.strip_suffix('*').map_or(*pattern == name, |prefix| name.starts_with(prefix))
-        })
+    let is_safe = name == "kernel.shm_rmid_forced"
+        || name.strip_prefix("net.ipv4.").is_some_and(|rest| SAFE_IPV4.contains(&rest));
+    let matches = |pattern: &String| match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => *pattern == name,
+    };
+    is_safe || unsafe_sysctls.iter().any(matches)
 }
 
 #[cfg(test)]
@@ -94,7 +121,7 @@ mod tests {
     #[test]
     fn a_setting_that_cannot_be_enforced_rejects_the_pod() {
         let sysctl = |name: &str| json!({"sysctls": [{"name": name, "value": "1"}]});
-        // Whether it is rejected without and with security modules.
+        // Each case says whether the pod is rejected on a node without security modules, and on one with them.
         for (context, expected) in [
             (json!({"appArmorProfile": {"type": "RuntimeDefault"}}), [true, false]),
             (json!({"appArmorProfile": {"type": "Unconfined"}}), [false, false]),

@@ -16,7 +16,7 @@ use super::supervisor::Supervisor;
 use crate::agent::materialised::Materialised;
 use crate::cri::messages::Mount;
 use crate::env::Environment;
-use crate::env::limits::Budget;
+use crate::env::limits::{Budget, BudgetExceeded};
 use crate::files::{tolerate_missing, wipe_and_remove};
 use crate::volume::atomic_writer::{AtomicWriter, DATA};
 use crate::volume::directory::DirectoryId;
@@ -25,13 +25,35 @@ use crate::volume::source::fs_group;
 use crate::volume::sub_path::{self, clean};
 use crate::volume::{beneath, nested};
 
+/// Why the mounts of a container cannot be prepared.
+/// No message shows an expanded subPath, which may come from a Secret.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MountError {
+    #[error("the pod's volumes were unmounted or removed, and are being set up again")]
+    VolumesGone,
+    #[error("cannot find volume {volume:?} to mount into container {container:?}")]
+    UnknownVolume { volume: String, container: String },
+    #[error("volume {volume:?}: {cause}")]
+    NoFiles { volume: String, cause: String },
+    #[error("failed to prepare subPath for volumeMount {volume:?} of container {container:?}: {cause}")]
+    SubPath { volume: String, container: String, cause: io::Error },
+    #[error("the subPath of volumeMount {0:?} must be relative and must not contain '..'")]
+    SubPathEscapes(String),
+    #[error("missing value for {}", .0.join(", "))]
+    MissingVariables(Vec<String>),
+    #[error(transparent)]
+    Expansion(#[from] BudgetExceeded),
+    #[error("cannot prepare the mounts: {0}")]
+    Files(io::Error),
+}
+
 impl Supervisor<'_> {
     /// The identities of the pod's written volumes. It fails if one has gone since it was written, because the runtime
     /// would mount an empty directory in its place, and copies for subPaths would be written to the disk.
     pub(super) fn directories(
         &self,
         volumes: &BTreeMap<String, Materialised>,
-    ) -> Result<BTreeMap<String, DirectoryId>, String> {
+    ) -> Result<BTreeMap<String, DirectoryId>, MountError> {
         let unchanged = |(name, volume): (&String, &Materialised)| {
             let present = DirectoryId::of(volume.directory.as_ref()?).ok()?;
             (volume.id == Some(present)).then(|| (name.clone(), present))
@@ -42,7 +64,7 @@ impl Supervisor<'_> {
             Some(directories) if is_mounted => Ok(directories),
             _ => {
                 self.handle.deliver.notify_one();
-                Err("the pod's volumes were unmounted or removed, and are being set up again".to_owned())
+                Err(MountError::VolumesGone)
             }
         }
     }
@@ -53,47 +75,67 @@ impl Supervisor<'_> {
         container: &Container,
         environment: &Environment,
         volumes: &BTreeMap<String, Materialised>,
-    ) -> Result<Vec<Mount>, String> {
-        let (mut mounts, mut written) = (Vec::new(), Vec::new());
+    ) -> Result<Vec<Mount>, MountError> {
+        let mut mounts = Vec::new();
+        let mut of_written_volumes = Vec::new();
         for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
-            let slot = format!("{}/{index}", container.name);
-            let failed = |error: io::Error| {
-                format!(
-                    "failed to prepare subPath for volumeMount {:?} of container {:?}: {error}",
-                    mount.name, container.name
-                )
-            };
-            let made = volumes.get(&mount.name);
-            let volume = made
-                .and_then(|made| made.directory.clone())
-                .or_else(|| storage::empty_dir(self.agent, &self.pod, &mount.name));
-            let volume = volume.ok_or_else(|| {
-                format!("cannot find volume {:?} to mount into container {:?}", mount.name, container.name)
-            })?;
-            let path = expanded_sub_path(mount, environment)?;
-            let host = match made {
-                _ if sub_path::of(mount).is_none() => volume,
-                Some(made) => {
-                    let newest = made.payload.as_ref().or(made.kept.as_ref());
-                    let files = newest
-                        .ok_or_else(|| made.failure.clone().unwrap_or_default())
-                        .and_then(|files| sub_path::select(files, mount, &path))
-                        .map_err(|error| format!("volume {:?}: {error}", mount.name))?;
-                    self.copy(&slot, &files).map_err(failed)?.join(sub_path::in_version(&path))
-                }
-                None => self.bind(&slot, &volume, &clean(&path)).map_err(failed)?,
-            };
+            let written = volumes.get(&mount.name);
+            let host_path = self.host_path(container, index, mount, environment, written)?;
             mounts.push(Mount {
-                readonly: made.is_some() || mount.read_only == Some(true),
+                readonly: written.is_some() || mount.read_only == Some(true),
                 propagation: i32::from(mount.mount_propagation.as_deref() == Some("HostToContainer")),
-                ..self.mount(&mount.mount_path, &host)
+                ..self.mount(&mount.mount_path, &host_path)
             });
-            written.extend(made.map(|_| index));
+            if written.is_some() {
+                of_written_volumes.push(index);
+            }
         }
-        self.add_files(container, &mut mounts)
-            .and_then(|()| written.iter().try_for_each(|index| create_mount_points(&mounts[*index], &mounts)))
-            .map_err(|error| format!("cannot prepare the mounts: {error}"))?;
+
+        self.add_files(container, &mut mounts).map_err(MountError::Files)?;
+        for index in of_written_volumes {
+            create_mount_points(&mounts[index], &mounts).map_err(MountError::Files)?;
+        }
         Ok(mounts)
+    }
+
+    /// Returns the path on the node that the container's mount number `index` binds, after preparing its subPath.
+    /// `written` is the mounted volume, unless that is an emptyDir.
+    fn host_path(
+        &self,
+        container: &Container,
+        index: usize,
+        mount: &VolumeMount,
+        environment: &Environment,
+        written: Option<&Materialised>,
+    ) -> Result<PathBuf, MountError> {
+        let volume = written
+            .and_then(|written| written.directory.clone())
+            .or_else(|| storage::empty_dir(self.agent, &self.pod, &mount.name))
+            .ok_or_else(|| MountError::UnknownVolume {
+                volume: mount.name.clone(),
+                container: container.name.clone(),
+            })?;
+        let path = expanded_sub_path(mount, environment)?;
+        if sub_path::of(mount).is_none() {
+            return Ok(volume);
+        }
+
+        let slot = format!("{}/{index}", container.name);
+        let failed = |cause| MountError::SubPath {
+            volume: mount.name.clone(),
+            container: container.name.clone(),
+            cause,
+        };
+        let Some(written) = written else {
+            return self.bind_sub_path(&slot, &volume, &clean(&path)).map_err(failed);
+        };
+
+        let newest = written.payload().or_else(|failure| written.kept().ok_or(failure));
+        let files = newest
+            .and_then(|files| sub_path::select(files, mount, &path))
+            .map_err(|cause| MountError::NoFiles { volume: mount.name.clone(), cause })?;
+        let copy = self.copy_sub_path(&slot, &files).map_err(failed)?;
+        Ok(copy.join(sub_path::in_version(&path)))
     }
 
     fn mount(&self, inside: &str, host: &Path) -> Mount {
@@ -105,10 +147,12 @@ impl Supervisor<'_> {
         }
     }
 
-    fn copy(&self, slot: &str, files: &Payload) -> io::Result<PathBuf> {
+    /// Writes the files that a subPath selects into the directory for `slot`, and returns the path of that version.
+    fn copy_sub_path(&self, slot: &str, files: &Payload) -> io::Result<PathBuf> {
         let directory = self.directory().join(storage::COPIES).join(slot);
         wipe_and_remove(&directory)?;
         fs::create_dir_all(&directory)?;
+
         let config = &self.agent.config;
         AtomicWriter {
             files: &*config.files,
@@ -121,14 +165,18 @@ impl Supervisor<'_> {
         Ok(directory.join(DATA))
     }
 
-    fn bind(&self, slot: &str, volume: &Path, path: &Path) -> io::Result<PathBuf> {
+    /// Bind-mounts `path` of an emptyDir at the mount point for `slot`, and returns that mount point.
+    fn bind_sub_path(&self, slot: &str, volume: &Path, path: &Path) -> io::Result<PathBuf> {
         let mounter = &self.agent.config.mounter;
         let source = beneath::open_or_create(volume, path)?;
         let target = self.directory().join("volume-subpaths").join(slot);
+
+        // An earlier run of the container may have left its mount.
         if target.exists() && mounter.is_mount_point(&target)? {
             mounter.detach(&target)?;
         }
         tolerate_missing(fs::remove_file(&target).or_else(|_| fs::remove_dir(&target)))?;
+
         create_mount_point(&target, source.metadata()?.is_dir())?;
         mounter.bind(&beneath::pinned(&source), &target)?;
         Ok(target)
@@ -139,11 +187,13 @@ impl Supervisor<'_> {
         let directory = self.container_directory(&container.name);
         tolerate_missing(fs::remove_dir_all(&directory))?;
         fs::create_dir_all(&directory)?;
-        let message = container.termination_message_path.as_deref().unwrap_or_default();
-        for (inside, name, content, mode) in
-            [("/etc/hosts", "hosts", self.hosts(), 0o644), (message, "message", String::new(), 0o666)]
-        {
-            if !inside.is_empty() && mounts.iter().all(|mount| mount.container_path != inside) {
+
+        let message_path = container.termination_message_path.as_deref().unwrap_or_default();
+        let files =
+            [("/etc/hosts", "hosts", self.hosts(), 0o644), (message_path, "message", String::new(), 0o666)];
+        for (inside, name, content, mode) in files {
+            let is_mounted = mounts.iter().any(|mount| mount.container_path == inside);
+            if !inside.is_empty() && !is_mounted {
                 let path = directory.join(name);
                 fs::write(&path, content)?;
                 fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
@@ -153,34 +203,35 @@ impl Supervisor<'_> {
         Ok(())
     }
 
+    /// The directory that holds a container's hosts file and termination message.
     pub(super) fn container_directory(&self, name: &str) -> PathBuf {
         self.directory().join("containers").join(name)
     }
 }
 
-/// The expanded subPath, or "". Errors do not show it, since it may come from a Secret.
-fn expanded_sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, String> {
+/// Returns the mount's `subPath` or its expanded `subPathExpr`; the result is empty if it has neither.
+fn expanded_sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, MountError> {
     let missing = RefCell::new(BTreeSet::new());
     let expanded = Budget::default().expand(mount.sub_path_expr.as_deref().unwrap_or_default(), |name| {
         let value = environment.get(name).filter(|value| !value.is_empty());
-        missing.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
+        if value.is_none() {
+            missing.borrow_mut().insert(name.to_owned());
+        }
         value
     })?;
-    let missing: Vec<String> = missing.into_inner().into_iter().collect();
+    let missing = missing.into_inner();
     if !missing.is_empty() {
-        return Err(format!("missing value for {}", missing.join(", ")));
+        return Err(MountError::MissingVariables(missing.into_iter().collect()));
     }
+
     let path = mount.sub_path.clone().unwrap_or_default() + &String::from_utf8_lossy(expanded.expose());
-    if !descends(&clean(&path)) {
-        return Err(format!(
-            "the subPath of volumeMount {:?} must be relative and must not contain '..'",
-            mount.name
-        ));
+    if !stays_in_volume(&clean(&path)) {
+        return Err(MountError::SubPathEscapes(mount.name.clone()));
     }
     Ok(path)
 }
 
-fn descends(path: &Path) -> bool {
+fn stays_in_volume(path: &Path) -> bool {
     path.components().all(|part| matches!(part, Component::Normal(_)))
 }
 
@@ -198,9 +249,10 @@ fn create_mount_points(outer: &Mount, mounts: &[Mount]) -> io::Result<()> {
     Ok(())
 }
 
-fn create_mount_point(path: &Path, directory: bool) -> io::Result<()> {
+fn create_mount_point(path: &Path, is_directory: bool) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
-    match if directory { fs::create_dir(path) } else { fs::File::create_new(path).map(drop) } {
+    let created = if is_directory { fs::create_dir(path) } else { fs::File::create_new(path).map(drop) };
+    match created {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         created => created,
     }

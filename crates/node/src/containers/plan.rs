@@ -13,34 +13,59 @@ use std::time::Duration;
 use coffer_runtime::queue::core::backoff;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
-use super::observed::{Instance, Observed};
+use super::observed::{ContainerRun, Observed};
 
 const FIRST_BACK_OFF: Duration = Duration::from_secs(10);
 const LONGEST_BACK_OFF: Duration = Duration::from_secs(300);
 
-pub(super) fn inits(spec: &PodSpec) -> &[Container] {
+/// The phase of a pod whose containers will not run again.
+#[derive(Clone, Copy)]
+pub(super) enum FinalPhase {
+    Succeeded,
+    Failed,
+}
+
+impl FinalPhase {
+    /// The value of `status.phase`.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Succeeded => "Succeeded",
+            Self::Failed => "Failed",
+        }
+    }
+}
+
+pub(super) fn init_containers(spec: &PodSpec) -> &[Container] {
     spec.init_containers.as_deref().unwrap_or_default()
 }
 
 /// The init containers, then the regular ones.
 pub(super) fn all(spec: &PodSpec) -> Vec<&Container> {
-    inits(spec).iter().chain(&spec.containers).collect()
+    init_containers(spec).iter().chain(&spec.containers).collect()
 }
 
-/// Whether an init container keeps running.
+/// Whether an init container is a sidecar, which keeps running alongside the regular containers.
 pub(super) fn is_sidecar(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }
 
+/// Whether a container that has exited with `code` is started again.
 fn restarts(spec: &PodSpec, container: &Container, code: i32) -> bool {
     let mut rules =
         container.restart_policy_rules.iter().flatten().filter_map(|rule| rule.exit_codes.as_ref());
-    rules.any(|codes| codes.values.iter().flatten().any(|value| *value == code) == (codes.operator == "In"))
-        || match container.restart_policy.as_deref().or(spec.restart_policy.as_deref()) {
-            Some("Never") => false,
-            Some("OnFailure") => code != 0,
-            _ => true,
-        }
+    let matches_rule = rules.any(|codes| {
+        let is_listed = codes.values.iter().flatten().any(|value| *value == code);
+        is_listed == (codes.operator == "In")
+    });
+    if matches_rule {
+        return true;
+    }
+
+    match container.restart_policy.as_deref().or(spec.restart_policy.as_deref()) {
+        Some("Never") => false,
+        Some("OnFailure") => code != 0,
+        _ => true,
+    }
 }
 
 /// The exit code of a container that will not run again.
@@ -50,13 +75,13 @@ fn final_code(spec: &PodSpec, container: &Container, observed: &Observed) -> Opt
 }
 
 /// The pod's final phase, once it has one.
-pub(super) fn result(spec: &PodSpec, observed: &Observed) -> Option<&'static str> {
+pub(super) fn final_phase(spec: &PodSpec, observed: &Observed) -> Option<FinalPhase> {
     let code = |container| final_code(spec, container, observed);
-    if inits(spec).iter().filter_map(code).any(|code| code != 0) {
-        return Some("Failed");
+    if init_containers(spec).iter().filter_map(code).any(|code| code != 0) {
+        return Some(FinalPhase::Failed);
     }
     let codes: Vec<i32> = spec.containers.iter().map(code).collect::<Option<_>>()?;
-    Some(if codes.iter().all(|code| *code == 0) { "Succeeded" } else { "Failed" })
+    Some(if codes.iter().all(|code| *code == 0) { FinalPhase::Succeeded } else { FinalPhase::Failed })
 }
 
 /// The index of the init container that the pod waits for.
@@ -64,9 +89,9 @@ pub(super) fn initializing(spec: &PodSpec, observed: &Observed) -> Option<usize>
     if spec.containers.iter().any(|container| observed.current(&container.name).is_some()) {
         return None;
     }
-    inits(spec).iter().position(|container| {
+    init_containers(spec).iter().position(|container| {
         let done =
-            |run: &Instance| if is_sidecar(container) { run.started } else { run.exit_code() == Some(0) };
+            |run: &ContainerRun| if is_sidecar(container) { run.started } else { run.exit_code() == Some(0) };
         !observed.current(&container.name).is_some_and(done)
     })
 }
@@ -74,26 +99,28 @@ pub(super) fn initializing(spec: &PodSpec, observed: &Observed) -> Option<usize>
 /// The containers to start once their back-off has passed.
 pub(super) fn due<'a>(spec: &'a PodSpec, observed: &Observed) -> Vec<&'a Container> {
     let mut due: Vec<&Container> = match initializing(spec, observed) {
-        Some(index) => vec![&inits(spec)[index]],
+        Some(index) => vec![&init_containers(spec)[index]],
         None => {
-            let regular = spec.containers.iter().filter(|one| final_code(spec, one, observed).is_none());
-            inits(spec).iter().filter(|one| is_sidecar(one)).chain(regular).collect()
+            let regular =
+                spec.containers.iter().filter(|container| final_code(spec, container, observed).is_none());
+            init_containers(spec).iter().filter(|container| is_sidecar(container)).chain(regular).collect()
         }
     };
     due.retain(|container| observed.latest(&container.name).is_none_or(|run| run.exit_code().is_some()));
     due
 }
 
-/// The delay after so many failures.
+/// The delay before a container's next start, after `failures` consecutive failures.
 pub(super) fn back_off(failures: u32) -> Duration {
     failures.checked_sub(1).map_or(Duration::ZERO, |steps| backoff(FIRST_BACK_OFF, LONGEST_BACK_OFF, steps))
 }
 
 /// The number of short runs before a finished run that count towards its back-off.
-pub(super) fn crashes(run: &Instance, container: &Container) -> u32 {
+pub(super) fn crashes(run: &ContainerRun, container: &Container) -> u32 {
     let length = Duration::from_nanos(run.status.finished_at.abs_diff(run.status.started_at));
-    let long = 0 < run.status.started_at && 2 * LONGEST_BACK_OFF < length;
-    if long || container.image.as_ref() != Some(&run.image) { 0 } else { run.crashes }
+    let ran_long = 0 < run.status.started_at && 2 * LONGEST_BACK_OFF < length;
+    let image_changed = container.image.as_ref() != Some(&run.image);
+    if ran_long || image_changed { 0 } else { run.crashes }
 }
 
 #[cfg(test)]
@@ -103,7 +130,9 @@ mod tests {
     use super::*;
     use crate::cri::messages::{CONTAINER_EXITED, CONTAINER_RUNNING, ContainerStatus, Sandbox};
 
-    /// `runs` lists `NAME` for a running container and `NAME=CODE` for a finished one.
+    /// Returns the pod's final phase, or else the names of the containers to start.
+    /// `runs` lists `NAME` for a running container and `NAME=CODE` for one that has exited.
+    /// The runs belong to the sandbox with the empty ID, so any other `sandbox` has replaced theirs.
     fn next(policy: &str, runs: &str, sandbox: &str) -> String {
         let spec = json!({
             "restartPolicy": policy,
@@ -111,17 +140,20 @@ mod tests {
             "containers": [{"name": "a"}, {"name": "b"}],
         });
         let spec: PodSpec = serde_json::from_value(spec).unwrap();
+
         let instances = runs.split_whitespace().map(|run| {
             let (name, code) = run.split_once('=').unwrap_or((run, ""));
             let state = if code.is_empty() { CONTAINER_RUNNING } else { CONTAINER_EXITED };
             let status =
                 ContainerStatus { state, exit_code: code.parse().unwrap_or(0), ..Default::default() };
-            Instance { name: name.into(), status, started: code.is_empty(), ..Instance::default() }
+            ContainerRun { name: name.into(), status, started: code.is_empty(), ..ContainerRun::default() }
         });
         let sandboxes = vec![Sandbox { id: sandbox.into(), ..Sandbox::default() }];
         let observed = Observed { sandboxes, instances: instances.collect(), ..Observed::default() };
-        let names: Vec<&str> = due(&spec, &observed).iter().map(|one| one.name.as_str()).collect();
-        result(&spec, &observed).map_or(names.join(" "), str::to_owned)
+
+        let names: Vec<&str> =
+            due(&spec, &observed).iter().map(|container| container.name.as_str()).collect();
+        final_phase(&spec, &observed).map_or(names.join(" "), |phase| phase.name().to_owned())
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::agent::Agent;
 use crate::cri::messages::{self as cri, Int64Value, SecurityProfile};
 use crate::env::resources::{limit, request};
 
-/// The kubelet's defaults. A runtime masks only the paths that it is given.
+/// The paths that the kubelet hides from containers by default. A runtime masks only the paths that it is given.
 const MASKED: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
@@ -22,13 +22,27 @@ const MASKED: [&str; 12] = [
     "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
+/// The paths that the kubelet makes read-only in containers by default.
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 /// The CFS period, in microseconds.
 const CPU_PERIOD: i64 = 100_000;
-/// The OOM killer takes containers before the node and the runtime.
+/// The `oom_score_adj` of every container, which makes the OOM killer prefer containers to the node and the runtime.
 const OOM_SCORE: i64 = 999;
 
-/// A container's context, completed from the pod's.
+/// Why a container with `runAsNonRoot` may not start. The messages follow the kubelet's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NonRootError {
+    #[error("container's runAsUser breaks non-root policy")]
+    RunAsUser,
+    #[error("container has runAsNonRoot and image will run as root")]
+    RootImage,
+    #[error(
+        "container has runAsNonRoot and image has non-numeric user ({0}), cannot verify user is non-root"
+    )]
+    NamedUser(String),
+}
+
+/// Returns a container's security context, in which unset fields have the values of the pod's context.
 pub(super) fn effective(spec: &PodSpec, container: &Container) -> SecurityContext {
     let pod = spec.security_context.clone().unwrap_or_default();
     let own = container.security_context.clone().unwrap_or_default();
@@ -43,6 +57,7 @@ pub(super) fn effective(spec: &PodSpec, container: &Container) -> SecurityContex
     }
 }
 
+/// The security settings of a pod's sandbox, which is privileged if any of its containers is.
 pub(super) fn of_sandbox(spec: &PodSpec) -> cri::SandboxSecurity {
     let context = spec.security_context.clone().unwrap_or_default();
     let mode =
@@ -52,13 +67,14 @@ pub(super) fn of_sandbox(spec: &PodSpec) -> cri::SandboxSecurity {
     } else {
         cri::NAMESPACE_CONTAINER
     };
+
     cri::SandboxSecurity {
         namespace_options: Some(cri::NamespaceOption {
             network: mode(spec.host_network, cri::NAMESPACE_POD),
             pid: mode(spec.host_pid, pid),
             ipc: mode(spec.host_ipc, cri::NAMESPACE_POD),
         }),
-        selinux_options: context.se_linux_options.map(label),
+        selinux_options: context.se_linux_options.map(selinux_label),
         run_as_user: context.run_as_user.map(|value| Int64Value { value }),
         // Runtimes reject a group without a user.
         run_as_group: context.run_as_user.and(context.run_as_group).map(|value| Int64Value { value }),
@@ -74,24 +90,29 @@ pub(super) fn of_sandbox(spec: &PodSpec) -> cri::SandboxSecurity {
     }
 }
 
+/// The security settings of one container. It fails if `runAsNonRoot` is set and the user may be root.
 pub(super) fn of_container(
     agent: &Agent,
     spec: &PodSpec,
     container: &Container,
     image: &cri::Image,
-) -> Result<cri::ContainerSecurity, String> {
-    let (context, sandbox) = (effective(spec, container), of_sandbox(spec));
-    let user = user(&context, image)?;
+) -> Result<cri::ContainerSecurity, NonRootError> {
+    let context = effective(spec, container);
+    let sandbox = of_sandbox(spec);
+    let user = user_id(&context, image)?;
+
     let seccomp = match context.seccomp_profile {
-        Some(set) => {
-            let file = set.localhost_profile.map(|name| agent.config.root.join("seccomp").join(name));
-            profile(&set.type_, file.map(|file| file.display().to_string()))
+        Some(chosen) => {
+            let file = chosen.localhost_profile.map(|name| agent.config.root.join("seccomp").join(name));
+            profile(&chosen.type_, file.map(|file| file.display().to_string()))
         }
         None if agent.settings.file.seccomp_default => profile("RuntimeDefault", None),
         None => profile("Unconfined", None),
     };
+
     let cpus = std::fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
-    let thermal = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
+    let throttle_counters = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
+
     Ok(cri::ContainerSecurity {
         capabilities: context.capabilities.map(|set| cri::Capability {
             add_capabilities: set.add.unwrap_or_default(),
@@ -99,14 +120,14 @@ pub(super) fn of_container(
         }),
         privileged: context.privileged == Some(true),
         namespace_options: sandbox.namespace_options,
-        selinux_options: context.se_linux_options.map(label),
+        selinux_options: context.se_linux_options.map(selinux_label),
         run_as_user: user.map(|value| Int64Value { value }),
         run_as_username: if user.is_none() { image.username.clone() } else { String::new() },
         run_as_group: context.run_as_group.map(|value| Int64Value { value }),
         readonly_rootfs: context.read_only_root_filesystem == Some(true),
         supplemental_groups: sandbox.supplemental_groups,
         no_new_privs: context.allow_privilege_escalation == Some(false),
-        masked_paths: thermal
+        masked_paths: throttle_counters
             .map(|path| path.display().to_string())
             .chain(MASKED.map(String::from))
             .collect(),
@@ -116,20 +137,20 @@ pub(super) fn of_container(
     })
 }
 
-/// The container's user ID; `None` if the image gives a name.
-fn user(context: &SecurityContext, image: &cri::Image) -> Result<Option<i64>, String> {
+/// Returns the ID of the user that a container runs as, or `None` if only the image names the user, and by name.
+fn user_id(context: &SecurityContext, image: &cri::Image) -> Result<Option<i64>, NonRootError> {
     let of_image = image.uid.as_ref().map(|uid| uid.value).or(image.username.is_empty().then_some(0));
-    match (context.run_as_user.or(of_image), context.run_as_non_root == Some(true)) {
+    let user = context.run_as_user.or(of_image);
+    if context.run_as_non_root != Some(true) {
+        return Ok(user);
+    }
+
+    match user {
         // A larger ID can wrap around to root.
-        (user @ Some(1..=0x7fff_ffff), _) | (user, false) => Ok(user),
-        (Some(_), true) if context.run_as_user.is_some() => {
-            Err("container's runAsUser breaks non-root policy".to_owned())
-        }
-        (Some(_), true) => Err("container has runAsNonRoot and image will run as root".to_owned()),
-        (None, true) => Err(format!(
-            "container has runAsNonRoot and image has non-numeric user ({}), cannot verify user is non-root",
-            image.username
-        )),
+        Some(1..=0x7fff_ffff) => Ok(user),
+        Some(_) if context.run_as_user.is_some() => Err(NonRootError::RunAsUser),
+        Some(_) => Err(NonRootError::RootImage),
+        None => Err(NonRootError::NamedUser(image.username.clone())),
     }
 }
 
@@ -142,13 +163,13 @@ fn profile(kind: &str, reference: Option<String>) -> SecurityProfile {
     SecurityProfile { profile_type, localhost_ref: reference.unwrap_or_default() }
 }
 
-fn label(options: SELinuxOptions) -> cri::SeLinuxOption {
+fn selinux_label(options: SELinuxOptions) -> cri::SeLinuxOption {
     let [user, role, kind, level] =
         [options.user, options.role, options.type_, options.level].map(Option::unwrap_or_default);
     cri::SeLinuxOption { user, role, kind, level }
 }
 
-/// CPU and memory, within the kernel's ranges.
+/// Converts a container's CPU and memory settings to cgroup values within the ranges that the kernel accepts.
 pub(super) fn resources(container: &Container) -> cri::Resources {
     cri::Resources {
         cpu_period: CPU_PERIOD,

@@ -36,6 +36,7 @@ pub(super) fn remove_probe(config: &NodeConfig, path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }
 
+/// Mounts a tmpfs of `size` bytes at `path`, unless one is already mounted there.
 fn mount_once(config: &NodeConfig, path: &Path, size: u64) -> io::Result<()> {
     fs::create_dir_all(path)?;
     if config.mounter.is_mount_point(path)? && config.mounter.in_memory(path)? {
@@ -46,18 +47,23 @@ fn mount_once(config: &NodeConfig, path: &Path, size: u64) -> io::Result<()> {
 
 /// Mounts the pod's tmpfs and creates its emptyDirs, unless they exist.
 pub(crate) fn prepare(agent: &Agent, uid: &str, pod: &Pod) -> io::Result<()> {
-    let (config, directory) = (&agent.config, agent.pod_directory(uid));
+    let config = &agent.config;
+    let directory = agent.pod_directory(uid);
     mount_once(config, &directory, POD_TMPFS_SIZE)?;
+
+    // The marker keeps later rounds from resetting the modes of emptyDirs that containers already use.
     let marker = directory.join("ready");
     if marker.exists() {
         return Ok(());
     }
+
     // ConfigMaps often hold scripts.
     config.mounter.allow_execution(&directory)?;
     for volume in mounted(pod) {
         let Some((source, path)) = volume.empty_dir.as_ref().zip(empty_dir(agent, pod, &volume.name)) else {
             continue;
         };
+
         fs::create_dir_all(&path)?;
         let in_memory = path.starts_with(&directory);
         if in_memory {
@@ -65,10 +71,12 @@ pub(crate) fn prepare(agent: &Agent, uid: &str, pod: &Pod) -> io::Result<()> {
             mount_once(config, &path, size.unwrap_or_else(machine::memory).unsigned_abs())?;
             config.mounter.allow_execution(&path)?;
         }
+
         std::os::unix::fs::chown(&path, None, fs_group(pod))?;
         // The kubelet leaves the sticky bit that a new tmpfs has.
         let default_mode = if in_memory { 0o1777 } else { 0o777 };
-        let mode = source.mode.map_or(default_mode, i32::unsigned_abs) | fs_group(pod).map_or(0, |_| 0o2770);
+        let group_bits = if fs_group(pod).is_some() { 0o2770 } else { 0 };
+        let mode = source.mode.map_or(default_mode, i32::unsigned_abs) | group_bits;
         fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
     }
     fs::write(marker, "")
@@ -83,14 +91,17 @@ pub(super) fn empty_dir(agent: &Agent, pod: &Pod, name: &str) -> Option<PathBuf>
     })
 }
 
+/// The directory on the disk that holds a pod's emptyDirs.
 fn scratch(agent: &Agent, uid: &str) -> PathBuf {
     agent.config.root.join("scratch").join(uid)
 }
 
 /// Wipes the Secret files of a pod whose containers have stopped, and removes its volumes.
 pub(crate) async fn release(agent: &Agent, uid: &str) -> Result<(), String> {
-    let (directory, scratch, mounter) =
-        (agent.pod_directory(uid), scratch(agent, uid), agent.config.mounter.clone());
+    let directory = agent.pod_directory(uid);
+    let scratch = scratch(agent, uid);
+    let mounter = agent.config.mounter.clone();
+
     let release = move || {
         if directory.exists() && mounter.is_mount_point(&directory)? {
             ["volumes", COPIES].iter().try_for_each(|name| tolerate_missing(wipe(&directory.join(name))))?;
@@ -117,6 +128,7 @@ pub(crate) fn logs_root(agent: &Agent) -> PathBuf {
     agent.settings.file.pod_logs_dir.clone().unwrap_or_else(|| agent.config.root.join("logs"))
 }
 
+/// The directory of a pod's logs, which is named `NAMESPACE_NAME_UID` as in the kubelet.
 pub(super) fn log_directory(agent: &Agent, pod: &Pod) -> PathBuf {
     let parts = [pod.namespace(), pod.metadata.name.clone(), pod.uid()];
     logs_root(agent).join(parts.map(Option::unwrap_or_default).join("_"))
@@ -126,6 +138,7 @@ pub(crate) fn log_file(agent: &Agent, pod: &Pod, container: &str, attempt: u64) 
     log_directory(agent, pod).join(container).join(format!("{attempt}.log"))
 }
 
+/// Removes the log directories below `root` that belong to the pod with this UID.
 pub(crate) fn remove_logs(root: &Path, uid: &str) -> io::Result<()> {
     let entries = fs::read_dir(root).into_iter().flatten().flatten();
     let mut own = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(&format!("_{uid}")));
@@ -139,11 +152,14 @@ mod tests {
     #[test]
     fn files_below_a_pods_mount_point_are_never_removed() {
         let root = tempfile::tempdir().unwrap();
-        let (directory, file) = (root.path().join("uid"), root.path().join("uid/data"));
+        let directory = root.path().join("uid");
+        let file = directory.join("data");
         fs::create_dir(&directory).unwrap();
         fs::write(&file, "kept").unwrap();
+
         remove_mount_point(&directory).unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
+
         fs::remove_file(file).unwrap();
         for _ in 0..2 {
             remove_mount_point(&directory).unwrap();

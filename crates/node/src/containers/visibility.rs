@@ -15,6 +15,7 @@ use crate::volume::mount_table::MountTable;
 #[non_exhaustive]
 pub struct HiddenMounts(pub(super) PathBuf);
 
+/// Whether the container runtime sees a tmpfs that the node has mounted.
 pub(super) enum Visibility {
     Visible,
     Hidden,

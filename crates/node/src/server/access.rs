@@ -1,17 +1,18 @@
 //! Every request needs a client certificate or a bearer token, and the API server's permission.
 
 use coffer_runtime::api::{Api, ObjectKey, Resource};
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use serde_json::{Value as Json, json};
 
 use super::Rejection;
 use crate::agent::Agent;
 
-const TOKENS: Resource = Resource::cluster("authentication.k8s.io", "v1", "tokenreviews", "TokenReview");
-const ACCESS: Resource =
+const TOKEN_REVIEWS: Resource =
+    Resource::cluster("authentication.k8s.io", "v1", "tokenreviews", "TokenReview");
+const ACCESS_REVIEWS: Resource =
     Resource::cluster("authorization.k8s.io", "v1", "subjectaccessreviews", "SubjectAccessReview");
 
-/// The UserInfo of a verified certificate.
+/// Builds the UserInfo of a verified client certificate: the common name is the user, and the organizations are groups.
 pub(super) fn user_of(certificate: &[u8]) -> Option<Json> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let name = parsed.subject().iter_common_name().last()?.as_str().ok()?;
@@ -20,6 +21,7 @@ pub(super) fn user_of(certificate: &[u8]) -> Option<Json> {
 }
 
 /// Checks that the caller may use a subresource of this Node.
+/// `user` comes from the client certificate, if there is one.
 pub(super) async fn check(
     agent: &Agent,
     user: Option<Json>,
@@ -29,8 +31,9 @@ pub(super) async fn check(
 ) -> Result<(), Rejection> {
     let user = match user {
         Some(user) => user,
-        None => bearer(agent, headers).await?.ok_or((StatusCode::UNAUTHORIZED, "Unauthorized".to_owned()))?,
+        None => user_of_token(agent, headers).await?.ok_or(Rejection::Unauthorized)?,
     };
+
     let access = json!({
         "user": user["username"], "uid": user["uid"], "groups": user["groups"], "extra": user["extra"],
         "resourceAttributes": {
@@ -38,40 +41,36 @@ pub(super) async fn check(
             "subresource": subresource, "name": agent.config.node_name,
         },
     });
-    if review(agent, &ACCESS, access).await?["allowed"] == true {
+    if review(agent, &ACCESS_REVIEWS, access).await?["allowed"] == true {
         return Ok(());
     }
-    Err((
-        StatusCode::FORBIDDEN,
-        format!(
-            "Forbidden (user={}, verb={verb}, resource=nodes, subresource={subresource})",
-            user["username"]
-        ),
-    ))
+    Err(Rejection::Forbidden {
+        user: user["username"].to_string(),
+        verb: verb.to_owned(),
+        subresource: subresource.to_owned(),
+    })
 }
 
-async fn bearer(agent: &Agent, headers: &HeaderMap) -> Result<Option<Json>, Rejection> {
-    match headers.get(http::header::AUTHORIZATION).and_then(|header| header.to_str().ok()?.split_once(' ')) {
-        Some((scheme, token))
-            if scheme.eq_ignore_ascii_case("bearer") && agent.settings.file.accepts_tokens() =>
-        {
-            let status = review(agent, &TOKENS, json!({"token": token})).await?;
-            Ok((status["authenticated"] == true).then(|| status["user"].clone()))
-        }
-        _ => Ok(None),
+/// Returns the UserInfo of the request's bearer token, if the node accepts tokens and the API server knows this one.
+async fn user_of_token(agent: &Agent, headers: &HeaderMap) -> Result<Option<Json>, Rejection> {
+    let header = headers.get(http::header::AUTHORIZATION);
+    let Some((scheme, token)) = header.and_then(|header| header.to_str().ok()?.split_once(' ')) else {
+        return Ok(None);
+    };
+    if !scheme.eq_ignore_ascii_case("bearer") || !agent.settings.file.accepts_tokens() {
+        return Ok(None);
     }
+
+    let status = review(agent, &TOKEN_REVIEWS, json!({"token": token})).await?;
+    Ok((status["authenticated"] == true).then(|| status["user"].clone()))
 }
 
+/// Creates a TokenReview or SubjectAccessReview, and returns its status.
 async fn review(agent: &Agent, resource: &Resource, spec: Json) -> Result<Json, Rejection> {
     let body = json!({"apiVersion": resource.api_version(), "kind": resource.kind, "spec": spec});
-    match Api::new(agent.config.client.clone())
-        .create::<Json>(resource, &ObjectKey::new("", ""), "", &body, "")
-        .await
-    {
+    let api = Api::new(agent.config.client.clone());
+    match api.create::<Json>(resource, &ObjectKey::new("", ""), "", &body, "").await {
         Ok(response) => Ok(response["status"].clone()),
-        Err(error) => Err((
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("the {} failed (status {})", resource.kind, error.code),
-        )),
+        Err(error) => Err(Rejection::ReviewFailed { kind: resource.kind, code: error.code }),
     }
 }

@@ -29,24 +29,64 @@ use crate::agent::handle::PodHandle;
 use crate::settings::KubeletConfiguration;
 pub use tls::KeyPair;
 
-/// Connections at once; more wait.
+/// How many connections are served at once. Further clients wait until one closes.
 const CONNECTIONS: usize = 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than API servers keep an idle connection.
+/// How long a connection may wait for its next request. API servers close their idle connections earlier.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Reply = Response<UnsyncBoxBody<Bytes, std::io::Error>>;
-/// A status and a message.
-type Rejection = (StatusCode, String);
 
-/// A bound socket with its TLS settings.
+/// Why the server does not serve a request. The message is the body of the response.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error("Unauthorized")]
+    Unauthorized,
+    #[error("Forbidden (user={user}, verb={verb}, resource=nodes, subresource={subresource})")]
+    Forbidden { user: String, verb: String, subresource: String },
+    #[error("the {kind} failed (status {code})")]
+    ReviewFailed { kind: &'static str, code: u16 },
+    #[error("404 page not found")]
+    UnknownPath,
+    #[error("pod {0:?} does not exist")]
+    UnknownPod(String),
+    #[error("invalid value of {0}")]
+    InvalidParameter(String),
+    #[error("{subject} is waiting to start: {reason}")]
+    NotStarted { subject: String, reason: String },
+    #[error("previous terminated {subject} not found")]
+    NoPreviousRun { subject: String },
+    #[error("cannot read the log of {subject}: {cause}")]
+    UnreadableLog { subject: String, cause: std::io::Error },
+    #[error(transparent)]
+    Stream(#[from] streams::StreamError),
+}
+
+impl Rejection {
+    fn into_reply(self) -> Reply {
+        let status = match self {
+            Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::Forbidden { .. } => StatusCode::FORBIDDEN,
+            Self::UnknownPath | Self::UnknownPod(_) => StatusCode::NOT_FOUND,
+            Self::InvalidParameter(_) | Self::NotStarted { .. } | Self::NoPreviousRun { .. } => {
+                StatusCode::BAD_REQUEST
+            }
+            Self::ReviewFailed { .. } | Self::UnreadableLog { .. } | Self::Stream(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+        };
+        plain_text(status, self.to_string())
+    }
+}
+
+/// The node's HTTPS server, which has bound its socket and accepts requests once the node runs.
 pub struct Server {
     listener: TcpListener,
     tls: TlsAcceptor,
 }
 
 impl Server {
-    /// Listens with the certificates in `file`. Without a serving certificate, it signs one for `node_ip`.
+    /// Listens with the certificates in `file`. If that names none for the server, it signs its own for `node_ip`.
     pub async fn bind(
         address: SocketAddr,
         node_ip: IpAddr,
@@ -54,10 +94,11 @@ impl Server {
     ) -> Result<Self, String> {
         let certificate = match file.tls_cert_file.clone().zip(file.tls_private_key_file.clone()) {
             Some((chain, key)) => Certificate::from_files(chain, key),
-            None => serving(&KeyPair::generate("system:nodes", node_ip)?)?,
+            None => serving_certificate(&KeyPair::generate("system:nodes", node_ip)?)?,
         };
         certificate.reload()?;
-        let clients = file.client_ca_file.as_deref().map(tls::Clients::from_file).transpose()?;
+
+        let clients = file.client_ca_file.as_deref().map(tls::ClientAuthority::from_file).transpose()?;
         if clients.is_none() {
             tracing::warn!("kubectl logs and exec need authentication.x509.clientCAFile in --config");
         }
@@ -67,21 +108,19 @@ impl Server {
     /// Listens on a free port for an API server in this process. Returns the server with its certificate, and the
     /// only client certificate that it accepts.
     pub async fn private(node_ip: IpAddr) -> Result<(Self, String, KeyPair), String> {
-        let (own, client) =
-            (KeyPair::generate("system:nodes", node_ip)?, KeyPair::generate("system:masters", node_ip)?);
-        let server = Self::listen(
-            (node_ip, 0).into(),
-            serving(&own)?,
-            Some(tls::Clients::fixed(client.certificate.as_bytes())?),
-        )
-        .await?;
+        let own = KeyPair::generate("system:nodes", node_ip)?;
+        let client = KeyPair::generate("system:masters", node_ip)?;
+
+        let certificate = serving_certificate(&own)?;
+        let clients = tls::ClientAuthority::fixed(client.certificate.as_bytes())?;
+        let server = Self::listen((node_ip, 0).into(), certificate, Some(clients)).await?;
         Ok((server, own.certificate, client))
     }
 
     async fn listen(
         address: SocketAddr,
         certificate: Certificate,
-        clients: Option<tls::Clients>,
+        clients: Option<tls::ClientAuthority>,
     ) -> Result<Self, String> {
         let listener = TcpListener::bind(address)
             .await
@@ -100,7 +139,9 @@ impl Server {
             tokio::select! {
                 Some(_) = connections.join_next() => {}
                 accepted = self.listener.accept(), if connections.len() < CONNECTIONS => match accepted {
-                    Ok((stream, _)) => drop(connections.spawn(connection(agent.clone(), self.tls.clone(), stream))),
+                    Ok((stream, _)) => {
+                        connections.spawn(serve_connection(agent.clone(), self.tls.clone(), stream));
+                    }
                     Err(_) => agent.config.clock.sleep(Duration::from_millis(100)).await,
                 },
             }
@@ -108,13 +149,13 @@ impl Server {
     }
 }
 
-fn serving(pair: &KeyPair) -> Result<Certificate, String> {
+fn serving_certificate(pair: &KeyPair) -> Result<Certificate, String> {
     key_pair(pair.certificate.as_bytes(), pair.key.expose())
         .map(Certificate::fixed)
         .map_err(|error| error.to_string())
 }
 
-async fn connection(agent: Arc<Agent>, tls: TlsAcceptor, stream: TcpStream) {
+async fn serve_connection(agent: Arc<Agent>, tls: TlsAcceptor, stream: TcpStream) {
     let _ = stream.set_nodelay(true);
     let stream = tokio::select! {
         accepted = tls.accept(stream) => match accepted {
@@ -123,17 +164,20 @@ async fn connection(agent: Arc<Agent>, tls: TlsAcceptor, stream: TcpStream) {
         },
         () = agent.config.clock.sleep(HANDSHAKE_TIMEOUT) => return,
     };
+
     let user = stream.get_ref().1.peer_certificates().and_then(|chain| access::user_of(chain.first()?));
     let service = hyper::service::service_fn(move |request| {
         route(agent.clone(), user.clone(), request)
-            .map(|reply| Ok::<_, Infallible>(reply.unwrap_or_else(text)))
+            .map(|reply| Ok::<_, Infallible>(reply.unwrap_or_else(Rejection::into_reply)))
             .boxed()
     });
+
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     let _ = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
 }
 
+/// Authorizes a request, and passes it to the handler of its path.
 async fn route(
     agent: Arc<Agent>,
     user: Option<Json>,
@@ -148,46 +192,42 @@ async fn route(
         _ => ("create", "proxy"),
     };
     access::check(&agent, user, request.headers(), verb, subresource).await?;
+
     let query =
         Query(form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect());
     match path[..] {
-        ["healthz"] => Ok(text((StatusCode::OK, "ok".to_owned()))),
-        ["metrics"] => Ok(text((StatusCode::OK, agent.config.metrics.render()))),
+        ["healthz"] => Ok(plain_text(StatusCode::OK, "ok".to_owned())),
+        ["metrics"] => Ok(plain_text(StatusCode::OK, agent.config.metrics.render())),
         ["containerLogs", namespace, pod, container] => {
-            logs::serve(&agent, find(&agent, namespace, pod)?, container, &query).await
+            logs::serve(&agent, find_pod(&agent, namespace, pod)?, container, &query).await
         }
         [kind @ ("exec" | "attach"), namespace, pod, _] | [kind @ "portForward", namespace, pod] => {
-            let (handle, container) =
-                (find(&agent, namespace, pod)?, path.get(3).copied().unwrap_or_default());
-            let stream = async {
-                streams::proxy(
-                    &agent,
-                    &streams::url(&agent, &handle, kind, container, &query).await?,
-                    request,
-                )
-                .await
-            };
-            stream.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error))
+            let handle = find_pod(&agent, namespace, pod)?;
+            let container = path.get(3).copied().unwrap_or_default();
+            let url = streams::url(&agent, &handle, kind, container, &query).await?;
+            Ok(streams::proxy(&agent, &url, request).await?)
         }
-        _ => Err((StatusCode::NOT_FOUND, "404 page not found".to_owned())),
+        _ => Err(Rejection::UnknownPath),
     }
 }
 
-fn find(agent: &Agent, namespace: &str, name: &str) -> Result<Arc<PodHandle>, Rejection> {
-    let named = |handle: &&Arc<PodHandle>| {
+/// Finds a pod of this node by name. A pod that is gone from the API is skipped, since a new one may have its name.
+fn find_pod(agent: &Agent, namespace: &str, name: &str) -> Result<Arc<PodHandle>, Rejection> {
+    let has_name = |handle: &&Arc<PodHandle>| {
         let metadata = &handle.pod().metadata;
         metadata.namespace.as_deref() == Some(namespace) && metadata.name.as_deref() == Some(name)
     };
     let found =
-        agent.pods.lock().values().filter(|handle| !handle.removed.is_cancelled()).find(named).cloned();
-    found.ok_or_else(|| (StatusCode::NOT_FOUND, format!("pod {name:?} does not exist")))
+        agent.pods.lock().values().filter(|handle| !handle.removed.is_cancelled()).find(has_name).cloned();
+    found.ok_or_else(|| Rejection::UnknownPod(name.to_owned()))
 }
 
-fn text((status, message): (StatusCode, String)) -> Reply {
+fn plain_text(status: StatusCode, message: String) -> Reply {
     coffer_runtime::serve::reply(status, "text/plain", message)
         .map(|body: Full<Bytes>| body.map_err(|never| match never {}).boxed_unsync())
 }
 
+/// The decoded parameters of a request's URL, in order. A name may occur several times.
 struct Query(Vec<(String, String)>);
 
 impl Query {
@@ -201,6 +241,6 @@ impl Query {
 
     fn parse<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Rejection> {
         let parsed = self.all(name).first().map(|value| value.parse()).transpose();
-        parsed.map_err(|_| (StatusCode::BAD_REQUEST, format!("invalid value of {name}")))
+        parsed.map_err(|_| Rejection::InvalidParameter(name.to_owned()))
     }
 }

@@ -19,15 +19,16 @@ use tokio_rustls::TlsAcceptor;
 pub struct KeyPair {
     /// The certificate, in PEM.
     pub certificate: String,
-    /// Its key, in PEM.
+    /// The certificate's private key, in PEM.
     pub key: SecretBytes,
 }
 
 impl KeyPair {
+    /// Generates a certificate for `address` whose subject is the user `coffer` in `group`.
     pub(super) fn generate(group: &str, address: IpAddr) -> Result<Self, String> {
         let generate = || {
-            let (key, mut parameters) =
-                (rcgen::KeyPair::generate()?, rcgen::CertificateParams::new([address.to_string()])?);
+            let key = rcgen::KeyPair::generate()?;
+            let mut parameters = rcgen::CertificateParams::new([address.to_string()])?;
             parameters.distinguished_name.push(rcgen::DnType::CommonName, "coffer");
             parameters.distinguished_name.push(rcgen::DnType::OrganizationName, group);
             Ok(Self { certificate: parameters.self_signed(&key)?.pem(), key: key.serialize_pem().into() })
@@ -36,8 +37,12 @@ impl KeyPair {
     }
 }
 
-/// A client may omit its certificate, but one that it presents must chain to the CA of `clients`.
-pub(super) fn acceptor(certificate: Certificate, clients: Option<Clients>) -> Result<TlsAcceptor, String> {
+/// Builds the server's TLS settings.
+/// A client may omit its certificate, but one that it presents must chain to `clients`.
+pub(super) fn acceptor(
+    certificate: Certificate,
+    clients: Option<ClientAuthority>,
+) -> Result<TlsAcceptor, String> {
     let builder =
         ServerConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
@@ -48,16 +53,16 @@ pub(super) fn acceptor(certificate: Certificate, clients: Option<Clients>) -> Re
     Ok(Arc::new(builder.with_cert_resolver(Arc::new(certificate))).into())
 }
 
-/// The CA of the server's clients.
+/// The certificate authorities that sign the certificates of the server's clients.
 #[derive(Debug)]
-pub(super) struct Clients(Reloading<Arc<Bundle>>);
+pub(super) struct ClientAuthority(Reloading<Arc<Bundle>>);
 
-impl Clients {
+impl ClientAuthority {
     pub(super) fn fixed(pem: &[u8]) -> Result<Self, String> {
         Ok(Self(Reloading::fixed(bundle(pem)?)))
     }
 
-    /// Uses the file's present content at each handshake.
+    /// Reads the authorities from a file. Each handshake uses the file's present content.
     pub(super) fn from_file(path: &Path) -> Result<Self, String> {
         let first = bundle(&std::fs::read(path).map_err(|error| format!("clientCAFile: {error}"))?)?;
         Ok(Self(Reloading::new(first, vec![path.to_owned()], |contents| bundle(contents[0].expose()))))
@@ -68,7 +73,7 @@ fn bundle(pem: &[u8]) -> Result<Arc<Bundle>, String> {
     Bundle::from_pem(pem).map(Arc::new).map_err(|error| format!("clientCAFile: {error}"))
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientAuthority {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,

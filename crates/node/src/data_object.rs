@@ -1,4 +1,4 @@
-//! A Secret or a ConfigMap as the node holds it.
+//! A Secret or a ConfigMap in the node's cache.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,36 +8,36 @@ use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// The parts that a node needs; values are wiped when the last user drops them.
+/// The parts of a Secret or ConfigMap that a node needs. Its values are wiped when they are dropped.
 #[derive(Clone)]
 pub struct DataObject {
-    /// Namespace.
+    /// The object's `metadata.namespace`.
     pub namespace: String,
-    /// Name.
+    /// The object's `metadata.name`.
     pub name: String,
-    /// `metadata.uid`.
+    /// The object's `metadata.uid`.
     pub uid: String,
-    /// `metadata.resourceVersion`.
+    /// The object's `metadata.resourceVersion`.
     pub resource_version: String,
-    /// `immutable`.
+    /// Whether the object has `immutable: true`.
     pub immutable: bool,
-    /// `data`.
+    /// The values of `data`, by key.
     pub data: BTreeMap<String, SecretBytes>,
-    /// `binaryData` of a ConfigMap: files, but no variables.
+    /// The values of a ConfigMap's `binaryData`, which can become files but not environment variables.
     pub binary_data: BTreeMap<String, SecretBytes>,
-    /// When the node learned of this version, in monotonic time.
+    /// When the node received this version, in monotonic time.
     pub seen: Duration,
 }
 
 impl DataObject {
-    /// From a Secret. Each value moves: no copy stays behind unwiped.
+    /// Converts a Secret that was received at `seen`. Its values are moved, so that no unwiped copy stays behind.
     pub fn from_secret(secret: Secret, seen: Duration) -> Self {
         let data = secret.data.unwrap_or_default();
         let data = data.into_iter().map(|(key, value)| (key, SecretBytes::new(value.0))).collect();
         Self::new(secret.metadata, secret.immutable, data, BTreeMap::new(), seen)
     }
 
-    /// From a ConfigMap.
+    /// Converts a ConfigMap that was received at `seen`.
     pub fn from_config_map(map: ConfigMap, seen: Duration) -> Self {
         let data = map.data.unwrap_or_default();
         let data = data.into_iter().map(|(key, value)| (key, SecretBytes::from(value))).collect();

@@ -1,4 +1,4 @@
-//! The file system as a port, so that a crash can be tested at each step.
+//! The file system behind a trait, so that tests can simulate a crash at each step.
 
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -6,31 +6,32 @@ use std::path::{Path, PathBuf};
 
 use coffer_types::SecretBytes;
 
-/// What the atomic writer needs of a file system. Every method is one step.
+/// The file operations of the atomic writer. Each method is one step, before which a test can simulate a crash.
 pub trait Files: Send + Sync {
-    /// Makes a directory with exactly this mode; its parent exists.
+    /// Creates a directory with exactly this mode, whatever the umask. Its parent must exist.
     fn make_dir(&self, path: &Path, mode: u32) -> io::Result<()>;
-    /// Writes a new file with exactly this mode.
+    /// Writes a file that does not exist yet, with exactly this mode.
     fn write_new(&self, path: &Path, content: &[u8], mode: u32) -> io::Result<()>;
-    /// Makes a symbolic link at `path`.
+    /// Creates a symbolic link at `path` that points to `target`.
     fn symlink(&self, target: &Path, path: &Path) -> io::Result<()>;
-    /// Renames atomically.
+    /// Renames `from` to `to` atomically, replacing a file or link that is there.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file or a symbolic link.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory and everything in it. A reader that has a file open keeps its content.
     fn remove_tree(&self, path: &Path) -> io::Result<()>;
-    /// Where a symbolic link points.
+    /// Returns the target of a symbolic link.
     fn read_link(&self, path: &Path) -> io::Result<PathBuf>;
     /// Whether the file at `path` holds exactly `content`.
     fn holds(&self, path: &Path, content: &[u8]) -> io::Result<bool>;
-    /// The names in a directory, sorted; and whether each is a directory (links are not followed).
+    /// Returns the sorted names in a directory, each with whether it is a directory. Links are not followed.
     fn list(&self, path: &Path) -> io::Result<Vec<(String, bool)>>;
-    /// The content of a file.
+    /// Reads the whole content of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// Gives a file or link (not its target) to a user.
+    /// Changes the owner of a file or of a link itself, never of the link's target.
     fn set_owner(&self, path: &Path, owner: u32) -> io::Result<()>;
-    /// Gives a file, directory or link (not its target) to a group and applies the rules of `fsGroup`.
+    /// Changes the group of a file, directory or link (not its target), and adds the permissions that
+    /// `fsGroup` requires.
     fn set_group(&self, path: &Path, group: u32, is_dir: bool) -> io::Result<()>;
 }
 
@@ -41,13 +42,13 @@ pub struct RealFiles;
 impl Files for RealFiles {
     fn make_dir(&self, path: &Path, mode: u32) -> io::Result<()> {
         std::fs::DirBuilder::new().mode(mode).create(path)?;
-        // The umask may have taken bits away.
+        // The umask may have removed bits.
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
     }
 
     fn write_new(&self, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
         use std::io::Write;
-        // Nobody else may read it before its mode is set.
+        // The file is private until its content is complete and its mode is set.
         let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(content)?;
         file.set_permissions(std::fs::Permissions::from_mode(mode))
@@ -106,9 +107,10 @@ impl Files for RealFiles {
         if metadata.is_symlink() {
             return Ok(());
         }
-        // A read-only volume: readable by the group, directories searchable and inheriting it.
-        let more = if is_dir { 0o2550 } else { 0o440 };
-        let mode = metadata.permissions().mode() | more;
+
+        // The volume is read-only, so the group may only read. Directories are also searchable and pass their group on.
+        let group_bits = if is_dir { 0o2550 } else { 0o440 };
+        let mode = metadata.permissions().mode() | group_bits;
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode & 0o7777))
     }
 }
@@ -130,7 +132,7 @@ pub(crate) fn tolerate_missing(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Replaces a private JSON file in one step.
+/// Replaces a JSON file in one step. Only the node's user can read the new file.
 pub(crate) fn replace_json(files: &dyn Files, path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
     let next = path.with_added_extension("next");
     tolerate_missing(files.remove_file(&next))?;
@@ -138,8 +140,8 @@ pub(crate) fn replace_json(files: &dyn Files, path: &Path, value: &impl serde::S
     files.rename(&next, path)
 }
 
-/// Removes a volume whose pod is gone: every file is overwritten with zeros first, which on a
-/// tmpfs is the memory itself. Never for a version that a reader may still have open.
+/// Removes a directory after overwriting every file in it with zeros, which on a tmpfs clears the memory itself.
+/// Use it only for files that nobody needs any more, because a reader that has one open loses its content.
 pub fn wipe_and_remove(path: &Path) -> io::Result<()> {
     match wipe(path).and_then(|()| std::fs::remove_dir_all(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -147,10 +149,10 @@ pub fn wipe_and_remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Overwrites every file below a directory with zeros and truncates it. Links are not followed. One that
-/// cannot be wiped keeps none of the others from it; the first failure is returned.
+/// Overwrites every file below a directory with zeros and truncates it. Links are not followed.
+/// It continues after a file that cannot be wiped, and returns the first failure.
 pub(crate) fn wipe(path: &Path) -> io::Result<()> {
-    let mut first = Ok(());
+    let mut first_failure = Ok(());
     for entry in std::fs::read_dir(path)? {
         let wiped = entry.and_then(|entry| {
             let kind = entry.file_type()?;
@@ -162,9 +164,9 @@ pub(crate) fn wipe(path: &Path) -> io::Result<()> {
                 Ok(())
             }
         });
-        first = first.and(wiped);
+        first_failure = first_failure.and(wiped);
     }
-    first
+    first_failure
 }
 
 fn wipe_file(path: &Path) -> io::Result<()> {
@@ -173,9 +175,11 @@ fn wipe_file(path: &Path) -> io::Result<()> {
     if metadata.permissions().mode() & 0o200 == 0 {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
     }
-    // A link that took the file's place must not lead elsewhere.
+
+    // If a link has replaced the file meanwhile, it must not be followed.
     let flags = rustix::fs::OFlags::NOFOLLOW.bits().cast_signed();
     let mut file = std::fs::OpenOptions::new().write(true).custom_flags(flags).open(path)?;
+
     let zeros = [0_u8; 4096];
     let mut left = metadata.len();
     while left > 0 {
@@ -183,6 +187,6 @@ fn wipe_file(path: &Path) -> io::Result<()> {
         file.write_all(&zeros[..usize::try_from(step).unwrap_or(zeros.len())])?;
         left -= step;
     }
-    // Whoever has it open or mapped sees nothing any more.
+    // Truncation also takes the content from a process that has the file open or mapped.
     file.set_len(0)
 }

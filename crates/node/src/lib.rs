@@ -1,8 +1,8 @@
 //! The kubelet's Secret side: managers, volumes, environment, pull credentials.
 //!
-//! Absent on purpose: eviction, devices, CSI, resource managers, any use of the server,
-//! a disk for secret bytes, and a timer between a change and its file: the watch
-//! event moves it, and a periodic pass only makes up for events that were lost.
+//! The crate has no eviction, devices, CSI or resource managers, and does not depend on Coffer's API server.
+//! It never writes a Secret's volume to a disk. By default no timer stands between a change and its file:
+//! the watch event updates the file, and a periodic pass only repairs what lost events have missed.
 //!
 //! This example turns a Secret into the files of a volume.
 //!

@@ -1,16 +1,15 @@
-//! What the node counts.
+//! The node's Prometheus metrics.
 
 use std::sync::Arc;
 
 use coffer_runtime::metrics::{Family, Registry, SECONDS};
 
-/// The node's metrics.
 pub(crate) struct Metrics {
-    /// From learning of a Secret's version to its files.
+    /// The time from receiving a Secret's new version to the update of a volume's files.
     pub(crate) propagation: Arc<Family>,
-    /// Warnings about pods, by reason.
+    /// The number of warnings about pod specs, by reason.
     pub(crate) pod_warnings: Arc<Family>,
-    /// Consumers that hold an old value.
+    /// The number of volumes, subPath mounts and environments that hold an old value of a Secret.
     pub(crate) stale_consumers: Arc<Family>,
     /// The age of each pod's oldest token.
     pub(crate) token_age: Arc<Family>,

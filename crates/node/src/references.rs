@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, LocalObjectReference, Pod, Volume};
 
 use crate::manager::table::{Key, Kind};
 use crate::volume::source;
@@ -12,22 +12,25 @@ use crate::volume::source;
 /// All Secrets and ConfigMaps that the node reads for a pod.
 pub(crate) fn keys(pod: &Pod) -> BTreeSet<Key> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let mut maps: Vec<String> =
-        source::written(pod).iter().flat_map(|one| one.names(Kind::ConfigMap)).collect();
+    let secrets = secret_names(pod).into_iter().map(|name| Key::secret(namespace, &name));
+    let config_maps = config_map_names(pod).into_iter().map(|name| Key::config_map(namespace, &name));
+    secrets.chain(config_maps).collect()
+}
+
+/// The names of the ConfigMaps in the pod's mounted volumes and in its containers' environments.
+fn config_map_names(pod: &Pod) -> Vec<String> {
+    let mut names: Vec<String> =
+        source::written(pod).iter().flat_map(|volume| volume.names(Kind::ConfigMap)).collect();
+
     for container in containers(pod) {
-        maps.extend(
-            container.env_from.into_iter().flatten().filter_map(|from| Some(from.config_map_ref?.name)),
-        );
-        maps.extend(
-            container
-                .env
-                .into_iter()
-                .flatten()
-                .filter_map(|one| Some(one.value_from?.config_map_key_ref?.name)),
-        );
+        let sources = container.env_from.into_iter().flatten();
+        names.extend(sources.filter_map(|source| Some(source.config_map_ref?.name)));
+        let variables = container.env.into_iter().flatten();
+        names.extend(variables.filter_map(|variable| Some(variable.value_from?.config_map_key_ref?.name)));
     }
-    let maps = maps.iter().filter(|name| !name.is_empty()).map(|name| Key::config_map(namespace, name));
-    secret_names(pod).iter().map(|name| Key::secret(namespace, name)).chain(maps).collect()
+
+    names.retain(|name| !name.is_empty());
+    names
 }
 
 /// The names of the pod's pull Secrets, in order.
@@ -38,8 +41,8 @@ pub(crate) fn pull_secrets(pod: &Pod) -> Vec<&str> {
 
 /// The names of all Secrets in the pod's namespace that the node must have for it.
 ///
-/// The complete list of Kubernetes 1.36, in its order: pull secrets, the three kinds of
-/// containers (`envFrom`, then `env`), then every volume source that names a Secret.
+/// It covers every reference that Kubernetes 1.36 has: pull Secrets, `envFrom` and `env` of all three kinds of
+/// containers, and every volume source that names a Secret.
 pub fn secret_names(pod: &Pod) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let Some(spec) = &pod.spec else { return names };
@@ -48,6 +51,7 @@ pub fn secret_names(pod: &Pod) -> BTreeSet<String> {
             names.insert(name.to_owned());
         }
     };
+
     for reference in spec.image_pull_secrets.iter().flatten() {
         add(Some(&reference.name));
     }
@@ -66,7 +70,8 @@ pub fn secret_names(pod: &Pod) -> BTreeSet<String> {
     names
 }
 
-/// Every container of a pod: init, regular and ephemeral, as regular ones.
+/// Returns the init, regular and ephemeral containers of a pod.
+/// An ephemeral container keeps only its name, environment, mounts and security context.
 pub fn containers(pod: &Pod) -> Vec<Container> {
     let Some(spec) = &pod.spec else { return Vec::new() };
     let mut all: Vec<Container> = spec.init_containers.iter().flatten().cloned().collect();
@@ -86,10 +91,11 @@ fn as_regular(container: &EphemeralContainer) -> Container {
     }
 }
 
+/// Calls `add` with each name of a Secret in a volume's source.
 fn volume_secrets(volume: &Volume, add: &mut dyn FnMut(Option<&str>)) {
-    let local = |reference: &Option<k8s_openapi::api::core::v1::LocalObjectReference>| {
-        reference.as_ref().map(|reference| reference.name.clone())
-    };
+    let local =
+        |reference: &Option<LocalObjectReference>| reference.as_ref().map(|reference| reference.name.clone());
+
     if let Some(source) = &volume.azure_file {
         add(Some(&source.secret_name));
     }
@@ -130,8 +136,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn check(spec: serde_json::Value, expected: &[&str]) {
-        let mut spec = spec;
+    fn check(mut spec: serde_json::Value, expected: &[&str]) {
         spec.as_object_mut().expect("an object").entry("containers").or_insert(json!([]));
         let pod: Pod =
             serde_json::from_value(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {}, "spec": spec}))
@@ -140,9 +145,9 @@ mod tests {
         assert_eq!(names.iter().map(String::as_str).collect::<Vec<_>>(), expected);
     }
 
-    /// Field case S9: every place of the generated tables is visited, and a new one fails here.
+    /// The fields come from the generated API tables, so a reference that Kubernetes adds makes this test fail.
     #[test]
-    fn s9_every_secret_field_of_the_tables_is_visited() {
+    fn every_secret_field_of_a_pod_is_visited() {
         for path in &coffer_sim::pod_fields::secret_fields() {
             let mut spec = Vec::new();
             let with = coffer_sim::pod_fields::spec_with(path);
@@ -151,9 +156,9 @@ mod tests {
         }
     }
 
-    /// Field case S9: no kind of container and no kind of source is forgotten, and nothing else is taken.
+    /// Every kind of container and of volume source is covered, and ConfigMaps and literal values are not.
     #[test]
-    fn s9_only_secrets_are_visited() {
+    fn only_secrets_are_visited() {
         let container = |index: usize| {
             json!([{
                 "name": format!("c{index}"),
@@ -168,6 +173,7 @@ mod tests {
         check(json!({"containers": container(2)}), &["from2", "key2"]);
         check(json!({"ephemeralContainers": container(3)}), &["from3", "key3"]);
         check(json!({"imagePullSecrets": [{"name": "pull"}, {"name": ""}]}), &["pull"]);
+
         let volumes: &[(serde_json::Value, &str)] = &[
             (json!({"azureFile": {"secretName": "s", "shareName": "x"}}), "s"),
             (json!({"cephfs": {"monitors": [], "secretRef": {"name": "s"}}}), "s"),

@@ -20,9 +20,9 @@ use crate::pull::Verification;
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The content of `--config`.
+    /// The configuration file that `--config` names.
     pub file: KubeletConfiguration,
-    /// Without a runtime the node only writes files.
+    /// The container runtime. Without one, the node writes volumes but runs no containers.
     pub runtime: Option<Runtime>,
 }
 
@@ -30,11 +30,11 @@ pub struct Settings {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct KubeletConfiguration {
-    /// The CRI socket; empty for no runtime.
+    /// The runtime's CRI socket, which is empty for a node without a runtime.
     pub container_runtime_endpoint: String,
-    /// The address of the node's server.
+    /// The address on which the node's HTTPS server listens.
     pub address: Option<IpAddr>,
-    /// Its port.
+    /// The port on which the node's HTTPS server listens.
     pub port: Option<u16>,
     /// The directory of container logs.
     pub pod_logs_dir: Option<PathBuf>,
@@ -43,6 +43,7 @@ pub struct KubeletConfiguration {
     pub(crate) sync_frequency: Option<Duration>,
     pub(crate) tls_cert_file: Option<PathBuf>,
     pub(crate) tls_private_key_file: Option<PathBuf>,
+    /// The resolved path of `authentication.x509.clientCAFile`.
     #[serde(skip)]
     pub(crate) client_ca_file: Option<PathBuf>,
     #[serde(rename = "clusterDNS")]
@@ -58,15 +59,17 @@ pub struct KubeletConfiguration {
     pub(crate) preloaded_images_verification_allowlist: Vec<String>,
     authentication: Json,
     authorization: Json,
+    /// The fields that the node does not support, which [`Self::ignored`] reports.
     #[serde(flatten)]
     others: BTreeMap<String, Json>,
 }
 
 impl KubeletConfiguration {
-    /// Parses YAML or JSON. Relative paths start at `directory`.
+    /// Parses and validates a configuration in YAML or JSON. Relative paths are resolved against `directory`.
     pub fn parse(bytes: &[u8], directory: &Path) -> Result<Self, String> {
         let mut file: Self = decode(bytes, "KubeletConfiguration", &["v1beta1"])?;
         file.client_ca_file = file.authentication["x509"]["clientCAFile"].as_str().map(PathBuf::from);
+
         for path in [
             &mut file.tls_cert_file,
             &mut file.tls_private_key_file,
@@ -75,63 +78,90 @@ impl KubeletConfiguration {
         ] {
             *path = path.take().filter(|path| !path.as_os_str().is_empty()).map(|path| directory.join(path));
         }
-        // kubeadm writes zero values for defaults.
+
+        // kubeadm writes a zero for a field that should have its default.
         file.sync_frequency.take_if(|period| period.is_zero());
         file.max_pods.take_if(|pods| *pods == 0);
         file.port.take_if(|port| *port == 0);
-        if file.tls_cert_file.is_some() != file.tls_private_key_file.is_some() {
-            return Err("tlsCertFile and tlsPrivateKeyFile must be set together".to_owned());
-        }
-        if !matches!(file.cgroup_driver.as_str(), "" | "cgroupfs" | "systemd") {
-            return Err("cgroupDriver: expected cgroupfs or systemd".to_owned());
-        }
-        for (index, taint) in file.register_with_taints.iter().flatten().enumerate() {
-            check_taint(taint).map_err(|problem| format!("registerWithTaints[{index}].{problem}"))?;
-        }
-        file.image_pull_credentials_verification_policy
-            .check(&file.preloaded_images_verification_allowlist)?;
+
+        file.validate()?;
         Ok(file)
     }
 
-    /// The fields in the file that have no effect.
-    pub fn ignored(&self) -> Vec<&str> {
-        let anonymous =
-            (self.authentication["anonymous"]["enabled"] == true).then_some("authentication.anonymous");
-        let mode = (self.authorization["mode"] == "AlwaysAllow").then_some("authorization.mode");
-        self.others.keys().map(String::as_str).chain(anonymous).chain(mode).collect()
+    /// Checks the rules that the field types cannot express. Each message begins with the name of a field.
+    fn validate(&self) -> Result<(), String> {
+        if self.tls_cert_file.is_some() != self.tls_private_key_file.is_some() {
+            return Err("tlsCertFile and tlsPrivateKeyFile must be set together".to_owned());
+        }
+        if !matches!(self.cgroup_driver.as_str(), "" | "cgroupfs" | "systemd") {
+            return Err("cgroupDriver: expected cgroupfs or systemd".to_owned());
+        }
+        for (index, taint) in self.register_with_taints.iter().flatten().enumerate() {
+            check_taint(taint).map_err(|problem| format!("registerWithTaints[{index}].{problem}"))?;
+        }
+        self.image_pull_credentials_verification_policy.check(&self.preloaded_images_verification_allowlist)
     }
 
+    /// Returns the names of the fields in the file that have no effect on this node.
+    pub fn ignored(&self) -> Vec<&str> {
+        let mut ignored: Vec<&str> = self.others.keys().map(String::as_str).collect();
+        if self.authentication["anonymous"]["enabled"] == true {
+            ignored.push("authentication.anonymous");
+        }
+        if self.authorization["mode"] == "AlwaysAllow" {
+            ignored.push("authorization.mode");
+        }
+        ignored
+    }
+
+    /// Whether the node's server authenticates bearer tokens, which it does unless the file disables that.
     pub(crate) fn accepts_tokens(&self) -> bool {
         self.authentication["webhook"]["enabled"] != false
     }
 }
 
-fn check_taint(taint: &Taint) -> Result<(), String> {
+/// Why an entry of `registerWithTaints` is invalid. Each message begins with the name of the field.
+#[derive(Debug, thiserror::Error)]
+enum TaintError {
+    #[error("key: {0}")]
+    Key(String),
+    #[error("value: {0}")]
+    Value(String),
+    #[error("effect: expected NoSchedule, PreferNoSchedule or NoExecute")]
+    Effect,
+    #[error("timeAdded: must not be set")]
+    TimeAdded,
+}
+
+fn check_taint(taint: &Taint) -> Result<(), TaintError> {
     if let Some(problem) = is_qualified_name(&taint.key).first() {
-        return Err(format!("key: {problem}"));
+        return Err(TaintError::Key(problem.to_string()));
     }
     if let Some(problem) = is_label_value(taint.value.as_deref().unwrap_or_default()).first() {
-        return Err(format!("value: {problem}"));
+        return Err(TaintError::Value(problem.to_string()));
     }
     if !matches!(taint.effect.as_str(), "NoSchedule" | "PreferNoSchedule" | "NoExecute") {
-        return Err("effect: expected NoSchedule, PreferNoSchedule or NoExecute".to_owned());
+        return Err(TaintError::Effect);
     }
     if taint.time_added.is_some() {
-        return Err("timeAdded: must not be set".to_owned());
+        return Err(TaintError::TimeAdded);
     }
     Ok(())
 }
 
-/// Decodes a document of the group `kubelet.config.k8s.io`.
+/// Decodes a YAML or JSON document of the group `kubelet.config.k8s.io`, which must have this kind and one of
+/// these versions.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], kind: &str, versions: &[&str]) -> Result<T, String> {
     let mut encoded = Vec::new();
     json::encode_untyped(&yaml::decode_untyped(bytes).map_err(|error| error.0)?.object, &mut encoded);
     let mut fields: serde_json::Map<String, Json> = serde_json::from_slice(&encoded).unwrap_or_default();
+
     let version = fields.remove("apiVersion").unwrap_or_default();
     let version = version.as_str().and_then(|version| version.strip_prefix("kubelet.config.k8s.io/"));
     if fields.remove("kind").unwrap_or_default() != kind || !versions.contains(&version.unwrap_or_default()) {
         return Err(format!("expected kind {kind} with apiVersion kubelet.config.k8s.io/{}", versions[0]));
     }
+
     fields.retain(|_, value| !value.is_null());
     serde_path_to_error::deserialize(Json::Object(fields)).map_err(|error| {
         // A type error quotes the value, which may be a plugin's credential.
@@ -143,7 +173,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], kind: &str, versions: &[
     })
 }
 
-/// Reads a Go duration.
+/// Deserializes an optional duration in Go's syntax, such as `1m30s`.
 pub(crate) fn duration<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
     let text = Option::<String>::deserialize(input)?;
     text.map(|text| coffer_types::go::duration::parse_non_negative(&text).map_err(D::Error::custom))

@@ -1,4 +1,4 @@
-//! The node beside a stock kube-apiserver.
+//! The node against upstream's kube-apiserver and the kernel's real mounts.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 const NODE: &str = "n1";
 
-/// Wall time goes on, but nothing that waits for a while ever goes on: whatever happens after the
-/// start happens because of an event.
+/// A clock whose time advances but whose timers never fire, so that everything the node does after its start
+/// must have been caused by an event.
 struct NoTimers(SystemClock);
 
 impl Clock for NoTimers {
@@ -55,6 +55,7 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default())
         .await
         .expect("a configuration");
+
     let stop = CancellationToken::new();
     let node = NodeConfig {
         client: kube::Client::try_from(config).expect("a client"),
@@ -69,6 +70,7 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
         metrics: Arc::default(),
         started: None,
     };
+
     let task = tokio::spawn({
         let stop = stop.clone();
         async move { run_with(node, Settings::default(), stop).await.expect("the node runs") }
@@ -76,6 +78,7 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
     Running { stop, task }
 }
 
+/// Polls until `found` returns a value. `what` names it in the failure.
 async fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {
@@ -102,10 +105,9 @@ fn volume(root: &Path, uid: &str) -> PathBuf {
     root.join("pods").join(uid).join("volumes/kubernetes.io~secret/v")
 }
 
-/// A mount of the kernel, held by another process: nothing is left in it, it is out of sight, and the holder
-/// is told.
+/// A real tmpfs that another process keeps busy is emptied and detached, and the result names that process.
 #[tokio::test]
-async fn n15_a_mount_that_a_process_holds_is_wiped_and_detached_and_the_process_told() {
+async fn a_busy_mount_is_wiped_and_detached_and_the_holding_process_is_named() {
     let base = tempfile::tempdir().expect("a directory");
     let root = base.path().canonicalize().expect("a path").join("node");
     let volume = root.join("pods/u/volumes/kubernetes.io~secret/v");
@@ -118,6 +120,7 @@ async fn n15_a_mount_that_a_process_holds_is_wiped_and_detached_and_the_process_
     };
     let mounted = || RealMounter.is_mount_point(&root).expect("there");
     let clock = SystemClock::new();
+
     mount();
     fill();
     assert!(mounted() && RealMounter.in_memory(&root).expect("there"));
@@ -129,6 +132,7 @@ async fn n15_a_mount_that_a_process_holds_is_wiped_and_detached_and_the_process_
         .stderr(std::fs::File::options().append(true).open(root.join("late")).expect("a file"))
         .spawn()
         .expect("sleep");
+
     let held = |descriptor: u8| {
         std::fs::read_to_string(format!("/proc/{}/fd/{descriptor}", holder.id())).expect("still held")
     };
@@ -138,21 +142,22 @@ async fn n15_a_mount_that_a_process_holds_is_wiped_and_detached_and_the_process_
     let pid = holder.id();
     holder.kill().expect("ended");
     holder.wait().expect("ended");
+
     assert_eq!(found, (String::new(), String::new(), false, 0));
     let detached = detached.expect("cleared").expect("it was busy");
     let text = detached.to_string();
     assert!(detached.holders.iter().any(|found| found.pid == pid && found.name == "sleep"), "{text}");
     assert!(text.contains(&format!("process {pid} (sleep)")), "{text}");
 
-    // Nobody holds the next one.
+    // A mount that no process holds is unmounted normally.
     mount();
     fill();
     let cleared = tmpfs::clear(&RealMounter, &clock, &root, &[], NODE).await.expect("cleared");
     assert_eq!((cleared, mounted()), (None, false));
 }
 
-/// What a container would be given, without a runtime: the volume bound to a place of its own in a mount
-/// namespace of its own, and a process of another user. `None` when it may not read `token` there.
+/// Reads `token` as a container would: through a bind mount in a new mount namespace, as another user.
+/// It returns `None` if permission is denied.
 fn read_as(volume: &Path, user: u32, groups: &str) -> Option<String> {
     let script = "mount --bind \"$1\" /mnt && exec setpriv --reuid \"$2\" --regid \"$2\" $3 --no-new-privs \
         --bounding-set=-all sh -c 'cat /mnt/token; echo $? >&2'";
@@ -170,22 +175,25 @@ fn read_as(volume: &Path, user: u32, groups: &str) -> Option<String> {
     }
 }
 
-/// A token of the API server in the files of the kubelet's four rows, read by processes as user 1000: whoever the
-/// pod runs as may read it, and nobody else where the pod says who that is.
+/// For each combination of `runAsUser` and `fsGroup`, the pod's own user or group can read a real token.
+/// If the pod sets either, no other user can.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n19_a_process_as_uid_1000_reads_the_token_through_a_bind_mount() {
+async fn a_process_as_uid_1000_reads_the_token_through_a_bind_mount() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let etcd = Etcd::start();
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
     let kubectl = server.kubectl();
     kubectl.run(&["create", "namespace", "kube-node-lease"]);
     kubectl.run(&["create", "serviceaccount", "default"]);
+
     let memory = tempfile::tempdir_in("/dev/shm").expect("a directory on a tmpfs");
     let root = memory.path().join("node");
     let node = start_node(&server, &root).await;
-    // The pod's security context; then user, groups, and whether they may read.
-    type Row = (&'static str, &'static str, &'static [(u32, &'static str, bool)]);
-    let rows: [Row; 4] = [
+
+    // A case has the pod's name, its security context, and for each reader the user, the groups and whether
+    // it may read.
+    type Case = (&'static str, &'static str, &'static [(u32, &'static str, bool)]);
+    let cases: [Case; 4] = [
         ("nothing", "{}", &[(1000, "", true)]),
         ("user", "{runAsUser: 1000}", &[(1000, "", true), (1001, "", false), (1001, "2000", false)]),
         ("group", "{fsGroup: 2000}", &[(1000, "2000", true), (1000, "", false), (1000, "2001", false)]),
@@ -195,7 +203,7 @@ async fn n19_a_process_as_uid_1000_reads_the_token_through_a_bind_mount() {
             &[(1000, "", true), (1000, "2000", true), (1001, "2000", true), (1001, "", false)],
         ),
     ];
-    for (name, context, readers) in rows {
+    for (name, context, readers) in cases {
         kubectl.apply(&format!(
             "
 apiVersion: v1
@@ -212,14 +220,15 @@ spec:
   - {{name: v, projected: {{sources: [{{serviceAccountToken: {{path: token}}}}]}}}}
 "
         ));
+
         let uid = kubectl.ok(&["get", "pod", name, "-o", "jsonpath={.metadata.uid}"]);
         let volume = root.join("pods").join(&uid).join("volumes/kubernetes.io~projected/v");
         let token = eventually("the token", || std::fs::read_to_string(volume.join("token")).ok()).await;
         assert_eq!(token.split('.').count(), 3, "{name}: a token of the server");
-        for (user, groups, may) in readers {
+        for (user, groups, may_read) in readers {
             let read = read_as(&volume, *user, groups);
-            assert_eq!(read.as_deref() == Some(&token), *may, "{name}: user {user}, groups {groups:?}");
-            assert_eq!(read.is_none(), !may, "{name}: user {user}, groups {groups:?}");
+            assert_eq!(read.as_deref() == Some(&token), *may_read, "{name}: user {user}, groups {groups:?}");
+            assert_eq!(read.is_none(), !may_read, "{name}: user {user}, groups {groups:?}");
         }
     }
     node.end().await;
@@ -242,18 +251,18 @@ spec:
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn n1_a_rotation_reaches_the_file_by_its_event_and_stale_environments_are_named() {
+async fn a_rotation_reaches_the_file_by_its_event_and_stale_environments_are_named() {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let etcd = Etcd::start();
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
     let kubectl = server.kubectl();
     kubectl.run(&["create", "namespace", "kube-node-lease"]);
-    // A directory on a tmpfs: works with and without the right to mount.
+    // A directory on a tmpfs works with and without the right to mount.
     let memory = tempfile::tempdir_in("/dev/shm").expect("a directory on a tmpfs");
     let root = memory.path().join("node");
     let node = start_node(&server, &root).await;
 
-    // The pod comes before its Secret: the report says what is missing, then the watch fills it.
+    // The pod is created before its Secret. The condition names what is missing, and the watch then delivers it.
     kubectl.apply(POD);
     let uid = kubectl.ok(&["get", "pod", "web", "-o", "jsonpath={.metadata.uid}"]);
     eventually("the missing Secret is reported", || {
@@ -273,7 +282,7 @@ async fn n1_a_rotation_reaches_the_file_by_its_event_and_stale_environments_are_
     })
     .await;
 
-    // Only metadata changes: nothing is stale.
+    // A change of only the metadata makes nothing stale.
     kubectl.ok(&["label", "secret", "db", "a=b"]);
     let version = kubectl.ok(&["get", "secret", "db", "-o", "jsonpath={.metadata.resourceVersion}"]);
     eventually("the report follows the label", || {
@@ -286,7 +295,7 @@ async fn n1_a_rotation_reaches_the_file_by_its_event_and_stale_environments_are_
     })
     .await;
 
-    // A rotation: the file flips, the environment is stale, and nothing of the value is reported.
+    // After a rotation the file has the new value and the environment is stale. The pod's object never shows the value.
     kubectl.ok(&["patch", "secret", "db", "-p", r#"{"stringData":{"password":"second"}}"#]);
     eventually("the new file", || (std::fs::read_to_string(&file).ok()? == "second").then_some(())).await;
     eventually("the stale environment", || {
@@ -298,7 +307,7 @@ async fn n1_a_rotation_reaches_the_file_by_its_event_and_stale_environments_are_
     let pod = kubectl.ok(&["get", "pod", "web", "-o", "json"]);
     assert!(!pod.contains("second") && !pod.contains("c2Vjb25k"), "a value is in the pod");
 
-    // The node is restarted: files stay, the environment is still known to be stale.
+    // After a restart of the node, the files remain and the environment is still known to be stale.
     node.end().await;
     assert_eq!(std::fs::read_to_string(&file).expect("a file"), "second");
     let node = start_node(&server, &root).await;
@@ -307,7 +316,7 @@ async fn n1_a_rotation_reaches_the_file_by_its_event_and_stale_environments_are_
     })
     .await;
 
-    // Field case N13: the Secret is gone, and the pod can still end; its files go.
+    // The pod's deletion completes although its Secret is gone, and its files are removed.
     kubectl.ok(&["delete", "secret", "db"]);
     kubectl.ok(&["delete", "pod", "web", "--wait=true", "--timeout=30s"]);
     eventually("the volume is removed", || (!volume(&root, &uid).exists()).then_some(())).await;

@@ -1,4 +1,4 @@
-//! The three managers, the other volume types, and what the report says after changes.
+//! The three change detection strategies, the volume types besides Secrets, and what the report says after a change.
 
 use coffer_node::report::ConsumerState::{Current, Stale};
 use serde_json::{Value, json};
@@ -11,11 +11,13 @@ fn start(world: &World, strategy: &str) -> Node {
     world.start_with(&format!("syncFrequency: 4s\nconfigMapAndSecretChangeDetectionStrategy: {strategy}"))
 }
 
+/// Waits for the file `k` in the pod's volume `v`, and returns its content.
 async fn first_value(world: &World, pod: &str) -> String {
     world.until("the file", || world.file(pod, "v", "k").is_some()).await;
     world.file(pod, "v", "k").expect("there")
 }
 
+/// A pod spec whose volume `v` has this source.
 fn with_source(mut source: Value) -> Value {
     let mut pod = with_volume("");
     source["name"] = json!("v");
@@ -29,18 +31,21 @@ fn a_new_pod_gets_the_current_value_with_every_strategy() {
         in_order(async {
             let world = World::new();
             let node = start(&world, strategy);
+
             for (pod, encoded) in [("one", "b25l"), ("two", "dHdv")] {
                 let metadata = json!({"namespace": "ns", "name": "db", "uid": pod});
                 let secret = json!({"metadata": metadata, "immutable": immutable, "data": {"k": encoded}});
-                world.api.unheard(|api| api.put("secrets", secret));
+                world.api.without_events(|api| api.put("secrets", secret));
                 world.pod(pod, with_volume("db"));
                 assert_eq!(first_value(&world, pod).await, pod, "{strategy}");
             }
-            world.api.fail("/secrets", Fault::Break);
+
+            world.api.fail("/secrets", Fault::Disconnect);
             world.pod("three", with_volume("db"));
             world.pass(70).await;
             assert_eq!(world.file("three", "v", "k"), None, "{strategy}: an unconfirmed value was used");
             assert_eq!(first_value(&world, "two").await, "two");
+
             world.api.heal();
             world.pass(11).await;
             assert_eq!(first_value(&world, "three").await, "two");
@@ -63,6 +68,7 @@ fn cache_and_get_refresh_after_their_ttl_without_a_watch() {
             let node = start(&world, strategy);
             first_value(&world, "web").await;
             world.settle().await;
+
             world.secret("db", &[("k", "two")]);
             for (seconds, expected) in [(ttl - 1, "one"), (8, "two")] {
                 world.pass(seconds).await;
@@ -83,12 +89,14 @@ async fn config_maps_and_pod_fields_become_files_and_other_types_an_event() {
     let items = json!([{"path": "k", "fieldRef": {"fieldPath": "metadata.labels"}}]);
     world.pod("downward-api", with_source(json!({"downwardAPI": {"items": items, "defaultMode": 420}})));
     world.pod("nfs", with_source(json!({"nfs": {"server": "s", "path": "/"}})));
+
     let node = world.start();
     let holds = |pod: &str, value: &str| {
         let file = world.pod_directory(pod).join(format!("volumes/kubernetes.io~{pod}/v/k"));
         std::fs::read_to_string(file).is_ok_and(|text| text == value)
     };
     world.until("the files", || holds("configmap", "text") && holds("downward-api", "")).await;
+
     let mut pod = world.api.get("pods", "ns", "downward-api").expect("a pod");
     pod["metadata"]["labels"] = json!({"a": "b"});
     world.api.put("pods", pod);
@@ -105,7 +113,7 @@ async fn config_maps_and_pod_fields_become_files_and_other_types_an_event() {
 async fn one_pod_cannot_fill_the_shared_tmpfs() {
     let world = World::new();
     world.secret("db", &[("k", &"x".repeat(1 << 20))]);
-    // Copies that would take 4 GiB, and 10,000 directories.
+    // The first pod's copies of the key would take 4 GiB, and the second pod's paths need 10,000 directories.
     let greedy = [("copies", 4096, 0), ("deep", 10, 1000)];
     for (name, count, depth) in greedy {
         let mut pod = with_volume("db");
@@ -114,6 +122,7 @@ async fn one_pod_cannot_fill_the_shared_tmpfs() {
         world.pod(name, pod);
     }
     world.pod("web", with_volume("db"));
+
     let node = world.start();
     for (name, ..) in greedy {
         world.until("the limit", || world.message(name).contains("limit of 32 MiB")).await;
@@ -133,11 +142,13 @@ fn an_environment_is_stale_only_when_a_key_that_it_uses_changes() {
             "web",
             json!({"containers": [{"name": "c", "env": [variable("db", false), variable("none", true)]}]}),
         );
+
         let node = world.start();
         world.until("the report", || world.consumers("web").len() == 2).await;
         node.end().await;
         let node = world.start();
         world.settle().await;
+
         for (data, state, message) in [
             (&[("k", "one"), ("unused", "x")][..], Current, ""),
             (&[("k", "two")], Stale, ""),

@@ -1,4 +1,4 @@
-//! The periodic pass over every pod: what it makes up for, when, and what it leaves alone.
+//! The periodic pass over every pod: what it repairs, when it runs, and what it leaves alone.
 
 use coffer_node::report::ConsumerState;
 use serde_json::json;
@@ -6,15 +6,16 @@ use serde_json::json;
 use crate::rows::with_volume;
 use crate::world::{World, in_order};
 
-/// The earliest and the latest end of a period, in seconds.
+/// The shortest and the longest time between two passes, in seconds.
 const EARLIEST: u64 = 60;
 const LATEST: u64 = 90;
 
-const QUESTION: &str = "GET /api/v1/namespaces/ns/secrets/db";
+/// The request with which a pass checks the version of the Secret `db`.
+const VERSION_REQUEST: &str = "GET /api/v1/namespaces/ns/secrets/db";
 
-/// Every kind of event that can be lost: a change, the end, and the first appearance.
+/// Each kind of event is lost once: a Secret's change, its deletion and its creation.
 #[test]
-fn n1_a_lost_event_is_made_up_for_within_one_period() {
+fn a_lost_event_is_repaired_within_one_period() {
     in_order(async {
         let world = World::new();
         world.secret("db", &[("password", "one")]);
@@ -24,36 +25,36 @@ fn n1_a_lost_event_is_made_up_for_within_one_period() {
         let state = || world.consumers("web").first().map(|consumer| consumer.state);
         world.until("the file", || holds("one") && state() == Some(ConsumerState::Current)).await;
 
-        world.secret_unheard("db", &[("password", "two")]);
+        world.secret_without_event("db", &[("password", "two")]);
         world.settle().await;
         world.pass(EARLIEST - 1).await;
-        assert!(holds("one"), "the event was heard: this is no test of the pass");
-        assert_eq!(world.api.requests(QUESTION), Vec::<String>::new());
+        assert!(holds("one"), "the event was delivered, so the pass is not tested");
+        assert_eq!(world.api.requests(VERSION_REQUEST), Vec::<String>::new());
         world.pass(LATEST - EARLIEST + 1).await;
         world.until("the new file", || holds("two")).await;
-        // Only the version was asked for: the value came by a list of the watch.
-        assert_eq!(world.api.requests(QUESTION).len(), 1);
+        // The pass has requested only the version. The value came with the list of the restarted watch.
+        assert_eq!(world.api.requests(VERSION_REQUEST).len(), 1);
 
-        // The new watch is heard.
+        // The restarted watch delivers events again.
         world.secret("db", &[("password", "three")]);
         world.until("the next file", || holds("three")).await;
 
-        world.api.unheard(|api| api.remove("secrets", "ns", "db"));
+        world.api.without_events(|api| api.remove("secrets", "ns", "db"));
         world.settle().await;
         assert_eq!(state(), Some(ConsumerState::Current));
         world.pass(LATEST).await;
-        world.until("the end is told", || state() == Some(ConsumerState::Stale)).await;
+        world.until("the deletion is reported", || state() == Some(ConsumerState::Stale)).await;
         assert!(holds("three"), "files of a Secret that is gone stay");
-        world.secret_unheard("db", &[("password", "four")]);
+
+        world.secret_without_event("db", &[("password", "four")]);
         world.pass(LATEST).await;
         world.until("the file of the new one", || holds("four")).await;
         node.end().await;
     });
 }
 
-/// A ConfigMap is treated alike.
 #[test]
-fn n1_a_lost_event_of_a_config_map_is_made_up_for() {
+fn a_lost_event_of_a_config_map_is_repaired() {
     in_order(async {
         let world = World::new();
         let map = |value: &str| json!({"metadata": {"namespace": "ns", "name": "m", "uid": "u"}, "data": {"k": value}});
@@ -66,21 +67,23 @@ fn n1_a_lost_event_of_a_config_map_is_made_up_for() {
                 "volumes": [{"name": "v", "projected": {"defaultMode": 420, "sources": sources}}],
             }),
         );
+
         let node = world.start();
         let file = world.pod_directory("web").join("volumes/kubernetes.io~projected/v/k");
         let holds = |value: &str| std::fs::read_to_string(&file).is_ok_and(|text| text == value);
         world.until("the file", || holds("one")).await;
-        world.api.unheard(|api| api.put("configmaps", map("two")));
+
+        world.api.without_events(|api| api.put("configmaps", map("two")));
         world.pass(LATEST).await;
         world.until("the new file", || holds("two")).await;
         node.end().await;
     });
 }
 
-/// Files that somebody changed or took away come back, that is no news of the Secret, and a pass that finds
-/// nothing writes nothing.
+/// A pass that finds nothing wrong writes nothing. Files that were changed or removed are restored, and that is not
+/// counted as the propagation of a change.
 #[test]
-fn n1_a_pass_mends_files_and_is_silent_when_nothing_is_wrong() {
+fn a_pass_repairs_files_and_is_silent_when_nothing_is_wrong() {
     in_order(async {
         let world = World::new();
         world.secret("db", &[("password", "one"), ("user", "me")]);
@@ -94,9 +97,9 @@ fn n1_a_pass_mends_files_and_is_silent_when_nothing_is_wrong() {
         let before = writes();
 
         world.pass(2 * LATEST).await;
-        world.until("two passes", || world.api.requests(QUESTION).len() >= 2).await;
+        world.until("two passes", || world.api.requests(VERSION_REQUEST).len() >= 2).await;
         assert_eq!((writes(), world.events()), (before, Vec::<String>::new()));
-        // The watch was right: it was not started again.
+        // The watch has missed nothing, so it was not restarted: the requests are its first list and the watch itself.
         let lists = world.api.requests("GET /api/v1/namespaces/ns/secrets?");
         assert_eq!(lists.len(), 2, "{lists:?}");
 
@@ -104,19 +107,19 @@ fn n1_a_pass_mends_files_and_is_silent_when_nothing_is_wrong() {
         std::fs::remove_file(volume.join("..data/password")).expect("removed");
         std::fs::write(volume.join("..data/user"), "you").expect("changed");
         world.pass(LATEST).await;
-        let mended = || {
+        let repaired = || {
             let file = |name: &str| world.file("web", "v", name).unwrap_or_default();
             (file("password"), file("user")) == ("one".to_owned(), "me".to_owned())
         };
-        world.until("the files are mended", mended).await;
+        world.until("the files are repaired", repaired).await;
         assert!(world.metrics.render().contains(count), "{}", world.metrics.render());
         node.end().await;
     });
 }
 
-/// An immutable Secret is checked too, since it can be created again, and an answer that never comes holds nothing up.
+/// An immutable Secret is checked too, since it can be deleted and created again. A check that hangs delays no update.
 #[test]
-fn a_pass_checks_immutable_secrets_and_waits_for_nobody() {
+fn a_pass_checks_immutable_secrets_and_a_hanging_check_delays_nothing() {
     in_order(async {
         let world = World::new();
         let metadata = json!({"namespace": "ns", "name": "db", "uid": "u"});
@@ -126,20 +129,22 @@ fn a_pass_checks_immutable_secrets_and_waits_for_nobody() {
         world.secret("slow", &[("password", "one")]);
         world.pod("fixed", with_volume("db"));
         world.pod("web", with_volume("slow"));
+
         let node = world.start();
         for pod in ["fixed", "web"] {
             world.until("the file", || world.file(pod, "v", "password").is_some()).await;
         }
-        let question = "GET /api/v1/namespaces/ns/secrets/slow";
-        world.api.fail(question, crate::api::Fault::Hang);
+
+        let slow_request = "GET /api/v1/namespaces/ns/secrets/slow";
+        world.api.fail(slow_request, crate::api::Fault::Hang);
         world.pass(LATEST).await;
-        world.until("the question", || world.api.requests(question).len() == 1).await;
+        world.until("the check", || world.api.requests(slow_request).len() == 1).await;
         world.secret("slow", &[("password", "two")]);
         world.until("the file", || world.file("web", "v", "password").as_deref() == Some("two")).await;
-        // It is given up, and asked again by a later pass.
+        // The check times out, and a later pass repeats it.
         world.pass(2 * LATEST).await;
-        world.until("the next question", || world.api.requests(question).len() >= 2).await;
-        assert!(!world.api.requests(QUESTION).is_empty());
+        world.until("the next check", || world.api.requests(slow_request).len() >= 2).await;
+        assert!(!world.api.requests(VERSION_REQUEST).is_empty());
         node.end().await;
     });
 }
@@ -155,11 +160,11 @@ fn pods_that_share_a_secret_share_one_request_per_period() {
         }
         let node = world.start();
         world.until("the reports", || pods.iter().all(|pod| !world.consumers(pod).is_empty())).await;
-        let at_start = world.api.requests(QUESTION).len();
+        let at_start = world.api.requests(VERSION_REQUEST).len();
 
         world.pass(LATEST).await;
         world.settle().await;
-        assert_eq!(world.api.requests(QUESTION).len(), at_start + 1);
+        assert_eq!(world.api.requests(VERSION_REQUEST).len(), at_start + 1);
         node.end().await;
     });
 }

@@ -1,4 +1,4 @@
-//! What the node tells about a pod: its status, events, and log lines, word by word.
+//! The exact wording of what the node reports about a pod: its status, events and log lines.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::rows::with_volume;
 use crate::world::{World, in_order};
 
-/// The status differs in the place of the volumes only.
+/// The two kinds of root directory differ only in how the status describes the location of the volumes.
 #[tokio::test]
 async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
     for mount_point in [true, false] {
@@ -23,6 +23,7 @@ async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
                 root.display()
             )
         };
+
         world.secret("db", &[("password", "one")]);
         let mut pod = with_volume("db");
         pod["volumes"].as_array_mut().expect("volumes").push(json!({"name": "scratch", "emptyDir": {}}));
@@ -33,12 +34,14 @@ async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
             "waits",
             json!({"containers": [{"name": "a", "image": "i"}, {"name": "b", "env": [variable]}]}),
         );
+
         let mut node = world.start();
         let chosen = if mount_point { Place::Mounted(root) } else { Place::Existing(root) };
         assert_eq!(node.place().await, chosen);
         for pod in ["web", "waits"] {
             world.until("the report", || !world.message(pod).is_empty()).await;
         }
+
         let nothing_runs = json!({"waiting": {
             "reason": "NoContainerRuntime",
             "message": "this node materialises Secrets and runs no containers",
@@ -49,15 +52,18 @@ async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
                 "message": message, "lastTransitionTime": "2026-01-02T03:04:05Z"})
         };
         let status = |pod: &str| world.api.get("pods", "ns", pod).expect("a pod")["status"].clone();
-        let says = format!("this node runs no containers; secret volumes are {place}");
-        let expected = condition("True", "NoContainerRuntime", format!("{says}; not materialised: scratch"));
+        let location = format!("this node runs no containers; secret volumes are {place}");
+        let expected =
+            condition("True", "NoContainerRuntime", format!("{location}; not materialised: scratch"));
+
         assert_eq!(
             status("web"),
             json!({"phase": "Pending", "conditions": [expected],
                 "containerStatuses": [container("c", "registry.example/app", &nothing_runs)]})
         );
+
         let missing = "secret \"none\" not found";
-        let expected = condition("False", "SecretsMissing", format!("{missing}; {says}"));
+        let expected = condition("False", "SecretsMissing", format!("{missing}; {location}"));
         let waits = json!({"waiting": {"reason": "CreateContainerConfigError", "message": missing}});
         assert_eq!(
             status("waits"),
@@ -68,9 +74,9 @@ async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
     }
 }
 
-/// Told once, as events of the pod, also when the pod changes later; and the file is as it was asked for.
+/// Each warning is emitted once, even if the pod changes later. The file still gets the mode that the spec requests.
 #[test]
-fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
+fn surprising_modes_and_writable_mounts_are_reported_as_events() {
     in_order(async {
         use std::os::unix::fs::PermissionsExt as _;
         let world = World::new();
@@ -80,24 +86,28 @@ fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
         pod["containers"][0]["volumeMounts"][0]["readOnly"] = json!(false);
         world.pod("web", pod);
         world.pod("plain", with_volume("db"));
+
         let node = world.start();
         for pod in ["web", "plain"] {
             world.until("the report", || !world.consumers(pod).is_empty()).await;
         }
+
         let mut changed = world.api.get("pods", "ns", "web").expect("a pod");
         changed["metadata"]["labels"] = json!({"a": "b"});
         changed["spec"]["containers"][0]["image"] = json!("another");
         world.api.put("pods", changed);
         world.settle().await;
-        let mut told = world.events();
-        told.sort();
+
+        let mut events = world.events();
+        events.sort();
         assert_eq!(
-            told,
+            events,
             [
                 "SecretVolumeIsReadOnly: container \"c\" requests a writable volume \"v\": Secret volumes are read-only",
                 "SuspiciousFileMode: volume \"v\": mode 440 is decimal and means octal 670; write 0440 in YAML or 288 in JSON if octal 440 is meant",
             ]
         );
+
         for event in world.api.all("events") {
             let about = &event["involvedObject"];
             assert_eq!(
@@ -106,6 +116,7 @@ fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
                 "{event}"
             );
         }
+
         let text = world.metrics.render();
         for reason in ["SuspiciousFileMode", "SecretVolumeIsReadOnly"] {
             assert!(
@@ -113,12 +124,14 @@ fn n5_n21_surprising_modes_and_writable_mounts_are_told_as_events() {
                 "{text}"
             );
         }
+
         let file = world.pod_directory("web").join("volumes/kubernetes.io~secret/v/password");
         assert_eq!(std::fs::metadata(file).expect("there").permissions().mode() & 0o7777, 0o670);
         node.end().await;
     });
 }
 
+/// A log writer that appends to a shared buffer.
 struct Lines(Arc<Mutex<Vec<u8>>>);
 
 impl std::io::Write for Lines {
@@ -132,9 +145,9 @@ impl std::io::Write for Lines {
     }
 }
 
-/// Variables that no shell can use are in one line of the log, by their names; their values are nowhere.
+/// One log line lists the names of the variables that a shell cannot use. No line contains a value.
 #[tokio::test]
-async fn n23_odd_names_of_variables_are_in_a_debug_line_without_values() {
+async fn odd_names_of_variables_are_in_a_debug_line_without_values() {
     let log: Arc<Mutex<Vec<u8>>> = Arc::default();
     let own = log.clone();
     let subscriber = tracing_subscriber::fmt()
@@ -143,24 +156,28 @@ async fn n23_odd_names_of_variables_are_in_a_debug_line_without_values() {
         .with_writer(move || Lines(own.clone()))
         .finish();
     let _guard = tracing::subscriber::set_default(subscriber);
-    // Another test may have been the first to pass the line, with nobody listening.
+    // Another test may have reached the log statement first without a subscriber, which tracing caches.
     tracing::callsite::rebuild_interest_cache();
+
     let world = World::new();
     world.secret("db", &[("my-key", "m4rked-one"), ("my.key", "m4rked-two"), ("plain_KEY1", "m4rked-three")]);
     world.pod("web", json!({"containers": [{"name": "app", "envFrom": [{"secretRef": {"name": "db"}}]}]}));
     world.secret("fine", &[("plain", "m4rked-four")]);
     world
         .pod("fine", json!({"containers": [{"name": "fine", "envFrom": [{"secretRef": {"name": "fine"}}]}]}));
+
     let node = world.start();
     for pod in ["web", "fine"] {
         world.until("the report", || !world.consumers(pod).is_empty()).await;
     }
-    // Another change of the Secret is no other start of the container.
+
+    // A later change of the Secret does not count as another start of the container.
     world.secret("db", &[("my-key", "m4rked-five")]);
     world
         .until("the change", || world.consumers("web")[0].state == coffer_node::report::ConsumerState::Stale)
         .await;
     node.end().await;
+
     let text = String::from_utf8(log.lock().expect("no panic").clone()).expect("text");
     let lines: Vec<&str> =
         text.lines().filter(|line| line.contains("variables that no shell can use")).collect();

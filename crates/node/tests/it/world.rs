@@ -1,4 +1,4 @@
-//! A node that is started and stopped by a test, and what it leaves behind.
+//! The test fixture: an API server, a simulated clock and a temporary directory, on which tests start and stop nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::api::Api;
 
 pub(crate) const NODE: &str = "n1";
 
-/// Calls every directory a tmpfs, and a mount of its own when it is to.
+/// A mounter that treats every directory as a tmpfs, and also as a mount point if `mount_point` is set.
 struct AllMemory {
     mount_point: bool,
 }
@@ -57,7 +57,7 @@ pub(crate) struct World {
     pub(crate) api: Api,
     pub(crate) clock: SimClock,
     pub(crate) metrics: Arc<Registry>,
-    /// Whether the root is a mount, and not a directory of one.
+    /// Whether the node's root is a mount point, rather than a directory inside a tmpfs.
     pub(crate) mount_point: bool,
     root: tempfile::TempDir,
 }
@@ -70,24 +70,24 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Stops it as its owner does; its volumes stay.
+    /// Stops the node gracefully. Its volumes stay.
     pub(crate) async fn end(self) {
         self.stop.cancel();
         self.task.await.expect("no panic").expect("a clean end");
     }
 
-    /// Ends it in the middle of whatever it does.
+    /// Aborts the node in the middle of whatever it is doing.
     pub(crate) async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;
     }
 
-    /// How it ended by itself.
+    /// Waits for the node to end by itself, and returns its result.
     pub(crate) async fn ended(self) -> Result<(), NodeError> {
         self.task.await.expect("no panic")
     }
 
-    /// Where its volumes are, once it is registered.
+    /// Waits until the node is registered, and returns the location of its volumes.
     pub(crate) async fn place(&mut self) -> Place {
         self.started.take().expect("asked once").await.expect("started")
     }
@@ -108,11 +108,12 @@ impl World {
         self.start_with("")
     }
 
-    /// With these lines of KubeletConfiguration.
+    /// Starts a node whose KubeletConfiguration has these additional lines.
     pub(crate) fn start_with(&self, lines: &str) -> Node {
         let file = format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{lines}");
         let mut settings = Settings::default();
         settings.file = KubeletConfiguration::parse(file.as_bytes(), &self.root()).expect("valid");
+
         let stop = CancellationToken::new();
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let config = NodeConfig {
@@ -128,28 +129,29 @@ impl World {
             metrics: self.metrics.clone(),
             started: Some(sender),
         };
+
         let task = tokio::spawn(run_with(config, settings, stop.clone()));
         Node { stop, task, started: Some(receiver) }
     }
 
+    /// Creates or replaces a Secret in the namespace `ns`.
     pub(crate) fn secret(&self, name: &str, pairs: &[(&str, &str)]) {
         self.api.put("secrets", secret(name, pairs));
     }
 
-    /// The same, and no watch is told.
-    pub(crate) fn secret_unheard(&self, name: &str, pairs: &[(&str, &str)]) {
-        self.api.unheard(|api| api.put("secrets", secret(name, pairs)));
+    /// Like [`Self::secret`], but the watch event is lost.
+    pub(crate) fn secret_without_event(&self, name: &str, pairs: &[(&str, &str)]) {
+        self.api.without_events(|api| api.put("secrets", secret(name, pairs)));
     }
 
-    /// A pod of this node; its UID is its name and `-uid`.
-    pub(crate) fn pod(&self, name: &str, spec: Value) {
-        let mut spec = spec;
+    /// Creates a pod on this node in the namespace `ns`. Its UID is its name followed by `-uid`.
+    pub(crate) fn pod(&self, name: &str, mut spec: Value) {
         spec["nodeName"] = json!(NODE);
         let metadata = json!({"namespace": "ns", "name": name, "uid": format!("{name}-uid")});
         self.api.put("pods", json!({"metadata": metadata, "spec": spec}));
     }
 
-    /// The node's directory.
+    /// The node's root directory.
     pub(crate) fn root(&self) -> PathBuf {
         self.root.path().join("node")
     }
@@ -158,12 +160,13 @@ impl World {
         self.root().join("pods").join(format!("{pod}-uid"))
     }
 
-    /// A file of a Secret volume, when it is there.
+    /// Reads a file of a Secret volume, if it exists.
     pub(crate) fn file(&self, pod: &str, volume: &str, path: &str) -> Option<String> {
         let directory = self.pod_directory(pod).join("volumes/kubernetes.io~secret").join(volume);
         std::fs::read_to_string(directory.join(path)).ok()
     }
 
+    /// The entries of the report in a pod's annotation.
     pub(crate) fn consumers(&self, pod: &str) -> Vec<Consumer> {
         let pod = self.api.get("pods", "ns", pod).unwrap_or_default();
         let text = pod["metadata"]["annotations"][ANNOTATION].as_str().unwrap_or_default();
@@ -182,28 +185,28 @@ impl World {
         self.condition(pod)["message"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// `reason: message` of every event.
+    /// Returns every event as `reason: message`.
     pub(crate) fn events(&self) -> Vec<String> {
         let text = |event: &Value, field: &str| event[field].as_str().unwrap_or_default().to_owned();
         let events = self.api.all("events");
         events.iter().map(|event| format!("{}: {}", text(event, "reason"), text(event, "message"))).collect()
     }
 
-    /// Waits until something is so; the clock stands still.
-    pub(crate) async fn until(&self, what: &str, mut so: impl FnMut() -> bool) {
+    /// Waits until `condition` holds, without advancing the simulated clock. `what` names it in the failure.
+    pub(crate) async fn until(&self, what: &str, mut condition: impl FnMut() -> bool) {
         let started = Instant::now();
-        while !so() {
+        while !condition() {
             assert!(started.elapsed() < Duration::from_secs(60), "never: {what}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Lets the node do all that it does without time passing: a request of its own goes all the way.
+    /// Lets the node finish everything that it can do without the clock advancing, including its requests.
     pub(crate) async fn settle(&self) {
         take_turns(100).await;
     }
 
-    /// Lets time pass second by second.
+    /// Advances the clock second by second, and lets the node run after each.
     pub(crate) async fn pass(&self, seconds: u64) {
         for _ in 0..seconds {
             self.clock.advance(Duration::from_secs(1));

@@ -1,6 +1,7 @@
-//! Bootstrap tokens: `ID.SECRET`, kept in Secrets of `kube-system` for machines that join.
+//! Bootstrap tokens, with which new machines join a cluster. Each has the form `ID.SECRET` and is stored as a
+//! Secret in `kube-system`.
 //!
-//! A token that is no good is not an error here, only not a success; the log says why, without the token.
+//! An invalid token yields no user instead of an error. The log gives the reason, but never the token.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,14 +18,14 @@ const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
 const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 const DEFAULT_GROUP: &str = "system:bootstrappers";
-/// Longest part of a group's name after `system:bootstrappers:`, its last character not counted.
+/// The maximum length of a group name between the prefix `system:bootstrappers:` and its last character.
 const MAX_GROUP_BODY: usize = 255;
 
 /// Authenticates bootstrap tokens.
 pub struct BootstrapTokens {
-    /// Where the Secrets are.
+    /// Reads the Secrets that hold the tokens.
     pub objects: Arc<dyn Objects>,
-    /// Time.
+    /// The clock that decides whether a token has expired.
     pub clock: Arc<dyn Clock>,
     /// Audiences of this server.
     pub api_audiences: Vec<String>,
@@ -39,6 +40,7 @@ impl TokenAuthenticator for BootstrapTokens {
     ) -> Result<Option<TokenUser>, String> {
         let Some((id, secret)) = parse(token) else { return Ok(None) };
         let Some(audiences) = audiences_of_server(&self.api_audiences, audiences) else { return Ok(None) };
+
         let name = format!("bootstrap-token-{id}");
         let resource = GroupResource::new("", "secrets");
         let stored = self
@@ -47,6 +49,7 @@ impl TokenAuthenticator for BootstrapTokens {
             .await
             .map_err(|status| status.message)?;
         let Some(stored) = stored else { return Ok(None) };
+
         match check(&stored, id, secret, self.clock.now()) {
             Ok(groups) => {
                 let user = UserInfo { name: format!("system:bootstrap:{id}"), groups, ..UserInfo::default() };
@@ -57,51 +60,57 @@ impl TokenAuthenticator for BootstrapTokens {
                     warnings: Vec::new(),
                 }))
             }
-            Err(why) => {
-                tracing::info!(namespace = "kube-system", name, why, "bootstrap token rejected");
+            Err(reason) => {
+                tracing::info!(namespace = "kube-system", name, why = reason, "bootstrap token rejected");
                 Ok(None)
             }
         }
     }
 }
 
+/// Splits a well-formed token into its ID and its secret.
 fn parse(token: &str) -> Option<(&str, &str)> {
     let (id, secret) = token.split_once('.')?;
-    let word = |text: &str, length: usize| {
+    let is_valid_part = |text: &str, length: usize| {
         text.len() == length && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
     };
-    (word(id, ID_LENGTH) && word(secret, SECRET_LENGTH)).then_some((id, secret))
+    (is_valid_part(id, ID_LENGTH) && is_valid_part(secret, SECRET_LENGTH)).then_some((id, secret))
 }
 
-/// The groups of the token's user, or why it is no good.
+/// Checks a token against its `stored` Secret. Returns the user's groups, or the reason for the rejection.
 fn check(stored: &Value, id: &str, secret: &str, now: Timestamp) -> Result<Vec<String>, &'static str> {
     let bytes = |key: &str| stored.at(&["data", key]).and_then(Value::as_bytes);
     let text =
         |key: &str| bytes(key).and_then(|bytes| std::str::from_utf8(bytes.expose()).ok()).unwrap_or_default();
+
     if stored.deletion_timestamp().is_some() {
         return Err("is deleted and awaiting removal");
     }
     if stored.str_at(&["type"]) != SECRET_TYPE || stored.get("data").is_none() {
         return Err("has invalid type, expected bootstrap.kubernetes.io/token.");
     }
-    // Constant time, as every comparison of secret bytes is.
+    // `SecretBytes` compares in constant time.
     if bytes("token-secret") != Some(&SecretBytes::from(secret.to_owned())) {
         return Err("has invalid value for key token-secret.");
     }
     if text("token-id") != id {
         return Err("has invalid value for key token-id.");
     }
+
     let expiration = text("expiration");
-    if !expiration.is_empty() && !expiration.parse::<Timestamp>().is_ok_and(|expires| now < expires) {
+    let has_expired =
+        !expiration.is_empty() && !expiration.parse::<Timestamp>().is_ok_and(|expires| now < expires);
+    if has_expired {
         return Err("has expired");
     }
     if text("usage-bootstrap-authentication") != "true" {
         return Err("not marked usage-bootstrap-authentication=true.");
     }
+
     let mut groups = BTreeSet::from([DEFAULT_GROUP.to_owned()]);
     let extra = text("auth-extra-groups");
     for group in extra.split(',').filter(|_| !extra.is_empty()) {
-        if !valid_group(group) {
+        if !is_valid_extra_group(group) {
             return Err("has invalid value for key auth-extra-groups.");
         }
         groups.insert(group.to_owned());
@@ -109,13 +118,13 @@ fn check(stored: &Value, id: &str, secret: &str, now: Timestamp) -> Result<Vec<S
     Ok(groups.into_iter().collect())
 }
 
-fn valid_group(group: &str) -> bool {
+fn is_valid_extra_group(group: &str) -> bool {
     let Some(body) = group.strip_prefix("system:bootstrappers:") else { return false };
-    let last = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    let inner = |byte: u8| last(byte) || byte == b':' || byte == b'-';
+    let may_end = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let may_contain = |byte: u8| may_end(byte) || byte == b':' || byte == b'-';
     match body.as_bytes().split_last() {
         Some((end, rest)) => {
-            last(*end) && rest.len() <= MAX_GROUP_BODY && rest.iter().all(|byte| inner(*byte))
+            may_end(*end) && rest.len() <= MAX_GROUP_BODY && rest.iter().all(|byte| may_contain(*byte))
         }
         None => false,
     }
@@ -127,6 +136,8 @@ mod tests {
 
     const NOW: &str = "2026-01-02T03:04:05Z";
 
+    /// Builds the Secret of a valid token and applies `changes`. A key that starts with `!` is a field path;
+    /// any other is a key of `data`.
     fn stored(changes: &[(&str, &str)]) -> Value {
         let mut secret = Value::from([("type", SECRET_TYPE)]);
         for (key, text) in [
@@ -180,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn forms() {
+    fn only_tokens_of_the_right_form_are_parsed() {
         assert_eq!(parse("abcdef.0123456789abcdef"), Some(("abcdef", "0123456789abcdef")));
         for token in [
             "abcdef.0123456789abcde",
@@ -195,14 +206,14 @@ mod tests {
     }
 
     #[test]
-    fn s33_a_wrong_secret_is_neither_taken_nor_logged() {
-        let right = stored(&[("token-secret", "canarycanary0001")]);
-        let mut right = right;
-        right.set_meta_str("namespace", "kube-system");
-        right.set_meta_str("name", "bootstrap-token-abcdef");
-        let objects = crate::testing::MemoryObjects::with(&[("", "secrets", right)]);
+    fn a_wrong_secret_is_neither_accepted_nor_logged() {
+        let mut secret = stored(&[("token-secret", "canarycanary0001")]);
+        secret.set_meta_str("namespace", "kube-system");
+        secret.set_meta_str("name", "bootstrap-token-abcdef");
+        let objects = crate::testing::MemoryObjects::with(&[("", "secrets", secret)]);
         let tokens =
             BootstrapTokens { objects, clock: crate::testing::TestClock::at(NOW), api_audiences: Vec::new() };
+
         let logs = crate::testing::logs_of(|| {
             for (token, expected) in [
                 ("abcdef.canarycanary0001", true),
@@ -213,6 +224,7 @@ mod tests {
                 assert_eq!(found.is_some(), expected, "{token}");
             }
         });
+
         assert!(logs.contains("bootstrap token rejected"), "{logs}");
         assert!(!logs.contains("canary"), "{logs}");
     }

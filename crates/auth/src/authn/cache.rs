@@ -1,4 +1,4 @@
-//! Remembers for a moment whose a token is.
+//! A short-lived cache of the users that tokens belong to.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 
 use super::{Identified, TokenAuthenticator, TokenUser};
 
-/// How long a success is remembered. A failure never is.
+/// How long a successful authentication is cached by default. Errors are never cached.
 pub(super) const SUCCESS_TTL: Duration = Duration::from_secs(10);
-/// How many successes are remembered at most; beyond that all are forgotten.
+/// The capacity of the cache. A full cache drops expired entries and unknown tokens, and if that frees
+/// nothing, all entries.
 pub(super) const MAX_ENTRIES: usize = 4096;
 
 /// A cache over other authenticators. It holds no tokens, only keyed hashes of them.
@@ -27,11 +28,11 @@ pub struct TokenCache {
     entries: Mutex<HashMap<[u8; 32], Entry>>,
 }
 
-/// A result and its expiry on the monotonic clock.
+/// The expiry of an entry on the monotonic clock, and the token's user, which is `None` for an unknown token.
 type Entry = (Duration, Option<Identified>);
 
 impl TokenCache {
-    /// Over `inner`.
+    /// Creates an empty cache in front of `inner`, which caches only successes.
     ///
     /// # Errors
     /// When there is no randomness for the key.
@@ -43,6 +44,7 @@ impl TokenCache {
         let mut key = zeroize::Zeroizing::new([0_u8; 32]);
         random.fill(&mut *key)?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &*key);
+
         Ok(Self {
             inner,
             clock,
@@ -58,15 +60,17 @@ impl TokenCache {
         Self { success_ttl: ttl, unknown_ttl: ttl, ..self }
     }
 
-    /// Each part is hashed with its length, so that no two requests share a key.
+    /// Computes the cache key of a request. Each part is hashed with its length, so that no two requests
+    /// share a key.
     fn key(&self, token: &str, audiences: Option<&[String]>) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.key);
-        let mut part = |text: &str| {
+        let mut add_part = |text: &str| {
             context.update(&text.len().to_be_bytes());
             context.update(text.as_bytes());
         };
-        part(token);
-        audiences.unwrap_or_default().iter().for_each(|audience| part(audience));
+        add_part(token);
+        audiences.unwrap_or_default().iter().for_each(|audience| add_part(audience));
+
         let mut key = [0; 32];
         key.copy_from_slice(context.sign().as_ref());
         key
@@ -95,6 +99,7 @@ impl TokenAuthenticator for TokenCache {
         {
             return Ok(user.clone());
         }
+
         let found = self.inner.identify(token, audiences).await?;
         let ttl = if found.is_some() { self.success_ttl } else { self.unknown_ttl };
         if !ttl.is_zero() {

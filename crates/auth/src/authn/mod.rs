@@ -1,8 +1,8 @@
-//! Authentication: who asks.
+//! Authentication: identifies the user who sends a request.
 //!
-//! A proxy's headers come first, then the client certificate, then the bearer token with each token
-//! authenticator in turn. The first success wins and failures before it are forgotten;
-//! without a success any failure is a 401, and a request without credentials is anonymous.
+//! A proxy's headers are tried first, then the client certificate, then the bearer token with each token
+//! authenticator in turn. The first success wins, and earlier failures are ignored. Without a success, any
+//! failure results in a 401, and a request without credentials is anonymous.
 
 mod bootstrap_token;
 mod cache;
@@ -34,17 +34,17 @@ pub use self::webhook::TokenWebhook;
 pub use self::x509::{CertificateError, X509};
 use crate::ports::{Authenticated, AuthenticationSource, Authenticator, Credentials, UserInfo};
 
-/// Who asks without credentials.
+/// The user name of a request without credentials.
 pub const ANONYMOUS: &str = "system:anonymous";
-/// Group of everyone with credentials.
+/// The group of every authenticated user.
 pub const ALL_AUTHENTICATED: &str = "system:authenticated";
-/// Group of everyone without.
+/// The group of anonymous users.
 pub const ALL_UNAUTHENTICATED: &str = "system:unauthenticated";
 /// Group of every node.
 pub const NODES_GROUP: &str = "system:nodes";
-/// What the user name of a node begins with.
+/// The prefix of a node's user name.
 pub const NODE_PREFIX: &str = "system:node:";
-/// Extra attribute that names the credential, never holds it.
+/// The key of the extra attribute that identifies a user's credential without revealing it.
 pub const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
@@ -58,7 +58,7 @@ pub fn service_account_username(namespace: &str, name: &str) -> String {
     format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}")
 }
 
-/// Namespace and name of a service account's user name.
+/// Splits a service account's user name into namespace and name. Returns `None` for any other user.
 pub fn split_service_account_username(username: &str) -> Option<(&str, &str)> {
     let (namespace, name) = username.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;
     (!namespace.is_empty() && !name.is_empty() && !name.contains(':')).then_some((namespace, name))
@@ -69,12 +69,12 @@ pub fn service_account_groups(namespace: &str) -> Vec<String> {
     vec![SERVICE_ACCOUNTS_GROUP.to_owned(), format!("{SERVICE_ACCOUNTS_GROUP}:{namespace}")]
 }
 
-/// Whose a token is.
+/// The result of authenticating a bearer token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenUser {
     /// The user, `system:authenticated` not included.
     pub user: UserInfo,
-    /// Which authenticator knows the token.
+    /// The kind of authenticator that accepted the token.
     pub source: AuthenticationSource,
     /// The audiences that token and request have in common.
     pub audiences: Vec<String>,
@@ -92,18 +92,20 @@ impl TokenUser {
 /// A token's user, and the name of the authenticator that accepted the token.
 pub type Identified = (TokenUser, &'static str);
 
-/// Finds out whose a token is.
+/// Identifies the user that a bearer token belongs to.
 #[async_trait]
 pub trait TokenAuthenticator: Send + Sync + 'static {
-    /// `None`: not a token of this kind. An error says why a token of this kind is no good,
-    /// and never holds the token. `audiences` is what the request asks for, by default the server's own.
+    /// Returns the token's user, or `None` if this authenticator does not recognize the token. An error
+    /// explains why a recognized token is invalid, and never contains the token.
+    ///
+    /// The token must be valid for one of `audiences`, which default to the server's own.
     async fn authenticate(
         &self,
         token: &str,
         audiences: Option<&[String]>,
     ) -> Result<Option<TokenUser>, String>;
 
-    /// The name in logs, if it is not that of [`TokenUser::source`].
+    /// The authenticator's name in logs, if it differs from the name of [`TokenUser::source`].
     fn name(&self) -> Option<&'static str> {
         None
     }
@@ -121,14 +123,15 @@ pub trait TokenAuthenticator: Send + Sync + 'static {
     }
 }
 
-/// What a kind of token that knows no audience gives for `wanted`; `None` when the server is not wanted.
+/// Returns the server's `own` audiences that the request wants, or `None` if there are none. A token without
+/// audiences of its own is valid for these.
 fn audiences_of_server(own: &[String], wanted: Option<&[String]>) -> Option<Vec<String>> {
     let Some(wanted) = wanted else { return Some(own.to_vec()) };
     let common: Vec<String> = own.iter().filter(|audience| wanted.contains(audience)).cloned().collect();
     (!common.is_empty()).then_some(common)
 }
 
-/// Asks one authenticator after the other.
+/// Tries several authenticators in order, and returns the first success or else all errors.
 pub struct TokenUnion(pub Vec<Arc<dyn TokenAuthenticator>>);
 
 #[async_trait]
@@ -158,7 +161,8 @@ impl TokenAuthenticator for TokenUnion {
     }
 }
 
-/// How the server authenticates.
+/// The server's authenticator, which combines proxy headers, client certificates, tokens and anonymous
+/// access.
 pub struct Authn {
     front_proxy: Option<FrontProxy>,
     x509: Option<Arc<X509>>,
@@ -169,7 +173,8 @@ pub struct Authn {
 }
 
 impl Authn {
-    /// `x509` is the client CA, when there is one; `tokens` usually a [`TokenCache`] over a [`TokenUnion`].
+    /// Creates the authenticator. `x509` verifies client certificates if there is a client CA, and `tokens`
+    /// is usually a [`TokenCache`] over a [`TokenUnion`].
     pub fn new(
         x509: Option<X509>,
         tokens: Arc<dyn TokenAuthenticator>,
@@ -195,10 +200,10 @@ impl Authn {
         &self.api_audiences
     }
 
-    /// Whose a token is, for TokenReview.
+    /// Authenticates the token of a TokenReview. Empty `audiences` stand for the server's own.
     ///
     /// # Errors
-    /// Upstream's text of all that is wrong with it.
+    /// Upstream's message, which lists every reason for the rejection.
     pub async fn review(&self, token: &str, audiences: &[String]) -> Result<TokenUser, String> {
         let audiences = (!audiences.is_empty()).then_some(audiences);
         match self.tokens.authenticate(token, audiences).await {
@@ -207,18 +212,21 @@ impl Authn {
                 Ok(found)
             }
             Ok(None) => Err(INVALID_TOKEN.to_owned()),
-            // Upstream asks an authenticator for its own loopback token first, and its refusal shows.
+            // Upstream tries its loopback token first, so its message starts with that rejection.
             Err(error) => Err(format!("[{INVALID_TOKEN}, {error}]")),
         }
     }
 
-    fn certificate(
+    /// Returns the user that a front proxy or a client certificate names, with the authenticator's name.
+    /// Failures are appended to `errors`.
+    fn identify_by_certificate(
         &self,
         credentials: &Credentials<'_>,
         errors: &mut Vec<String>,
     ) -> Option<(UserInfo, &'static str)> {
         let client = self.x509.as_ref().map_or(Ok(None), |x509| x509.authenticate(credentials.certificates));
         let client = client.map_err(|error| errors.push(error.to_string())).ok().flatten();
+
         // Failures are not cached, so an ordinary client must not be verified against the proxy's CA.
         if let Some(proxy) = &self.front_proxy
             && (client.is_none() || proxy.claimed_name(credentials.headers).is_some())
@@ -229,7 +237,7 @@ impl Authn {
         client.map(|user| (user, AuthenticationSource::ClientCertificate.as_str()))
     }
 
-    async fn token(&self, token: &str) -> Result<Identified, String> {
+    async fn identify_by_token(&self, token: &str) -> Result<Identified, String> {
         let audiences = (!self.api_audiences.is_empty()).then_some(self.api_audiences.as_slice());
         match self.tokens.identify(token, audiences).await {
             Ok(found) => found.ok_or_else(|| INVALID_TOKEN.to_owned()),
@@ -251,9 +259,10 @@ impl Authenticator for Authn {
     ) -> Result<(Authenticated, &'static str), Status> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
-        if let Some((user, name)) = self.certificate(&credentials, &mut errors) {
+        if let Some((user, name)) = self.identify_by_certificate(&credentials, &mut errors) {
             return Ok((authenticated(user, AuthenticationSource::ClientCertificate, warnings), name));
         }
+
         let mut tokens = Vec::new();
         match bearer(credentials.headers) {
             Bearer::Token(token) => tokens.push(token.to_owned()),
@@ -264,8 +273,9 @@ impl Authenticator for Authn {
             Ok(token) => tokens.extend(token),
             Err(error) => errors.push(error.to_owned()),
         }
+
         for token in tokens {
-            match self.token(&token).await {
+            match self.identify_by_token(&token).await {
                 Ok((found, name)) => {
                     warnings.extend(found.warnings);
                     return Ok((authenticated(found.user, found.source, warnings), name));
@@ -273,11 +283,14 @@ impl Authenticator for Authn {
                 Err(error) => errors.push(error),
             }
         }
+
         if !errors.is_empty() {
             return Err(Status::unauthorized().with_internal(aggregate(&errors)));
         }
-        let listed = self.anonymous_paths.is_empty() || self.anonymous_paths.iter().any(|open| open == path);
-        if !(self.anonymous && listed) {
+
+        let is_open_path =
+            self.anonymous_paths.is_empty() || self.anonymous_paths.iter().any(|open| open == path);
+        if !(self.anonymous && is_open_path) {
             return Err(Status::unauthorized());
         }
         let user = UserInfo {
@@ -295,7 +308,8 @@ fn authenticated(mut user: UserInfo, source: AuthenticationSource, warnings: Vec
     Authenticated { user, source, warnings }
 }
 
-/// Adds `system:authenticated` unless the user is already in one of the two groups.
+/// Adds the group `system:authenticated`, unless the user is anonymous or already has that group or
+/// `system:unauthenticated`.
 fn add_authenticated(user: &mut UserInfo) {
     let known = |group: &String| group == ALL_AUTHENTICATED || group == ALL_UNAUTHENTICATED;
     if user.name != ANONYMOUS && !user.groups.iter().any(known) {
@@ -303,15 +317,17 @@ fn add_authenticated(user: &mut UserInfo) {
     }
 }
 
+/// What the `Authorization` header holds.
 enum Bearer<'a> {
     Token(&'a str),
+    /// A token after more than one space, which is ignored with a warning.
     ExtraSpace,
     None,
 }
 
 fn bearer(headers: &HeaderMap) -> Bearer<'_> {
     let value = headers.get(http::header::AUTHORIZATION).map(http::HeaderValue::as_bytes).unwrap_or_default();
-    // A token that is not text is no token of any kind.
+    // No authenticator accepts a token that is not UTF-8.
     let Ok(text) = std::str::from_utf8(value) else { return Bearer::None };
     let mut parts = text.trim().splitn(3, ' ');
     let scheme = parts.next().unwrap_or_default();
@@ -325,22 +341,24 @@ fn bearer(headers: &HeaderMap) -> Bearer<'_> {
 /// The token that a browser sends as a WebSocket subprotocol.
 fn websocket_token(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
     const PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
-    let has = |name: http::header::HeaderName, word: &str| {
+    let header_lists = |name: http::header::HeaderName, word: &str| {
         headers.get_all(name).iter().any(|value| {
             value
                 .to_str()
                 .is_ok_and(|text| text.split(',').any(|item| item.trim().eq_ignore_ascii_case(word)))
         })
     };
-    if !has(http::header::CONNECTION, "upgrade") || !has(http::header::UPGRADE, "websocket") {
+    if !header_lists(http::header::CONNECTION, "upgrade") || !header_lists(http::header::UPGRADE, "websocket")
+    {
         return Ok(None);
     }
+
     let mut token = None;
-    let mut others = false;
+    let mut has_other_protocol = false;
     for value in headers.get_all(http::header::SEC_WEBSOCKET_PROTOCOL) {
         for protocol in value.to_str().unwrap_or_default().split(',').map(str::trim) {
             let Some(encoded) = protocol.strip_prefix(PREFIX) else {
-                others = true;
+                has_other_protocol = true;
                 continue;
             };
             if token.is_some() {
@@ -349,13 +367,15 @@ fn websocket_token(headers: &HeaderMap) -> Result<Option<String>, &'static str> 
             if encoded.is_empty() {
                 return Err("missing base64.bearer.authorization token");
             }
+
             let decoded = URL_SAFE_NO_PAD.decode(encoded).ok();
             let decoded = decoded.ok_or("invalid base64.bearer.authorization token encoding")?;
             let text = String::from_utf8(decoded).map_err(|_| "invalid base64.bearer.authorization token")?;
             token = Some(text);
         }
     }
-    if token.is_some() && !others {
+
+    if token.is_some() && !has_other_protocol {
         return Err("missing additional subprotocol");
     }
     Ok(token)

@@ -1,4 +1,4 @@
-//! Who is believed to be whom, and what the refusals say.
+//! Tests which user each kind of credential yields, and the reasons for rejections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,10 +14,11 @@ use crate::testing::{FixedRandom, TestClock, block_on};
 const NOW: &str = "2026-01-02T03:04:05Z";
 const AUDIENCE: &str = "https://kubernetes.default.svc";
 
-struct Fixed;
+/// An authenticator that accepts the tokens `ann` and `bob`, and rejects `expired` with an error.
+struct FixedTokens;
 
 #[async_trait]
-impl TokenAuthenticator for Fixed {
+impl TokenAuthenticator for FixedTokens {
     async fn authenticate(
         &self,
         token: &str,
@@ -60,7 +61,7 @@ fn client(user: &str, groups: &[&str]) -> Client {
 
 fn authn(files: &Files, clock: Arc<TestClock>, anonymous: bool) -> Authn {
     let x509 = X509::new(files["ca.crt"].expose(), clock).expect("a CA");
-    Authn::new(Some(x509), Arc::new(Fixed), vec![AUDIENCE.to_owned()], anonymous)
+    Authn::new(Some(x509), Arc::new(FixedTokens), vec![AUDIENCE.to_owned()], anonymous)
 }
 
 fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
@@ -71,7 +72,8 @@ fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
     headers
 }
 
-/// `name groups` or the internal text of the 401.
+/// Authenticates a request with the headers `pairs`. Returns the user's name and groups, or the internal
+/// message of the 401.
 fn run(authn: &Authn, pairs: &[(&'static str, &str)], certificates: &[Vec<u8>]) -> Result<String, String> {
     let headers = headers(pairs);
     let credentials = Credentials { headers: &headers, certificates };
@@ -97,10 +99,12 @@ fn the_order_of_authenticators_and_their_errors() {
     let good = chain(&files, "c.crt");
     let foreign = chain(&other, "c.crt");
     let server = chain(&files, "server.crt");
+
     let authn = authn(&files, TestClock::at(NOW), true);
     let none: &[Vec<u8>] = &[];
     let foreign_error = run(&authn, &[], &foreign).expect_err("another CA");
     assert!(foreign_error.starts_with("verifying certificate SN="), "{foreign_error}");
+
     let bearer = |token: &'static str| vec![("authorization", token)];
     for (pairs, certificates, expected) in [
         (vec![], none, Ok("system:anonymous system:unauthenticated".to_owned())),
@@ -119,7 +123,7 @@ fn the_order_of_authenticators_and_their_errors() {
     ] {
         let found = run(&authn, &pairs, certificates);
         match &expected {
-            // The text of the library for a certificate that is not for clients is not ours.
+            // The certificate library words the error for a certificate that is not for clients.
             Err(text) if text.is_empty() => assert!(found.is_err(), "{pairs:?}"),
             _ => assert_eq!(found, expected, "{pairs:?}"),
         }
@@ -131,38 +135,46 @@ fn certificates_have_a_time_and_name_themselves() {
     let files = files(&[client("carl", &[])]);
     let clock = TestClock::at(NOW);
     let x509 = X509::new(files["ca.crt"].expose(), clock.clone()).expect("a CA");
+
     let leaf = chain(&files, "c.crt");
     let user = x509.authenticate(&leaf).expect("good").expect("named");
     let id = &user.extra[CREDENTIAL_ID][0];
     assert!(id.starts_with("X509SHA256=") && id.len() == 11 + 64, "{id}");
+
     clock.advance(366 * 24 * 60 * 60);
     assert!(matches!(x509.authenticate(&leaf), Err(CertificateError::Untrusted { .. })));
     clock.advance(-367 * 24 * 60 * 60);
     assert!(matches!(x509.authenticate(&leaf), Err(CertificateError::Untrusted { .. })), "not yet");
+
     assert!(matches!(x509.authenticate(&[b"junk".to_vec()]), Err(CertificateError::Malformed(_))));
     assert!(X509::new(b"", clock).is_err());
 }
 
-/// A chain that holds is remembered, with its user; one that does not is looked at each time.
+/// A valid chain is cached with its user. An invalid one is verified again each time.
 #[test]
 fn a_verified_chain_is_remembered_while_it_is_valid() {
     let files = files(&[client("carl", &["g1"]), Client { file: "d".into(), ..client("dora", &[]) }]);
     let clock = TestClock::at(NOW);
     let x509 = X509::new(files["ca.crt"].expose(), clock.clone()).expect("a CA");
-    let (carl, dora) = (chain(&files, "c.crt"), chain(&files, "d.crt"));
+    let carl = chain(&files, "c.crt");
+    let dora = chain(&files, "d.crt");
     let name = |chain: &[Vec<u8>]| x509.authenticate(chain).map(|user| user.expect("named").name);
-    for (leaf, expected, remembered) in
+
+    for (leaf, expected, cached_chains) in
         [(&carl, "carl", 1), (&carl, "carl", 1), (&dora, "dora", 2), (&carl, "carl", 2), (&dora, "dora", 2)]
     {
         assert_eq!(name(leaf).as_deref(), Ok(expected));
-        assert_eq!(x509.remembered(), remembered);
+        assert_eq!(x509.cached_chains(), cached_chains);
     }
+
     // The server's own certificate is not for clients.
     assert!(x509.authenticate(&chain(&files, "server.crt")).is_err());
-    // A chain is more than its leaf: with other certificates after it, it is another one.
+
+    // The cache key covers the whole chain, so the same leaf in a longer chain gets its own entry.
     assert_eq!(name(&[carl.clone(), dora.clone()].concat()).as_deref(), Ok("carl"));
-    assert_eq!(x509.remembered(), 3);
-    // What is remembered does not outlive the certificate.
+    assert_eq!(x509.cached_chains(), 3);
+
+    // A cache entry does not outlive the certificate.
     clock.advance(366 * 24 * 60 * 60);
     assert!(name(&carl).is_err());
     clock.advance(-366 * 24 * 60 * 60);
@@ -215,6 +227,7 @@ fn token_file_users() {
     let find = |token: &str, audiences: Option<&[String]>| {
         block_on(file.authenticate(token, audiences)).expect("no error").map(|found| found.user)
     };
+
     let ann = find("t1", None).expect("ann");
     assert_eq!(
         (ann.name.as_str(), ann.uid.as_str(), ann.groups),
@@ -236,7 +249,7 @@ impl TokenAuthenticator for Counting {
         audiences: Option<&[String]>,
     ) -> Result<Option<TokenUser>, String> {
         self.0.fetch_add(1, Ordering::SeqCst);
-        Fixed.authenticate(token, audiences).await
+        FixedTokens.authenticate(token, audiences).await
     }
 }
 
@@ -246,7 +259,9 @@ fn the_cache_remembers_successes_for_ten_seconds() {
     let clock = TestClock::at(NOW);
     let cache = TokenCache::new(inner.clone(), clock.clone(), &FixedRandom(1)).expect("a cache");
     let audiences = [vec!["a".to_owned()], vec!["b".to_owned()]];
-    // Token, audience, seconds that pass before, calls of the inner one so far.
+
+    // The token, the audience's index, the seconds that pass first, and the inner authenticator's calls so
+    // far.
     for (token, audience, seconds, calls) in [
         ("ann", 0, 0, 1),
         ("ann", 0, 9, 1),
@@ -274,14 +289,23 @@ fn the_union_takes_the_first_success() {
             Err(self.0.to_owned())
         }
     }
-    let ask = |authenticators: Vec<Arc<dyn TokenAuthenticator>>, token: &str| {
+    let authenticate = |authenticators: Vec<Arc<dyn TokenAuthenticator>>, token: &str| {
         block_on(TokenUnion(authenticators).authenticate(token, None))
             .map(|found| found.map(|found| found.user.name))
     };
-    assert_eq!(ask(vec![Arc::new(Failing("a")), Arc::new(Fixed)], "ann"), Ok(Some("ann".to_owned())));
-    assert_eq!(ask(vec![Arc::new(Failing("a")), Arc::new(Fixed)], "nobody"), Err("a".to_owned()));
-    assert_eq!(ask(vec![Arc::new(Failing("a")), Arc::new(Failing("b"))], "ann"), Err("[a, b]".to_owned()));
-    assert_eq!(ask(vec![Arc::new(Fixed)], "nobody"), Ok(None));
+    assert_eq!(
+        authenticate(vec![Arc::new(Failing("a")), Arc::new(FixedTokens)], "ann"),
+        Ok(Some("ann".to_owned()))
+    );
+    assert_eq!(
+        authenticate(vec![Arc::new(Failing("a")), Arc::new(FixedTokens)], "nobody"),
+        Err("a".to_owned())
+    );
+    assert_eq!(
+        authenticate(vec![Arc::new(Failing("a")), Arc::new(Failing("b"))], "ann"),
+        Err("[a, b]".to_owned())
+    );
+    assert_eq!(authenticate(vec![Arc::new(FixedTokens)], "nobody"), Ok(None));
 }
 
 #[test]

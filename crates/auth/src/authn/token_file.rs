@@ -15,10 +15,10 @@ pub struct TokenFile {
 }
 
 impl TokenFile {
-    /// Reads the file's text. `path` is only for messages.
+    /// Parses the content of a token file. `path` is used only in messages.
     ///
     /// # Errors
-    /// Upstream's text for a malformed line; never holds a token.
+    /// Upstream's message for a malformed line, which never contains a token.
     pub fn parse(path: &str, text: &str, api_audiences: Vec<String>) -> Result<Self, String> {
         let mut users = HashMap::new();
         for (number, record) in records(text)?.into_iter().enumerate() {
@@ -28,11 +28,13 @@ impl TokenFile {
                     record.len()
                 ));
             };
+
             let number = number + 1;
             if token.is_empty() {
                 tracing::warn!(path, record = number, "empty token has been found in token file");
                 continue;
             }
+
             let groups =
                 rest.first().map(|groups| groups.split(',').map(str::to_owned).collect()).unwrap_or_default();
             let user = UserInfo { name: name.clone(), uid: uid.clone(), groups, ..UserInfo::default() };
@@ -68,7 +70,7 @@ fn hash(token: &str) -> [u8; 32] {
     hash
 }
 
-/// CSV as Go's `encoding/csv` reads it: quoted fields may hold commas, line breaks and doubled quotes.
+/// Parses CSV as Go's `encoding/csv` does: quoted fields may hold commas, line breaks and doubled quotes.
 fn records(text: &str) -> Result<Vec<Vec<String>>, String> {
     let mut records = Vec::new();
     let mut rest = text;
@@ -84,6 +86,7 @@ fn records(text: &str) -> Result<Vec<Vec<String>>, String> {
                 rest = next;
                 continue;
             }
+
             rest = rest.strip_prefix("\r\n").or_else(|| rest.strip_prefix('\n')).unwrap_or(rest);
             line += 1;
             break;
@@ -95,7 +98,8 @@ fn records(text: &str) -> Result<Vec<Vec<String>>, String> {
     Ok(records)
 }
 
-/// One field, what follows it, and how many line breaks it holds.
+/// Parses the first CSV field of `text`. Returns its value, the remaining text, and the number of line breaks
+/// in the field.
 fn field(text: &str, line: usize) -> Result<(String, &str, usize), String> {
     let Some(mut rest) = text.strip_prefix('"') else {
         let end = text.find([',', '\n']).unwrap_or(text.len());
@@ -109,6 +113,7 @@ fn field(text: &str, line: usize) -> Result<(String, &str, usize), String> {
         }
         return Ok((field.to_owned(), after, 0));
     };
+
     let mut field = String::new();
     loop {
         let Some(end) = rest.find('"') else {
@@ -126,7 +131,9 @@ fn field(text: &str, line: usize) -> Result<(String, &str, usize), String> {
             None => break,
         }
     }
-    if !(rest.is_empty() || rest.starts_with([',', '\n']) || rest.starts_with("\r\n")) {
+
+    let ends_field = rest.is_empty() || rest.starts_with([',', '\n']) || rest.starts_with("\r\n");
+    if !ends_field {
         return Err(format!("parse error on line {line}: extraneous or missing \" in quoted-field"));
     }
     let lines = field.matches('\n').count();

@@ -23,6 +23,7 @@ pub async fn publish(
     let stored = objects.get(&GroupResource::new("", "configmaps"), "kube-system", NAME, true).await?;
     let old = stored.as_ref().and_then(|map| map.present("data")).cloned().unwrap_or_else(Value::object);
     let mut data = old.clone();
+
     if let Some(clients) = clients {
         merge_certificates(&mut data, "client-ca-file", clients, now);
     }
@@ -36,6 +37,7 @@ pub async fn publish(
             merge_list(&mut data, "requestheader-uid-headers", &proxy.uid_headers)?;
         }
     }
+
     if data == old { Ok(()) } else { write_config_map(objects, NAME, stored, data).await }
 }
 
@@ -57,14 +59,15 @@ pub(crate) async fn write_config_map(
     objects.create(&resource, map).await.map(drop)
 }
 
-/// Only certificates are copied: a CA file may also contain the private key.
+/// Adds the CAs of `own` to the bundle at `key`, and drops expired ones. Only certificates are copied,
+/// because a CA file may also contain the private key.
 fn merge_certificates(data: &mut Value, key: &str, own: &X509, now: Timestamp) {
     let all = union(X509::certificates(data.str_at(&[key]).as_bytes()), &X509::certificates(&own.ca_pem()));
-    let current = |der: &Vec<u8>| {
+    let is_unexpired = |der: &Vec<u8>| {
         x509_parser::parse_x509_certificate(der)
             .is_ok_and(|(_, ca)| now.as_second() - GRACE_SECONDS < ca.validity().not_after.timestamp())
     };
-    data.set(&[key], encode(all.into_iter().filter(current)));
+    data.set(&[key], encode(all.into_iter().filter(is_unexpired)));
 }
 
 /// Removes private keys from a PEM file. A file of certificates is returned unchanged, because
@@ -81,6 +84,7 @@ fn encode(certificates: impl IntoIterator<Item = Vec<u8>>) -> String {
     certificates.into_iter().map(|der| pem::encode_config(&Pem::new("CERTIFICATE", der), config)).collect()
 }
 
+/// Adds the missing items of `own` to the JSON list at `key`.
 fn merge_list(data: &mut Value, key: &str, own: &[String]) -> Result<(), Status> {
     let stored: Vec<String> = match data.str_at(&[key]) {
         "" | "null" => Vec::new(),
@@ -108,7 +112,8 @@ mod tests {
     fn a_published_bundle_has_no_key_and_is_otherwise_unchanged() {
         let block =
             |label: &str, body: &str| format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
-        let (first, second) = (block("CERTIFICATE", "AAAA"), block("CERTIFICATE", "BBBB"));
+        let first = block("CERTIFICATE", "AAAA");
+        let second = block("CERTIFICATE", "BBBB");
         for label in ["PRIVATE KEY", "RSA PRIVATE KEY", "ENCRYPTED PRIVATE KEY"] {
             let key = block(label, "a2V5");
             assert_eq!(certificates_only(&format!("{key}{first}{key}{second}")), format!("{first}{second}"));

@@ -18,6 +18,7 @@ pub struct TokenWebhook {
     api_audiences: Vec<String>,
 }
 
+/// The `status` of a TokenReview that the webhook returned.
 struct ReviewStatus {
     user: Option<UserInfo>,
     audiences: Vec<String>,
@@ -50,6 +51,7 @@ impl TokenAuthenticator for TokenWebhook {
             tracing::warn!(error = error.message, "the authentication webhook failed");
             error.message
         })?;
+
         let valid_for = if status.audiences.is_empty() { &self.api_audiences } else { &status.audiences };
         let Some(audiences) = audiences_of_server(wanted, Some(valid_for)) else { return Ok(None) };
         match status.user {

@@ -1,4 +1,5 @@
-//! Client certificates: a chain to the client CA makes the subject a user.
+//! Authentication by client certificate: the subject of a certificate that chains to the client CA is the
+//! user.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -24,13 +25,13 @@ const UID_OID: &str = "1.3.6.1.4.1.57683.2";
 const COMMON_NAME_OID: &str = "2.5.4.3";
 const ORGANIZATION_OID: &str = "2.5.4.10";
 
-/// Why a certificate was not believed. For the log; the client reads "Unauthorized".
+/// The reason for rejecting a certificate. It goes to the log; the client sees only "Unauthorized".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// The bytes are no certificate: the client's fault, or the CA file's.
+    /// The client's certificate or the CA file cannot be parsed.
     #[error("malformed certificate: {0}")]
     Malformed(String),
-    /// No chain to the client CA that holds now and may be used by clients.
+    /// The certificate has no chain to the client CA that is valid now and permits client authentication.
     #[error("verifying certificate SN={serial} failed: {why}")]
     Untrusted {
         /// Serial number.
@@ -38,18 +39,18 @@ pub enum CertificateError {
         /// What is wrong with the chain.
         why: String,
     },
-    /// The subject names no UID, an empty one, or several.
+    /// The subject's UID is empty or not a string, or the subject has several.
     #[error("{0}")]
     Uid(String),
 }
 
-/// How many chains are remembered at most; beyond that all are forgotten.
+/// The maximum number of cached chains. A full cache is cleared.
 pub(super) const MAX_CHAINS: usize = 1024;
 
 /// Verifies client certificates against a CA.
 ///
-/// A chain that has been verified is remembered while all of its certificates are valid: a client
-/// sends the same one with every request, and nothing else that the outcome depends on changes.
+/// A verified chain is cached for as long as all of its certificates are valid. A client sends the same chain
+/// with every request, and only the time or a new CA can change the result.
 pub struct X509 {
     trust: ArcSwap<Trust>,
     clock: Arc<dyn Clock>,
@@ -62,19 +63,19 @@ struct Trust {
     verified: Mutex<HashMap<[u8; 32], Verified>>,
 }
 
-/// What came of a chain that holds.
+/// The cached result of verifying a chain.
 #[derive(Clone)]
 struct Verified {
-    /// Seconds of the epoch within which every certificate of the chain is valid.
+    /// The period, in Unix seconds, in which every certificate of the chain is valid.
     valid: RangeInclusive<i64>,
     user: Option<UserInfo>,
 }
 
 impl X509 {
-    /// From the PEM of one or more CA certificates.
+    /// Creates a verifier that trusts the CA certificates in `ca_pem`.
     ///
     /// # Errors
-    /// When there is no valid one.
+    /// When `ca_pem` contains no valid certificate.
     pub fn new(ca_pem: &[u8], clock: Arc<dyn Clock>) -> Result<Self, CertificateError> {
         Ok(Self { trust: ArcSwap::from_pointee(Trust::new(ca_pem)?), clock })
     }
@@ -98,10 +99,11 @@ impl X509 {
         CertificateDer::pem_slice_iter(pem).flatten().map(|der| der.to_vec()).collect()
     }
 
-    /// The user of a chain (leaf first); `None` when the leaf names nobody.
+    /// Verifies a chain of DER certificates, leaf first, and returns the leaf's user. Returns `None` if the
+    /// chain is empty or the leaf has no common name.
     ///
     /// # Errors
-    /// When the chain cannot be believed.
+    /// When the chain is malformed or untrusted, or the leaf's UID is invalid.
     pub fn authenticate(&self, chain: &[Vec<u8>]) -> Result<Option<UserInfo>, CertificateError> {
         let Some((leaf, intermediates)) = chain.split_first() else { return Ok(None) };
         let now = self.clock.now().as_second();
@@ -112,6 +114,7 @@ impl X509 {
         {
             return Ok(known.user.clone());
         }
+
         let (_, certificate) = X509Certificate::from_der(leaf)
             .map_err(|error| CertificateError::Malformed(error.to_string()))?;
         trust.verify(leaf, intermediates, now).map_err(|error| CertificateError::Untrusted {
@@ -119,6 +122,7 @@ impl X509 {
             why: error.to_string(),
         })?;
         let user = user(&certificate, leaf)?;
+
         if let Some(valid) = validity(chain).filter(|valid| valid.contains(&now)) {
             let mut verified = trust.verified.lock();
             if MAX_CHAINS <= verified.len() {
@@ -129,9 +133,8 @@ impl X509 {
         Ok(user)
     }
 
-    /// How many chains are remembered.
     #[cfg(test)]
-    pub(super) fn remembered(&self) -> usize {
+    pub(super) fn cached_chains(&self) -> usize {
         self.trust.load().verified.lock().len()
     }
 }
@@ -165,9 +168,10 @@ fn chain_id(chain: &[Vec<u8>]) -> [u8; 32] {
     id
 }
 
-/// When all certificates of a chain are valid; `None` when one of them cannot be read.
+/// Returns the period in which all certificates of a chain are valid, or `None` if one cannot be parsed.
 fn validity(chain: &[Vec<u8>]) -> Option<RangeInclusive<i64>> {
-    let (mut from, mut until) = (i64::MIN, i64::MAX);
+    let mut from = i64::MIN;
+    let mut until = i64::MAX;
     for der in chain {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         from = from.max(certificate.validity().not_before.timestamp());
@@ -176,13 +180,15 @@ fn validity(chain: &[Vec<u8>]) -> Option<RangeInclusive<i64>> {
     Some(from..=until)
 }
 
+/// Maps a certificate's subject to a user: the common name is the user name, and each organization is a
+/// group.
 fn user(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Option<UserInfo>, CertificateError> {
     let mut user = UserInfo::default();
     let mut uids = Vec::new();
     for attribute in certificate.subject().iter_attributes() {
         let text = attribute.as_str().ok().map(str::to_owned);
         match (attribute.attr_type().to_id_string().as_str(), text) {
-            // The last one counts, as Go fills a name.
+            // As in Go, the last common name wins.
             (COMMON_NAME_OID, Some(text)) => user.name = text,
             (ORGANIZATION_OID, Some(text)) => user.groups.push(text),
             (UID_OID, Some(text)) => uids.push(text),
@@ -192,6 +198,7 @@ fn user(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Option<UserInfo
             _ => {}
         }
     }
+
     if user.name.is_empty() {
         return Ok(None);
     }
@@ -206,6 +213,7 @@ fn user(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Option<UserInfo
             return Err(CertificateError::Uid(format!("expected 1 UID, but found multiple: [{shown}]")));
         }
     }
+
     let mut id = "X509SHA256=".to_owned();
     for byte in digest(&SHA256, der).as_ref() {
         // Writing to a string cannot fail.

@@ -16,9 +16,10 @@ use crate::tokens::jws::Jws;
 
 const MAX_ISSUERS: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
 
+/// Fetches and verifies the distributed claims in the tokens of one issuer.
 pub(super) struct ClaimSources {
     fetcher: Fetcher,
-    /// The keys of the issuers that endpoints have used.
+    /// The signing keys by issuer URL. An endpoint's JWT may have another issuer than the user's token.
     issuers: Mutex<LruCache<String, Arc<KeySet>>>,
 }
 
@@ -29,7 +30,7 @@ impl ClaimSources {
         Self { fetcher, issuers: Mutex::new(issuers) }
     }
 
-    /// Adds the claim `name`, if `claims` lacks it and names an endpoint for it.
+    /// Fetches the claim `name` into `claims`, if the token lacks that claim and names an endpoint for it.
     pub(super) async fn expand(
         &self,
         claims: &mut Json,
@@ -41,16 +42,20 @@ impl ClaimSources {
         if reference.is_null() || claims.get(name).is_some() {
             return Ok(());
         }
+
         let source = reference.as_str().and_then(|source| claims["_claim_sources"].get(source));
         let source = source.ok_or("_claim_names refers to a source that _claim_sources lacks")?;
         // A source without an endpoint is an aggregated claim, which upstream ignores too.
         let Some(url) = source["endpoint"].as_str().filter(|url| !url.is_empty()) else { return Ok(()) };
+
         let body = self.fetcher.get(url, source["access_token"].as_str().unwrap_or_default()).await?;
         let token = std::str::from_utf8(body.expose().trim_ascii()).ok().and_then(Jws::parse);
         let token = token.ok_or("the endpoint's response is not a JWT")?;
+
         let keys = self.keys_of(claimed_issuer(&token));
         let verified = verify(token, config, &keys, clock).await;
         let mut remote = verified.map_err(|error| format!("verify distributed claim token: {error}"))?;
+
         let value = remote
             .get_mut(name)
             .ok_or_else(|| format!("the endpoint's JWT lacks the claim {}", go_quote(name)))?;

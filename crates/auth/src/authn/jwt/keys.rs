@@ -34,23 +34,28 @@ impl Fetcher {
         Ok(Self { transport, clock: services.clock.clone() })
     }
 
-    /// `bearer` may be empty. It is not sent after a redirect.
+    /// Returns the body at `url`, following redirects. The token `bearer` may be empty, and is not sent after
+    /// a redirect.
     pub(super) async fn get(&self, url: &str, bearer: &str) -> Result<SecretBytes, String> {
-        self.follow(url, bearer).await.map_err(|error| format!("Get {}: {error}", go_quote(&redact_url(url))))
+        self.get_following_redirects(url, bearer)
+            .await
+            .map_err(|error| format!("Get {}: {error}", go_quote(&redact_url(url))))
     }
 
-    async fn follow(&self, url: &str, bearer: &str) -> Result<SecretBytes, String> {
+    async fn get_following_redirects(&self, url: &str, bearer: &str) -> Result<SecretBytes, String> {
         let mut url = request_url(url).map_err(|error| error.to_string())?;
         for redirects in 0..=MAX_REDIRECTS {
             if url.scheme() != "https" {
                 return Err("the URL scheme must be https".to_owned());
             }
+
             let mut request = http::Request::get(url.as_str());
             if redirects == 0 && !bearer.is_empty() {
                 request = request.header(AUTHORIZATION, format!("Bearer {bearer}"));
             }
             let request = request.body(Vec::new()).map_err(|error| error.to_string())?;
             let response = self.transport.exchange(request).await.map_err(|error| error.to_string())?;
+
             let location =
                 response.headers.get(LOCATION).and_then(|value| url.join(value.to_str().ok()?).ok());
             match (response.status, location) {
@@ -98,6 +103,7 @@ impl KeySet {
         }
     }
 
+    /// Checks the token's signature, and fetches the keys again if none of the cached keys verifies it.
     pub(super) async fn verify(&self, token: &Jws<'_>) -> Result<(), String> {
         if self.verifies(token) {
             return Ok(());
@@ -118,6 +124,7 @@ impl KeySet {
             }
             (None, _) => {}
         }
+
         *last = LastFetch { started: Some(clock.monotonic()), result: None };
         let result = self.fetch().await.map(|keys| self.keys.store(Arc::new(keys))).map_err(|error| {
             tracing::warn!(issuer = self.issuer, error, "cannot fetch the keys of a JWT issuer");
@@ -127,8 +134,8 @@ impl KeySet {
     }
 
     fn verifies(&self, token: &Jws<'_>) -> bool {
-        let named = |key: &&PublicKey| token.key_id.is_empty() || key.id() == token.key_id;
-        self.keys.load().iter().filter(named).any(|key| key.verify(token).is_ok())
+        let matches_key_id = |key: &&PublicKey| token.key_id.is_empty() || key.id() == token.key_id;
+        self.keys.load().iter().filter(matches_key_id).any(|key| key.verify(token).is_ok())
     }
 
     async fn fetch(&self) -> Result<Vec<PublicKey>, String> {
@@ -137,6 +144,7 @@ impl KeySet {
         if issuer != self.issuer {
             return Err(format!("the discovery document names the issuer {}", go_quote(issuer)));
         }
+
         let url = document["jwks_uri"].as_str().ok_or("the discovery document has no jwks_uri")?;
         let set = self.fetcher.json(url).await?;
         let keys = set["keys"].as_array().ok_or("the response of jwks_uri is not a JSON Web Key Set")?;
@@ -160,10 +168,12 @@ mod tests {
         let fetcher = Fetcher::new(Some(issuer.ca_pem()), &Services::for_tests(Arc::new(clock.clone())));
         let keys = KeySet::new(issuer.url(), None, fetcher.expect("a client"));
         assert!(keys.refresh().await.is_err());
+
         clock.advance(FETCH_INTERVAL / 2);
         let mut waiting = join_all((0..20).map(|_| keys.refresh()));
         assert!(futures::poll!(&mut waiting).is_pending());
         clock.advance(FETCH_INTERVAL / 2);
+
         assert!(waiting.await.iter().all(Result::is_err));
         assert_eq!(issuer.requests().len(), 2);
         assert_eq!(keys.last_fetch.lock().await.started, Some(clock.monotonic()));

@@ -17,6 +17,7 @@ use crate::ports::UserInfo;
 
 const NOT_STRINGS: &str = "expression must return a string or a list of strings";
 
+/// Builds the user from the verified `claims`, then checks the required claims and the validation rules.
 pub(super) fn user(config: &Claims, claims: &Json) -> Result<UserInfo, String> {
     let user = UserInfo {
         name: username(&config.username, claims)?,
@@ -24,6 +25,7 @@ pub(super) fn user(config: &Claims, claims: &Json) -> Result<UserInfo, String> {
         uid: config.uid.as_ref().map_or(Ok(String::new()), |mapping| uid(mapping, claims))?,
         extra: extra(&config.extra, claims)?,
     };
+
     for (name, wanted) in &config.required {
         claims.get(name).ok_or_else(|| format!("oidc: required claim {name} not present in ID token"))?;
         let found = claim(claims, name).map_err(|error| format!("oidc: parse claim {name}: {error}"))?;
@@ -33,10 +35,13 @@ pub(super) fn user(config: &Claims, claims: &Json) -> Result<UserInfo, String> {
             ));
         }
     }
-    check(&config.claim_rules, claims).map_err(|error| failed("claim validation expression", &error))?;
-    let variable =
+
+    check_rules(&config.claim_rules, claims)
+        .map_err(|error| failed("claim validation expression", &error))?;
+    let user_variable =
         json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-    check(&config.user_rules, &variable).map_err(|error| failed("user info validation rule", &error))?;
+    check_rules(&config.user_rules, &user_variable)
+        .map_err(|error| failed("user info validation rule", &error))?;
     Ok(user)
 }
 
@@ -48,13 +53,15 @@ fn username(mapping: &Mapping, claims: &Json) -> Result<String, String> {
             return Ok(name.ok_or("oidc: empty username via CEL expression is not allowed")?);
         }
     };
+
     let invalid = |error: &str| format!("oidc: parse username claims {}: {error}", go_quote(name));
     let value = claim(claims, name).map_err(invalid)?;
     if value.is_empty() {
         return Err(invalid("claim is empty"));
     }
-    if name == "email" && claims.get("email_verified").is_some_and(|verified| boolean(verified) != Some(true))
-    {
+
+    let is_unverified = |verified: &Json| boolean(verified) != Some(true);
+    if name == "email" && claims.get("email_verified").is_some_and(is_unverified) {
         return Err("oidc: email not verified".to_owned());
     }
     Ok(format!("{prefix}{value}"))
@@ -99,7 +106,7 @@ fn extra(mappings: &[(String, Expression)], claims: &Json) -> Result<BTreeMap<St
     Ok(extra)
 }
 
-fn check(rules: &[Rule], variable: &Json) -> Result<(), String> {
+fn check_rules(rules: &[Rule], variable: &Json) -> Result<(), String> {
     for Rule { expression, message } in rules {
         if !evaluate(expression, variable, |result| matches!(result, CelValue::Bool(true)))? {
             return Err(format!("validation expression '{}' failed: {message}", expression.source()));
@@ -127,7 +134,7 @@ fn text(value: &CelValue<'_>) -> Option<String> {
     value.as_text().ok().map(|text| String::from(&**text))
 }
 
-/// `null` and empty strings contribute nothing.
+/// Reads a CEL result that is a string or a list of strings. `null` and empty strings contribute nothing.
 fn string_list(value: &CelValue<'_>) -> Option<Vec<String>> {
     let mut strings = match value {
         CelValue::Null => Vec::new(),
@@ -139,23 +146,25 @@ fn string_list(value: &CelValue<'_>) -> Option<Vec<String>> {
 }
 
 fn evaluate<T>(expression: &Expression, variable: &Json, read: fn(&CelValue<'_>) -> T) -> Result<T, String> {
-    expression.evaluate(&tree(variable, expression.source())).map(|result| read(&result))
+    expression.evaluate(&cel_input(variable, expression.source())).map(|result| read(&result))
 }
 
-/// As upstream, numbers are doubles, and `source` may spell a key such as `a.b` as `a__dot__b`.
-fn tree(value: &Json, source: &str) -> Value {
+/// Converts JSON to the input of the CEL expression `source`. As upstream, numbers become doubles, and the
+/// expression may spell a key such as `a.b` as `a__dot__b`.
+fn cel_input(value: &Json, source: &str) -> Value {
     match value {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(*value),
         Json::Number(number) => number.as_f64().map_or(Value::Null, Value::Float),
         Json::String(text) => text.as_str().into(),
-        Json::Array(items) => Value::Array(items.iter().map(|item| tree(item, source)).collect()),
+        Json::Array(items) => Value::Array(items.iter().map(|item| cel_input(item, source)).collect()),
         Json::Object(fields) => {
-            let mut map: Map = fields.iter().map(|(key, value)| (key.clone(), tree(value, source))).collect();
+            let mut map: Map =
+                fields.iter().map(|(key, value)| (key.clone(), cel_input(value, source))).collect();
             for (key, value) in fields {
                 if let Some(alias) = escape(key).filter(|alias| alias != key && source.contains(alias)) {
                     // Removing the alias from `source` keeps nested copies from multiplying.
-                    let copy = tree(value, &source.replacen(&alias, "", 1));
+                    let copy = cel_input(value, &source.replacen(&alias, "", 1));
                     map.insert(alias, copy);
                 }
             }

@@ -23,7 +23,8 @@ use crate::outbound::Services;
 use crate::ports::UserInfo;
 use crate::tokens::jws::Jws;
 
-const SECONDS: &[f64] = &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+const LATENCY_BUCKETS_SECONDS: &[f64] =
+    &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 /// The issuers of one configuration. Their keys are fetched on demand.
 pub struct JwtIssuers {
@@ -54,7 +55,7 @@ impl JwtIssuers {
                 "apiserver_authentication_jwt_authenticator_latency_seconds",
                 "Time to authenticate a token of a configured issuer that was not cached.",
                 &["result", "jwt_issuer_hash"],
-                SECONDS,
+                LATENCY_BUCKETS_SECONDS,
             ),
         })
     }
@@ -79,7 +80,9 @@ impl TokenAuthenticator for ArcSwap<JwtIssuers> {
         let Some(issuer) = current.issuers.iter().find(|issuer| issuer.config.issuer.url == url) else {
             return Ok(None);
         };
-        let (hash, started) = (content_hash(url.as_bytes()), current.clock.monotonic());
+
+        let hash = content_hash(url.as_bytes());
+        let started = current.clock.monotonic();
         let user = issuer.authenticate(token, &*current.clock).await;
         let seconds = current.clock.monotonic().saturating_sub(started).as_secs_f64();
         current.latency.observe(&[if user.is_ok() { "success" } else { "failure" }, &hash], seconds);
@@ -100,6 +103,7 @@ impl Issuer {
                 "oidc: egress lookup for {selector} is not configured; remove egressSelectorType"
             ));
         }
+
         let fetcher = Fetcher::new(issuer.certificate_authority.as_deref(), services)?;
         let keys = Arc::new(KeySet::new(&issuer.url, issuer.discovery_url.as_deref(), fetcher.clone()));
         let sources = ClaimSources::new(&issuer.url, keys.clone(), fetcher);

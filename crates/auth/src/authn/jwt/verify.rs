@@ -35,6 +35,7 @@ pub(super) async fn verify(
             go_quote(token.algorithm())
         ));
     }
+
     keys.verify(&token).await.map_err(|error| format!("failed to verify signature: {error}"))?;
     let claims = Json::Object(token.claims);
     check_audience(&claims, &config.audiences)?;
@@ -52,6 +53,7 @@ fn check_audience(claims: &Json, accepted: &[String]) -> Result<(), String> {
     if audiences.iter().any(|audience| accepted.contains(audience)) {
         return Ok(());
     }
+
     let expected = match accepted {
         [one] => go_quote(one),
         many => format!("in {}", quote_list(many)),
@@ -60,23 +62,24 @@ fn check_audience(claims: &Json, accepted: &[String]) -> Result<(), String> {
 }
 
 fn check_lifetime(claims: &Json, now: Timestamp) -> Result<(), String> {
-    let shown = |time: Timestamp| time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string();
+    let format_time = |time: Timestamp| time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string();
     let expires = time(claims, "exp")?;
     if expires < now {
-        return Err(format!("oidc: token is expired (Token Expiry: {})", shown(expires)));
+        return Err(format!("oidc: token is expired (Token Expiry: {})", format_time(expires)));
     }
+
     let not_before = if claims["nbf"].is_null() { now } else { time(claims, "nbf")? };
     if now.as_second() + LEEWAY < not_before.as_second() {
         return Err(format!(
             "oidc: current time {} before the nbf (not before) time: {}",
-            shown(now),
-            shown(not_before)
+            format_time(now),
+            format_time(not_before)
         ));
     }
     Ok(())
 }
 
-/// Some issuers write times as fractions or in quotes.
+/// Reads a claim in Unix seconds. Some issuers write these with a fraction or in quotes.
 fn time(claims: &Json, name: &str) -> Result<Timestamp, String> {
     let claim = &claims[name];
     let seconds = claim.as_f64().or_else(|| serde_json::from_str(claim.as_str()?).ok());

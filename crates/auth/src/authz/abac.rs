@@ -15,6 +15,7 @@ const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
 #[derive(Debug)]
 pub struct Abac(Vec<Policy>);
 
+/// One line of a policy file.
 #[derive(Debug)]
 struct Policy {
     user: String,
@@ -63,12 +64,14 @@ impl Policy {
             }
             _ => return Err(format!("the rule must have apiVersion {V1BETA1} and kind Policy")),
         };
+
         if policy.user == "*" || policy.group == "*" {
             (policy.user, policy.group) = (String::new(), ALL_AUTHENTICATED.to_owned());
         }
         Ok(policy)
     }
 
+    /// Reads the fields of a rule from its `spec`, or from the whole line if the rule is unversioned.
     fn read(fields: &Json) -> Result<Self, String> {
         let text = |key: &str| {
             string(&fields[key]).map(str::to_owned).ok_or_else(|| format!("{key} must be a string"))
@@ -110,11 +113,13 @@ impl Policy {
         if self.readonly && !READ_VERBS.contains(&request.verb.as_str()) {
             return false;
         }
+
         if request.resource_request {
             return covers(&self.namespace, &request.namespace)
                 && covers(&self.resource, &request.resource)
                 && covers(&self.api_group, &request.group);
         }
+
         self.path == request.path
             || (self.path.ends_with('*') && request.path.starts_with(self.path.trim_end_matches('*')))
     }

@@ -1,7 +1,7 @@
 //! The roles and bindings that every cluster has, and how they are brought up to date at start.
 //!
-//! The table is `bootstrap_roles.txt`; its first lines explain it.
-//! Absent on purpose: writing. The controller in `controllers::bootstrap_policy` does that.
+//! They are listed in `bootstrap_roles.txt`, whose first lines explain its format. This module only decides;
+//! the controller in `controllers::bootstrap_policy` does the writing.
 
 use coffer_lang::label_selector::LabelSelector;
 use coffer_types::meta::Meta as _;
@@ -19,20 +19,22 @@ const LABEL_PREFIX: &str = "rbac.authorization.k8s.io/";
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
 
-/// Every role and binding of the table, in its order.
+/// Returns every bootstrap role and binding, in the order of `bootstrap_roles.txt`.
 ///
 /// # Errors
-/// With the offending line, when the table is malformed; a test holds that it is not.
+/// The offending line, if the table is malformed. A test checks that it is not.
 pub fn objects() -> Result<Vec<Value>, String> {
     parse(TABLE)
 }
 
+/// Parses a table in the format of `bootstrap_roles.txt`. The error is the malformed line.
 pub(crate) fn parse(table: &str) -> Result<Vec<Value>, String> {
     let mut objects: Vec<Value> = Vec::new();
     for line in table.lines() {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         if let Some(text) = line.strip_prefix("  ") {
             let rule = parse_rule(text).ok_or_else(|| line.to_owned())?;
             let role = objects.last_mut().ok_or_else(|| line.to_owned())?;
@@ -47,28 +49,30 @@ pub(crate) fn parse(table: &str) -> Result<Vec<Value>, String> {
     Ok(objects)
 }
 
-/// One rule line of the table.
+/// Parses a rule of the form `VERBS GROUPS RESOURCES [NAMES]` or `VERBS url PATHS`.
 pub(crate) fn parse_rule(line: &str) -> Option<Rule> {
     let mut words = line.split(' ');
     let list = |word: &str| word.split(',').map(str::to_owned).collect::<Vec<_>>();
     let verbs = list(words.next()?);
     let groups = words.next()?;
-    let third = list(words.next()?);
+    let targets = list(words.next()?);
     let names = words.next().map(list).unwrap_or_default();
     if groups == "url" {
-        return Some(Rule { verbs, non_resource_urls: third, ..Rule::default() });
+        return Some(Rule { verbs, non_resource_urls: targets, ..Rule::default() });
     }
+
     let api_groups =
         list(groups).into_iter().map(|group| if group == "core" { String::new() } else { group });
     Some(Rule {
         verbs,
         api_groups: api_groups.collect(),
-        resources: third,
+        resources: targets,
         resource_names: names,
         non_resource_urls: Vec::new(),
     })
 }
 
+/// Parses the line that starts a role or a binding.
 fn parse_header(line: &str) -> Option<Value> {
     let mut words = line.split(' ');
     let kind = words.next()?;
@@ -78,37 +82,53 @@ fn parse_header(line: &str) -> Option<Value> {
         "ClusterRole" | "ClusterRoleBinding" => ("", name),
         _ => return None,
     };
+
     let mut object = Value::object();
     object.set_type(API_VERSION, kind);
     object.set(&["metadata", "name"], name);
     object.set_str(&["metadata", "namespace"], namespace);
     object.set(&["metadata", "labels"], Value::from([BOOTSTRAPPING]));
     object.set(&["metadata", "annotations"], Value::from([(AUTO_UPDATE, "true")]));
+
     if kind.ends_with("Role") {
-        let mut selectors = Vec::new();
-        for word in words {
-            if let Some(label) = word.strip_prefix('+') {
-                object
-                    .object_at_mut(&["metadata", "labels"])
-                    .insert(format!("{LABEL_PREFIX}{label}"), "true".into());
-            } else {
-                let label = format!("{LABEL_PREFIX}{}", word.strip_prefix('<')?);
-                selectors.push(Value::from([("matchLabels", Value::from([(label, "true")]))]));
-            }
-        }
-        if !selectors.is_empty() {
-            object.set(&["aggregationRule", "clusterRoleSelectors"], selectors);
-        }
+        add_aggregation(&mut object, words)?;
     } else {
-        let role_kind = words.next()?;
-        let role = words.next()?;
-        object.set(&["roleRef"], Value::from([("apiGroup", GROUP), ("kind", role_kind), ("name", role)]));
-        let subjects = words.map(parse_subject).collect::<Option<Vec<_>>>()?;
-        if !subjects.is_empty() {
-            object.set(&["subjects"], subjects);
-        }
+        add_role_and_subjects(&mut object, words)?;
     }
     Some(object)
+}
+
+/// Applies the remaining words of a role's line: `+LABEL` labels the role, and `<LABEL` aggregates the roles
+/// with that label into it.
+fn add_aggregation<'a>(role: &mut Value, words: impl Iterator<Item = &'a str>) -> Option<()> {
+    let mut selectors = Vec::new();
+    for word in words {
+        if let Some(label) = word.strip_prefix('+') {
+            role.object_at_mut(&["metadata", "labels"])
+                .insert(format!("{LABEL_PREFIX}{label}"), "true".into());
+        } else {
+            let label = format!("{LABEL_PREFIX}{}", word.strip_prefix('<')?);
+            selectors.push(Value::from([("matchLabels", Value::from([(label, "true")]))]));
+        }
+    }
+
+    if !selectors.is_empty() {
+        role.set(&["aggregationRule", "clusterRoleSelectors"], selectors);
+    }
+    Some(())
+}
+
+/// Applies the remaining words of a binding's line: the role's kind and name, and then the subjects.
+fn add_role_and_subjects<'a>(binding: &mut Value, mut words: impl Iterator<Item = &'a str>) -> Option<()> {
+    let role_kind = words.next()?;
+    let role = words.next()?;
+    binding.set(&["roleRef"], Value::from([("apiGroup", GROUP), ("kind", role_kind), ("name", role)]));
+
+    let subjects = words.map(parse_subject).collect::<Option<Vec<_>>>()?;
+    if !subjects.is_empty() {
+        binding.set(&["subjects"], subjects);
+    }
+    Some(())
 }
 
 fn parse_subject(word: &str) -> Option<Value> {
@@ -123,20 +143,22 @@ fn parse_subject(word: &str) -> Option<Value> {
     })
 }
 
-/// What to do with one object of the table.
+/// The write that brings a stored bootstrap role or binding up to date.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reconciliation {
-    /// It is as it should be, or it opted out (`autoupdate: "false"`).
+    /// The object is up to date, or has opted out with `autoupdate: "false"`.
     Keep,
-    /// It must be created.
+    /// The object is missing and must be created.
     Create(Value),
-    /// It must be replaced.
+    /// The object lacks something and must be replaced with this value.
     Update(Value),
-    /// A binding to another role, which cannot be changed: delete the old one, then create this one.
+    /// The binding refers to another role. `roleRef` is immutable, so the binding must be deleted and created
+    /// again.
     Recreate(Value),
 }
 
-/// Compares a stored role or binding with the table's: adds what is missing, removes nothing.
+/// Compares a stored role or binding with the `expected` one. Missing rules, subjects and metadata are added,
+/// and a user's additions are kept, except for an `aggregationRule` on a role that should have none.
 pub fn reconcile(expected: &Value, existing: Option<&Value>) -> Reconciliation {
     let Some(existing) = existing else { return Reconciliation::Create(expected.clone()) };
     if existing.annotation(AUTO_UPDATE) == Some("false") {
@@ -145,6 +167,7 @@ pub fn reconcile(expected: &Value, existing: Option<&Value>) -> Reconciliation {
     if expected.get("roleRef").is_some() && expected.get("roleRef") != existing.get("roleRef") {
         return Reconciliation::Recreate(expected.clone());
     }
+
     let mut result = existing.clone();
     for field in ["annotations", "labels"] {
         let stored = existing.at(&["metadata", field]).and_then(Value::as_object);
@@ -155,9 +178,11 @@ pub fn reconcile(expected: &Value, existing: Option<&Value>) -> Reconciliation {
             result.set(&["metadata", field], merged);
         }
     }
+
     reconcile_rules(expected, &mut result);
     reconcile_aggregation(expected, &mut result);
     reconcile_subjects(expected, &mut result);
+
     if result == *existing { Reconciliation::Keep } else { Reconciliation::Update(result) }
 }
 
@@ -177,6 +202,7 @@ fn reconcile_aggregation(expected: &Value, result: &mut Value) {
         }
         return;
     };
+
     let held = result.at(&PATH).and_then(Value::as_array).unwrap_or_default();
     let wanted = wanted.get(PATH[1]).and_then(Value::as_array).unwrap_or_default();
     let missing = wanted.iter().filter(|selector| !held.contains(selector)).cloned().collect();
@@ -206,7 +232,8 @@ fn append(object: &mut Value, path: &[&str], items: Vec<Value>) {
     object.set(path, all);
 }
 
-/// The rules that an aggregated ClusterRole must have, or `None` when it is not one or has them already.
+/// Collects the rules that an aggregated ClusterRole selects from `roles`. Returns `None` if `role` is not
+/// aggregated, or already has exactly those rules.
 pub fn aggregate<'a>(role: &Value, roles: impl Iterator<Item = &'a Value> + Clone) -> Option<Vec<Value>> {
     let selectors = role.at(&["aggregationRule", "clusterRoleSelectors"])?.as_array()?;
     let mut rules: Vec<Value> = Vec::new();
@@ -224,11 +251,12 @@ pub fn aggregate<'a>(role: &Value, roles: impl Iterator<Item = &'a Value> + Clon
             }
         }
     }
+
     let held = role.get("rules").and_then(Value::as_array).unwrap_or_default();
     (held != rules.as_slice()).then_some(rules)
 }
 
-/// `metav1.LabelSelector`. A malformed requirement selects nothing.
+/// Whether a `metav1.LabelSelector` matches `labels`. A malformed selector matches nothing.
 fn selects(selector: &Value, labels: &Map) -> bool {
     LabelSelector::from_object(Some(selector)).is_ok_and(|selector| selector.matches(labels))
 }
@@ -245,12 +273,13 @@ mod tests {
     fn the_table_is_well_formed_and_complete() {
         let objects = objects().expect("well-formed");
         let count = |kind: &str| objects.iter().filter(|object| object.kind() == kind).count();
-        // What upstream's golden files hold, and one of each cluster kind of our own.
+        // The counts of upstream's golden files, plus Coffer's own ClusterRole and ClusterRoleBinding.
         for (kind, expected) in
             [("ClusterRole", 73 + 1), ("ClusterRoleBinding", 54 + 1), ("Role", 7), ("RoleBinding", 7)]
         {
             assert_eq!(count(kind), expected, "{kind}");
         }
+
         for binding in objects.iter().filter(|object| object.get("roleRef").is_some()) {
             let role_kind = binding.str_at(&["roleRef", "kind"]);
             let name = binding.str_at(&["roleRef", "name"]);
@@ -315,9 +344,11 @@ mod tests {
             let expected_result = rules.map_or(Reconciliation::Keep, Reconciliation::Update);
             assert_eq!(reconcile(&expected, Some(&existing)), expected_result);
         }
+
         let mut protected = role(&[]);
         protected.set(&["metadata", "annotations"], Value::from([(AUTO_UPDATE, "false")]));
         assert_eq!(reconcile(&expected, Some(&protected)), Reconciliation::Keep);
+
         let mut unlabelled = role(&["get,list core pods"]);
         unlabelled.remove(&["metadata", "labels"]);
         assert_eq!(reconcile(&expected, Some(&unlabelled)), Reconciliation::Update(expected));

@@ -11,15 +11,14 @@ use coffer_types::go::quote::aggregate;
 use super::node::node_name;
 use super::rule::Rule;
 use super::webhook::WebhookAuthorizer;
-use super::{
-    Abac, Mode, NodeAuthorizer, Rbac, RuleResolver, SUPERUSER_GROUP, Selectors, parse_full_authority,
-};
+use super::{Abac, Mode, NodeAuthorizer, Rbac, RuleResolver, SUPERUSER_GROUP, Selectors, full_authority};
 use crate::outbound::Services;
 use crate::ports::{Attributes, Authorizer, Decision, UserInfo};
 
 /// The authorizers of one configuration, with their webhook clients and caches.
 pub struct Authorizers(Vec<Link>);
 
+/// One authorizer of the chain, with the counters of its decisions.
 struct Link {
     name: String,
     step: Step,
@@ -126,7 +125,9 @@ impl Authorizer for Chain {
         if attributes.user.groups.iter().any(|group| group == SUPERUSER_GROUP) {
             return (Decision::Allow(String::new()), None);
         }
-        let (mut reasons, mut errors) = (Vec::new(), Vec::new());
+
+        let mut reasons = Vec::new();
+        let mut errors = Vec::new();
         for link in &self.current.load_full().0 {
             let (decision, error) = match &link.step {
                 Step::BuiltIn(Mode::AlwaysAllow) => (Decision::Allow(String::new()), None),
@@ -138,11 +139,14 @@ impl Authorizer for Chain {
                 Step::Abac(abac) => (abac.decide(attributes), None),
                 Step::Webhook(webhook) => webhook.authorize(attributes, selectors).await,
             };
+
             match &decision {
                 Decision::Allow(_) => link.allowed.add(1.0),
                 Decision::Deny(_) => link.denied.add(1.0),
                 Decision::NoOpinion(reason) => {
-                    reasons.extend((!reason.is_empty()).then(|| format!("{}: {reason}", link.name)));
+                    if !reason.is_empty() {
+                        reasons.push(format!("{}: {reason}", link.name));
+                    }
                     errors.extend(error);
                     continue;
                 }
@@ -160,10 +164,11 @@ impl Authorizer for Chain {
 
 impl RuleResolver for Chain {
     fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>) {
-        let (mut rules, mut errors) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut errors = Vec::new();
         for link in &self.current.load().0 {
             match &link.step {
-                Step::BuiltIn(Mode::AlwaysAllow) => rules.extend(parse_full_authority()),
+                Step::BuiltIn(Mode::AlwaysAllow) => rules.extend(full_authority()),
                 Step::BuiltIn(Mode::Rbac) => {
                     let (more, more_errors) = self.rbac.rules_for(user, namespace);
                     rules.extend(more);

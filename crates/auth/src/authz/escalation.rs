@@ -1,4 +1,5 @@
-//! Nobody may grant through a role or a binding what they do not hold.
+//! Prevents privilege escalation: a user may not grant, through a role or a binding, permissions that they
+//! lack.
 
 use coffer_types::go::quote::{aggregate, go_quote as quote, quote_list};
 use coffer_types::meta::Meta as _;
@@ -7,10 +8,10 @@ use coffer_types::{Status, Value};
 use super::bootstrap::GROUP;
 use super::rbac::Rbac;
 use super::rule::{Rule, compact, uncovered};
-use super::{SUPERUSER_GROUP, parse_full_authority};
+use super::{SUPERUSER_GROUP, full_authority};
 use crate::ports::{Attributes, Authorizer, Decision, UserInfo};
 
-/// Refuses a write of a role or binding that grants more than the writer holds.
+/// Rejects a write of a role or binding that grants more than the writer holds.
 ///
 /// `old` is `None` on create. Resources of other kinds pass.
 ///
@@ -26,6 +27,7 @@ pub async fn check(
     if attributes.group != GROUP || !attributes.subresource.is_empty() {
         return Ok(());
     }
+
     if attributes.user.groups.iter().any(|group| group == SUPERUSER_GROUP) {
         return Ok(());
     }
@@ -49,15 +51,17 @@ async fn check_role(
     let name = if old.is_some() { attributes.name.clone() } else { String::new() };
     let escalate =
         Attributes { verb: "escalate".to_owned(), version: "*".to_owned(), name, ..attributes.clone() };
-    if allowed(authorizer, &escalate).await || old.is_some_and(|old| only_deletion_fields_differ(old, object))
-    {
+    let may_escalate = allowed(authorizer, &escalate).await;
+    if may_escalate || old.is_some_and(|old| only_deletion_fields_differ(old, object)) {
         return Ok(());
     }
-    let forbid = |why: String| Status::forbidden(GROUP, &attributes.resource, object.name(), why);
-    confirm(rbac, &attributes.user, &attributes.namespace, &Rule::list_from(object)).map_err(forbid)?;
-    let aggregated = |role: &Value| role.get("aggregationRule").is_some_and(|rule| !rule.is_null());
-    if attributes.resource == "clusterroles" && (aggregated(object) || old.is_some_and(aggregated)) {
-        confirm(rbac, &attributes.user, &attributes.namespace, &parse_full_authority()).map_err(|_| {
+
+    let forbid = |reason: String| Status::forbidden(GROUP, &attributes.resource, object.name(), reason);
+    require_held(rbac, &attributes.user, &attributes.namespace, &Rule::list_from(object)).map_err(forbid)?;
+
+    let is_aggregated = |role: &Value| role.get("aggregationRule").is_some_and(|rule| !rule.is_null());
+    if attributes.resource == "clusterroles" && (is_aggregated(object) || old.is_some_and(is_aggregated)) {
+        require_held(rbac, &attributes.user, &attributes.namespace, &full_authority()).map_err(|_| {
             forbid("must have cluster-admin privileges to use the aggregationRule".to_owned())
         })?;
     }
@@ -74,6 +78,7 @@ async fn check_binding(
     if old.is_some_and(|old| only_deletion_fields_differ(old, object)) {
         return Ok(());
     }
+
     let namespace = if attributes.resource == "rolebindings" { attributes.namespace.as_str() } else { "" };
     let kind = object.str_at(&["roleRef", "kind"]);
     let name = object.str_at(&["roleRef", "name"]);
@@ -82,6 +87,7 @@ async fn check_binding(
         "Role" => Some("roles"),
         _ => None,
     };
+
     if let Some(resource) = resource {
         let bind = Attributes {
             user: attributes.user.clone(),
@@ -98,30 +104,32 @@ async fn check_binding(
             return Ok(());
         }
     }
+
     let rules = rbac.role_rules(kind, name, namespace)?;
-    confirm(rbac, &attributes.user, namespace, &rules)
-        .map_err(|why| Status::forbidden(GROUP, &attributes.resource, object.name(), why))
+    require_held(rbac, &attributes.user, namespace, &rules)
+        .map_err(|reason| Status::forbidden(GROUP, &attributes.resource, object.name(), reason))
 }
 
 async fn allowed(authorizer: &dyn Authorizer, attributes: &Attributes) -> bool {
     matches!(authorizer.authorize(attributes).await.0, Decision::Allow(_))
 }
 
-/// Whether `user` holds every rule; the error is upstream's text.
-fn confirm(rbac: &Rbac, user: &UserInfo, namespace: &str, wanted: &[Rule]) -> Result<(), String> {
+/// Checks that `user` holds every `wanted` rule in `namespace`. The error is upstream's message.
+fn require_held(rbac: &Rbac, user: &UserInfo, namespace: &str, wanted: &[Rule]) -> Result<(), String> {
     let (held, errors) = rbac.rules_for(user, namespace);
     let missing = uncovered(&held, wanted);
     if missing.is_empty() {
         return Ok(());
     }
-    let mut texts: Vec<String> = compact(&missing).iter().map(Rule::compact_string).collect();
-    texts.sort();
-    texts.dedup();
+
+    let mut descriptions: Vec<String> = compact(&missing).iter().map(Rule::compact_string).collect();
+    descriptions.sort();
+    descriptions.dedup();
     let mut message = format!(
         "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
         quote(&user.name),
         quote_list(&user.groups),
-        texts.join("\n")
+        descriptions.join("\n")
     );
     if !errors.is_empty() {
         message.push_str(&format!("; resolution errors: [{}]", aggregate(&errors)));
@@ -186,10 +194,10 @@ ClusterRoleBinding e ClusterRole gone User:reader
         binding
     }
 
-    fn run(who: &UserInfo, resource: &str, old: Option<&Value>, object: &Value) -> Result<(), String> {
+    fn run(writer: &UserInfo, resource: &str, old: Option<&Value>, object: &Value) -> Result<(), String> {
         let rbac = rbac(TABLE);
         let attributes = Attributes {
-            user: who.clone(),
+            user: writer.clone(),
             verb: "create".to_owned(),
             group: GROUP.to_owned(),
             resource: resource.to_owned(),
@@ -207,23 +215,23 @@ ClusterRoleBinding e ClusterRole gone User:reader
         let secrets = role(&["get core secrets"], false);
         let more = role(&["get,list core secrets", "get url /x"], false);
         let everything = role(&["* * *", "* url *"], true);
-        let refused = |resource: &str, name: &str, groups: &str, missing: &str| {
+        let rejected = |resource: &str, name: &str, groups: &str, missing: &str| {
             Err(format!(
                 "{resource}.rbac.authorization.k8s.io \"r\" is forbidden: user \"{name}\" (groups={groups}) is attempting to grant RBAC permissions not currently held:\n{missing}"
             ))
         };
         let broken = "; resolution errors: [clusterrole.rbac.authorization.k8s.io \"gone\" not found]";
-        for (who, resource, object, expected) in [
+        for (writer, resource, object, expected) in [
             (user("reader", &["g"]), "clusterroles", &secrets, Ok(())),
-            (user("reader", &["g"]), "clusterroles", &more, refused("clusterroles", "reader", "[\"g\"]", &format!("{{APIGroups:[\"\"], Resources:[\"secrets\"], Verbs:[\"list\"]}}\n{{NonResourceURLs:[\"/x\"], Verbs:[\"get\"]}}{broken}"))),
-            (user("nobody", &[]), "roles", &secrets, refused("roles", "nobody", "[]", "{APIGroups:[\"\"], Resources:[\"secrets\"], Verbs:[\"get\"]}")),
+            (user("reader", &["g"]), "clusterroles", &more, rejected("clusterroles", "reader", "[\"g\"]", &format!("{{APIGroups:[\"\"], Resources:[\"secrets\"], Verbs:[\"list\"]}}\n{{NonResourceURLs:[\"/x\"], Verbs:[\"get\"]}}{broken}"))),
+            (user("nobody", &[]), "roles", &secrets, rejected("roles", "nobody", "[]", "{APIGroups:[\"\"], Resources:[\"secrets\"], Verbs:[\"get\"]}")),
             (user("nobody", &["system:masters"]), "roles", &secrets, Ok(())),
             (user("escalator", &[]), "clusterroles", &more, Ok(())),
             (user("escalator", &[]), "roles", &more, Ok(())),
             (user("admin", &[]), "clusterroles", &everything, Ok(())),
             (user("reader", &[]), "clusterroles", &role(&["get core secrets"], true), Err("clusterroles.rbac.authorization.k8s.io \"r\" is forbidden: must have cluster-admin privileges to use the aggregationRule".to_owned())),
         ] {
-            assert_eq!(run(&who, resource, None, object), expected, "{} {resource}", who.name);
+            assert_eq!(run(&writer, resource, None, object), expected, "{} {resource}", writer.name);
         }
     }
 
@@ -239,16 +247,17 @@ ClusterRoleBinding e ClusterRole gone User:reader
 
     #[test]
     fn escalation_by_name_needs_a_role_that_is_there() {
-        let (old, new) = (role(&["get core pods"], false), role(&["* * *"], false));
-        let who = user("named-escalator", &[]);
-        assert_eq!(run(&who, "clusterroles", Some(&old), &new), Ok(()));
-        assert!(run(&who, "clusterroles", None, &new).is_err());
-        assert!(run(&who, "roles", Some(&old), &new).is_err());
+        let old = role(&["get core pods"], false);
+        let new = role(&["* * *"], false);
+        let writer = user("named-escalator", &[]);
+        assert_eq!(run(&writer, "clusterroles", Some(&old), &new), Ok(()));
+        assert!(run(&writer, "clusterroles", None, &new).is_err());
+        assert!(run(&writer, "roles", Some(&old), &new).is_err());
     }
 
     #[test]
     fn bindings_grant_only_what_is_held_or_may_be_bound() {
-        for (who, resource, object, expected) in [
+        for (writer, resource, object, expected) in [
             ("reader", "clusterrolebindings", binding("ClusterRole", "reader"), None),
             ("reader", "rolebindings", binding("ClusterRole", "reader"), None),
             ("binder", "clusterrolebindings", binding("ClusterRole", "admin"), None),
@@ -282,7 +291,7 @@ ClusterRoleBinding e ClusterRole gone User:reader
             ),
         ] {
             let expected = expected.map_or(Ok(()), |text: &str| Err(text.to_owned()));
-            assert_eq!(run(&user(who, &[]), resource, None, &object), expected, "{who} {resource}");
+            assert_eq!(run(&user(writer, &[]), resource, None, &object), expected, "{writer} {resource}");
         }
     }
 }

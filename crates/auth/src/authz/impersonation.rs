@@ -1,8 +1,8 @@
-//! Acting as someone else: the headers, and whether the requestor may.
+//! Impersonation: parses its headers, and decides whether the requestor may act as that user.
 //!
-//! Since v1.35 a constrained form is tried first: the requestor needs `impersonate:MODE` on the
-//! identity and `impersonate-on:MODE:VERB` on what is done with it. The old form, one
-//! `impersonate` on the identity, comes last. The first refusal is the one that is reported.
+//! Since Kubernetes v1.35, constrained impersonation is tried first: the requestor needs `impersonate:MODE`
+//! on the identity and `impersonate-on:MODE:VERB` on the request. The legacy form, which needs only
+//! `impersonate` on the identity, comes last. If all fail, the first denial is reported.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,10 @@ use crate::ports::{Attributes, Authorizer, Decision, UserInfo};
 
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 const NODE_NAME_EXTRA: &str = "authentication.kubernetes.io/node-name";
-/// From so many groups or extra values on, one check of `*` is tried before one for each.
-const MANY: usize = 4;
+/// With at least this many groups or extra values, one check of `*` is tried before checking each.
+const WILDCARD_THRESHOLD: usize = 4;
 
-/// Whom the headers ask for, or `None` without them.
+/// Returns the user that the `Impersonate-*` headers name, or `None` if there are no such headers.
 ///
 /// # Errors
 /// 400 when there are groups, a UID or extras but no user.
@@ -34,6 +34,7 @@ pub fn wanted(headers: &HeaderMap) -> Result<Option<UserInfo>, Status> {
             .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
             .unwrap_or_default()
     };
+
     let mut user =
         UserInfo { name: text("impersonate-user"), uid: text("impersonate-uid"), ..UserInfo::default() };
     for value in headers.get_all("impersonate-group") {
@@ -45,6 +46,7 @@ pub fn wanted(headers: &HeaderMap) -> Result<Option<UserInfo>, Status> {
             user.extra.entry(percent_decode(key)).or_default().push(value);
         }
     }
+
     if !user.name.is_empty() {
         return Ok(Some(user));
     }
@@ -57,10 +59,11 @@ pub fn wanted(headers: &HeaderMap) -> Result<Option<UserInfo>, Status> {
     )))
 }
 
-/// The user to continue as, when the requestor of `attributes` may act as `wanted`.
+/// Checks that the requestor of `attributes` may impersonate `wanted`, and returns the user that the request
+/// then runs as.
 ///
 /// # Errors
-/// The first 403.
+/// The 403 of the first form of impersonation that was tried.
 pub async fn authorize(
     authorizer: &dyn Authorizer,
     wanted: &UserInfo,
@@ -70,9 +73,11 @@ pub async fn authorize(
     let only_name = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
     let node = wanted.name.strip_prefix(NODE_PREFIX).filter(|name| !name.is_empty());
     let account = split_service_account_username(&wanted.name);
-    let on_its_node = split_service_account_username(&requestor.name).is_some()
-        && node
-            .is_some_and(|node| requestor.extra.get(NODE_NAME_EXTRA).is_some_and(|names| names == &[node]));
+    let runs_on_node =
+        |node: &str| requestor.extra.get(NODE_NAME_EXTRA).is_some_and(|names| names == &[node]);
+    let on_its_node =
+        split_service_account_username(&requestor.name).is_some() && node.is_some_and(runs_on_node);
+
     let mut first_error = None;
     for (mode, applies) in [
         ("associated-node", only_name && on_its_node),
@@ -88,74 +93,90 @@ pub async fn authorize(
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    let legacy =
-        Check { authorizer, requestor, verb: "impersonate".to_owned(), constrained: false, any_node: false };
+
+    let legacy = IdentityCheck { authorizer, requestor, verb: "impersonate".to_owned(), form: Form::Legacy };
     legacy.run(wanted).await.map_err(|error| first_error.unwrap_or(error))
 }
 
+/// Authorizes one `mode` of constrained impersonation: first the request, and then the identity.
 async fn constrained(
     authorizer: &dyn Authorizer,
     mode: &str,
     wanted: &UserInfo,
     attributes: &Attributes,
 ) -> Result<UserInfo, Status> {
-    let mut on = attributes.clone();
-    on.verb = format!("impersonate-on:{mode}:{}", attributes.verb);
-    let any_node = mode == "associated-node";
+    let mut request = attributes.clone();
+    request.verb = format!("impersonate-on:{mode}:{}", attributes.verb);
+    let form = if mode == "associated-node" { Form::AssociatedNode } else { Form::Constrained };
     let mut requestor = attributes.user.clone();
-    if any_node {
-        // One permission serves the service account on every node, so what names the node is dropped.
+    if form == Form::AssociatedNode {
+        // One permission serves the service account on every node, so the values that name the node are
+        // dropped.
         let keys = requestor.extra.keys().cloned().collect();
         requestor.extra =
             BTreeMap::from([("authentication.kubernetes.io/associated-node-keys".to_owned(), keys)]);
-        on.user = requestor.clone();
+        request.user = requestor.clone();
     }
-    require(authorizer, &on).await?;
-    let check = Check {
-        authorizer,
-        requestor: &requestor,
-        verb: format!("impersonate:{mode}"),
-        constrained: true,
-        any_node,
-    };
+
+    require(authorizer, &request).await?;
+    let check =
+        IdentityCheck { authorizer, requestor: &requestor, verb: format!("impersonate:{mode}"), form };
     check.run(wanted).await
 }
 
-struct Check<'a> {
+/// The form of impersonation, which determines the permissions that are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// The verb `impersonate`, which permits any request as the impersonated user.
+    Legacy,
+    /// The verb `impersonate:MODE`, for every mode but `associated-node`.
+    Constrained,
+    /// Constrained impersonation of the node on which the requestor runs, checked with the node name `*`.
+    AssociatedNode,
+}
+
+/// Checks that the requestor has `verb` on each part of an identity: its name, UID, groups and extra values.
+struct IdentityCheck<'a> {
     authorizer: &'a dyn Authorizer,
     requestor: &'a UserInfo,
     verb: String,
-    constrained: bool,
-    any_node: bool,
+    form: Form,
 }
 
-impl Check<'_> {
+impl IdentityCheck<'_> {
+    fn is_constrained(&self) -> bool {
+        self.form != Form::Legacy
+    }
+
+    /// Returns the user that the request runs as, including the groups that the identity implies.
     async fn run(&self, wanted: &UserInfo) -> Result<UserInfo, Status> {
         let mut user = wanted.clone();
-        self.username(wanted, &mut user).await?;
+        self.check_username(wanted, &mut user).await?;
         if !wanted.uid.is_empty() {
             require(self.authorizer, &self.attributes(AUTHENTICATION_GROUP, "uids", &wanted.uid)).await?;
         }
-        self.groups(&wanted.groups).await?;
-        self.extra(&wanted.extra).await?;
-        let has = |group: &str| user.groups.iter().any(|own| own == group);
+        self.check_groups(&wanted.groups).await?;
+        self.check_extra(&wanted.extra).await?;
+
+        let in_group = |group: &str| user.groups.iter().any(|own| own == group);
         if user.name == ANONYMOUS {
-            if !has(ALL_UNAUTHENTICATED) {
+            if !in_group(ALL_UNAUTHENTICATED) {
                 user.groups.push(ALL_UNAUTHENTICATED.to_owned());
             }
-        } else if !has(ALL_UNAUTHENTICATED) && !has(ALL_AUTHENTICATED) {
+        } else if !in_group(ALL_UNAUTHENTICATED) && !in_group(ALL_AUTHENTICATED) {
             user.groups.push(ALL_AUTHENTICATED.to_owned());
         }
         Ok(user)
     }
 
-    async fn username(&self, wanted: &UserInfo, user: &mut UserInfo) -> Result<(), Status> {
+    /// Checks the wanted name, and gives `user` the groups that a node's or service account's name implies.
+    async fn check_username(&self, wanted: &UserInfo, user: &mut UserInfo) -> Result<(), Status> {
         let mut attributes = self.attributes(self.identity_group(), "users", &wanted.name);
-        if self.constrained
+        if self.is_constrained()
             && let Some(node) = wanted.name.strip_prefix(NODE_PREFIX).filter(|name| !name.is_empty())
         {
             attributes.resource = "nodes".to_owned();
-            attributes.name = if self.any_node { "*" } else { node }.to_owned();
+            attributes.name = if self.form == Form::AssociatedNode { "*" } else { node }.to_owned();
             user.groups = vec![NODES_GROUP.to_owned()];
         }
         if let Some((namespace, name)) = split_service_account_username(&wanted.name) {
@@ -169,63 +190,71 @@ impl Check<'_> {
         require(self.authorizer, &attributes).await
     }
 
-    async fn groups(&self, groups: &[String]) -> Result<(), Status> {
-        let about = |name: &str| self.attributes(self.identity_group(), "groups", name);
-        if self.constrained {
+    async fn check_groups(&self, groups: &[String]) -> Result<(), Status> {
+        let attributes_for = |name: &str| self.attributes(self.identity_group(), "groups", name);
+        if self.is_constrained() {
             if groups.iter().any(String::is_empty) {
-                return Err(forbidden(&about(""), "impersonating the empty string group is not allowed"));
+                return Err(forbidden(
+                    &attributes_for(""),
+                    "impersonating the empty string group is not allowed",
+                ));
             }
             if groups.iter().any(|group| group == SUPERUSER_GROUP) {
                 return Err(forbidden(
-                    &about(SUPERUSER_GROUP),
+                    &attributes_for(SUPERUSER_GROUP),
                     "impersonating the system:masters group is not allowed",
                 ));
             }
-            if MANY <= groups.len() && require(self.authorizer, &about("*")).await.is_ok() {
+            if WILDCARD_THRESHOLD <= groups.len()
+                && require(self.authorizer, &attributes_for("*")).await.is_ok()
+            {
                 return Ok(());
             }
         }
+
         for group in groups {
-            require(self.authorizer, &about(group)).await?;
+            require(self.authorizer, &attributes_for(group)).await?;
         }
         Ok(())
     }
 
-    async fn extra(&self, extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
-        let about = |key: &str, value: &str| {
+    async fn check_extra(&self, extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
+        let attributes_for = |key: &str, value: &str| {
             let mut attributes = self.attributes(AUTHENTICATION_GROUP, "userextras", value);
             attributes.subresource = key.to_owned();
             attributes
         };
-        if self.constrained && !extra.is_empty() {
+        if self.is_constrained() && !extra.is_empty() {
             if extra.contains_key("") {
                 return Err(forbidden(
-                    &about("", ""),
+                    &attributes_for("", ""),
                     "impersonating the empty string key in extra is not allowed",
                 ));
             }
             if extra.values().any(|values| values.iter().any(String::is_empty)) {
                 return Err(forbidden(
-                    &about("", ""),
+                    &attributes_for("", ""),
                     "impersonating the empty string value in extra is not allowed",
                 ));
             }
-            let many = MANY <= extra.len() || MANY <= extra.values().map(Vec::len).sum::<usize>();
-            if many && require(self.authorizer, &about("*", "*")).await.is_ok() {
+            let many = WILDCARD_THRESHOLD <= extra.len()
+                || WILDCARD_THRESHOLD <= extra.values().map(Vec::len).sum::<usize>();
+            if many && require(self.authorizer, &attributes_for("*", "*")).await.is_ok() {
                 return Ok(());
             }
         }
+
         for (key, values) in extra {
             for value in values {
-                require(self.authorizer, &about(key, value)).await?;
+                require(self.authorizer, &attributes_for(key, value)).await?;
             }
         }
         Ok(())
     }
 
-    /// Users and groups stood in the core group before the constrained form.
+    /// The API group in which users and groups are authorized. Legacy impersonation uses the core group.
     fn identity_group(&self) -> &'static str {
-        if self.constrained { AUTHENTICATION_GROUP } else { "" }
+        if self.is_constrained() { AUTHENTICATION_GROUP } else { "" }
     }
 
     fn attributes(&self, group: &str, resource: &str, name: &str) -> Attributes {
@@ -242,6 +271,7 @@ impl Check<'_> {
     }
 }
 
+/// Returns a 403 with the authorizer's reason unless it allows the request.
 async fn require(authorizer: &dyn Authorizer, attributes: &Attributes) -> Result<(), Status> {
     let (decision, error) = authorizer.authorize(attributes).await;
     let reason = match decision {
@@ -267,6 +297,7 @@ fn go_default_info(user: &UserInfo) -> String {
         let items: Vec<String> = items.iter().map(|item| quote(item)).collect();
         format!("{{{}}}", items.join(", "))
     };
+
     let groups = if user.groups.is_empty() {
         "[]string(nil)".to_owned()
     } else {
@@ -282,6 +313,7 @@ fn go_default_info(user: &UserInfo) -> String {
             .collect();
         format!("map[string][]string{{{}}}", entries.join(", "))
     };
+
     format!(
         "&user.DefaultInfo{{Name:{}, UID:{}, Groups:{groups}, Extra:{extra}}}",
         quote(&user.name),
@@ -289,7 +321,7 @@ fn go_default_info(user: &UserInfo) -> String {
     )
 }
 
-/// The text of an audit or log line: who acts as whom.
+/// Describes an impersonation for an audit or log line.
 pub fn describe(requestor: &UserInfo, impersonated: &UserInfo) -> String {
     format!(
         "{} is impersonating {} {}",
@@ -336,7 +368,7 @@ ClusterRoleBinding b ClusterRole some User:new
     #[test]
     fn who_may_act_as_whom() {
         let groups = |items: &[&str]| Ok(items.iter().map(|item| (*item).to_owned()).collect::<Vec<_>>());
-        let refused = |text: &str| Err(text.to_owned());
+        let denied = |text: &str| Err(text.to_owned());
         let with_extra = {
             let mut user = user("bob", &["g"]);
             user.extra.insert("scopes".into(), vec!["a".into()]);
@@ -362,21 +394,21 @@ ClusterRoleBinding b ClusterRole some User:new
             (
                 "new",
                 user("carl", &[]),
-                refused(
+                denied(
                     r#"users.authentication.k8s.io "carl" is forbidden: User "new" cannot impersonate:user-info resource "users" in API group "authentication.k8s.io" at the cluster scope"#,
                 ),
             ),
             (
                 "new",
                 user("bob", &["system:masters"]),
-                refused(
+                denied(
                     r#"groups.authentication.k8s.io "system:masters" is forbidden: User "new" cannot impersonate:user-info resource "groups" in API group "authentication.k8s.io" at the cluster scope: impersonating the system:masters group is not allowed"#,
                 ),
             ),
             (
                 "nobody",
                 user("bob", &[]),
-                refused(
+                denied(
                     r#"secrets is forbidden: User "nobody" cannot impersonate-on:user-info:list resource "secrets" in API group "" in the namespace "ns""#,
                 ),
             ),

@@ -1,7 +1,7 @@
-//! Authorization: may they.
+//! Authorization: decides whether a user may make a request.
 //!
-//! A request is shown to each authorizer in turn until one has an opinion; the group
-//! `system:masters` may do anything before anyone else is asked.
+//! Each authorizer is called in turn until one has an opinion. Members of `system:masters` are allowed
+//! everything, before any authorizer is called.
 
 mod abac;
 pub mod bootstrap;
@@ -30,7 +30,8 @@ pub const SUPERUSER_GROUP: &str = "system:masters";
 
 /// Lists the rules that apply to a user, for SelfSubjectRulesReview.
 pub trait RuleResolver: Send + Sync + 'static {
-    /// The rules and what could not be resolved.
+    /// Returns the user's rules in `namespace`, and an error message for each source that could not be
+    /// resolved.
     fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>);
 
     /// Whether the user may have permissions that cannot be listed.
@@ -53,10 +54,10 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// A mode of the flag `--authorization-mode`.
+    /// Parses a value of the flag `--authorization-mode`.
     ///
     /// # Errors
-    /// Upstream's text for a mode that is not known.
+    /// Upstream's message for an unknown mode.
     pub fn parse(text: &str) -> Result<Self, String> {
         match text {
             "AlwaysAllow" => Ok(Self::AlwaysAllow),
@@ -68,8 +69,8 @@ impl Mode {
     }
 }
 
-/// `*` on everything: what cluster-admin holds.
-pub(crate) fn parse_full_authority() -> Vec<Rule> {
+/// The rules of `cluster-admin`: every verb on every resource and path.
+pub(crate) fn full_authority() -> Vec<Rule> {
     let star = || vec!["*".to_owned()];
     vec![
         Rule { verbs: star(), api_groups: star(), resources: star(), ..Rule::default() },
@@ -77,27 +78,29 @@ pub(crate) fn parse_full_authority() -> Vec<Rule> {
     ]
 }
 
-/// The 403 of a refused request, with the authorizer's reason.
+/// Builds the 403 of a denied request, with the authorizer's reason.
 pub fn forbidden(attributes: &Attributes, reason: &str) -> Status {
     // Only what the client sent is escaped; the reason is ours.
-    let mut why = html_escape(&refusal(attributes));
+    let mut message = html_escape(&describe_denial(attributes));
     if !reason.is_empty() {
-        why = format!("{why}: {reason}");
+        message = format!("{message}: {reason}");
     }
+
     let (group, resource, name) = if attributes.resource_request {
         (attributes.group.as_str(), attributes.resource.as_str(), attributes.name.as_str())
     } else {
         ("", "", "")
     };
-    Status::forbidden(group, resource, name, why)
+    Status::forbidden(group, resource, name, message)
 }
 
-fn refusal(attributes: &Attributes) -> String {
+fn describe_denial(attributes: &Attributes) -> String {
     let Attributes { user, verb, group, resource, subresource, namespace, path, .. } = attributes;
     let user = quote(&user.name);
     if !attributes.resource_request {
         return format!("User {user} cannot {verb} path {}", quote(path));
     }
+
     let resource =
         if subresource.is_empty() { resource.clone() } else { format!("{resource}/{subresource}") };
     let what =
@@ -109,7 +112,7 @@ fn refusal(attributes: &Attributes) -> String {
     }
 }
 
-/// `&`, `<` and `>` never reach a browser bare.
+/// Escapes `&`, `<` and `>`, because a browser may display the message.
 fn html_escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -121,6 +124,7 @@ mod tests {
     use super::*;
     use crate::ports::{Authorizer as _, Decision};
 
+    /// Parses `USER VERB GROUP RESOURCE NAMESPACE NAME`, where `-` is empty, or `USER VERB /PATH`.
     fn attributes(text: &str) -> Attributes {
         let words: Vec<&str> = text.split(' ').map(|word| if word == "-" { "" } else { word }).collect();
         let user = UserInfo { name: words[0].to_owned(), ..UserInfo::default() };

@@ -1,13 +1,13 @@
-//! The Node authorizer: a node may read what pods that are bound to it refer to, and little else.
+//! The Node authorizer: a node may read the objects that its pods refer to, and little else.
 //!
-//! A user `system:node:NAME` in the group `system:nodes` is the node NAME. Secrets and ConfigMaps are
-//! readable one by one when a pod of the node names them; tokens are made for service accounts that such
-//! pods run as. Everything else is what the ClusterRole `system:node` lists.
+//! A user `system:node:NAME` in the group `system:nodes` is the node NAME. It may read a Secret or ConfigMap
+//! by name if one of its pods refers to it, and request tokens for the service accounts that its pods run as.
+//! The ClusterRole `system:node` decides on the resources that have no special rule here.
 //!
-//! Unlike upstream, what the graph does not know yet is looked up in the cached pods of the namespace: a
-//! node often asks right after it has seen a new pod, and would wait for its next attempt.
+//! Unlike upstream, a reference that the graph lacks is looked up in the namespace's pods. A node often sends
+//! its request right after it has seen a new pod, and a denial would make it wait for its next attempt.
 //!
-//! Absent: claims, volumes, and resources that this server does not serve.
+//! PersistentVolumeClaims, PersistentVolumes and resources that this server does not serve are not tracked.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,18 +25,19 @@ use crate::ports::{Attributes, Change, Decision, GroupResource, Objects, UserInf
 const GROUP: &str = "system:nodes";
 const USER_PREFIX: &str = "system:node:";
 const ROLE: &str = "system:node";
-/// The annotation of a pod that a node made itself.
+/// The annotation that marks a mirror pod, which a node creates for one of its static pods.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
-/// Where nodes keep their leases.
+/// The namespace of the Leases that nodes renew as their heartbeat.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// The node that a user is; `None` for everyone else. "" when the user's name lacks the node's.
+/// Returns the name of the node that `user` represents, or `None` for any other user. The name is empty if
+/// the user name is only the prefix `system:node:`.
 pub fn node_name(user: &UserInfo) -> Option<&str> {
     let name = user.name.strip_prefix(USER_PREFIX)?;
     user.groups.iter().any(|group| group == GROUP).then_some(name)
 }
 
-/// What a pod may refer to.
+/// The kinds of objects that a pod gives its node access to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Kind {
     Secret,
@@ -46,16 +47,16 @@ enum Kind {
     Pod,
 }
 
-/// Kind, namespace and name.
-type Object = (Kind, String, String);
+/// The kind, namespace and name of an object.
+type ObjectKey = (Kind, String, String);
 
-/// Which node has to do with which object, by the pods that are bound to it.
+/// An index of the objects that each node may read because of the pods that are bound to it.
 #[derive(Debug, Default)]
 struct Graph {
-    /// Node and objects of each pod, by namespace and name.
-    pods: HashMap<(String, String), (String, BTreeSet<Object>)>,
-    /// How many pods of each node refer to an object.
-    nodes: HashMap<Object, HashMap<String, usize>>,
+    /// Each pod's node and the objects that the pod refers to, by the pod's namespace and name.
+    pods: HashMap<(String, String), (String, BTreeSet<ObjectKey>)>,
+    /// For each object, the number of pods on each node that refer to it.
+    nodes: HashMap<ObjectKey, HashMap<String, usize>>,
 }
 
 impl Graph {
@@ -85,20 +86,22 @@ impl Graph {
         }
     }
 
-    fn related(&self, node: &str, object: &Object) -> bool {
+    fn is_related(&self, node: &str, object: &ObjectKey) -> bool {
         self.nodes.get(object).is_some_and(|nodes| nodes.contains_key(node))
     }
 }
 
-/// The node of a pod and everything that the pod lets it read.
-fn references(pod: &Value) -> Option<(String, BTreeSet<Object>)> {
+/// Returns a pod's node and the objects that the pod lets that node read, or `None` if the pod is
+/// unscheduled.
+fn references(pod: &Value) -> Option<(String, BTreeSet<ObjectKey>)> {
     let node = pod.str_at(&["spec", "nodeName"]);
     if node.is_empty() {
         return None;
     }
+
     let object = |kind, name: &str| (kind, pod.namespace().to_owned(), name.to_owned());
     let mut objects = BTreeSet::from([object(Kind::Pod, pod.name())]);
-    // A node makes mirror pods as it likes: they give it nothing.
+    // A node can create any mirror pod, so the references of a mirror pod must not grant access.
     if pod.annotation(MIRROR_ANNOTATION).is_none()
         && let Some(spec) = pod.get("spec")
     {
@@ -109,10 +112,11 @@ fn references(pod: &Value) -> Option<(String, BTreeSet<Object>)> {
             objects.insert(object(Kind::ServiceAccount, account));
         }
     }
+
     Some((node.to_owned(), objects))
 }
 
-/// The authorizer, over pods that [`NodeAuthorizer::apply`] keeps up to date.
+/// Authorizes the requests of nodes, from an index of pods that [`NodeAuthorizer::apply`] keeps up to date.
 pub struct NodeAuthorizer {
     rules: Vec<Rule>,
     graph: RwLock<Graph>,
@@ -120,10 +124,10 @@ pub struct NodeAuthorizer {
 }
 
 impl NodeAuthorizer {
-    /// Knows no pod yet.
+    /// Creates an authorizer with an empty index.
     ///
     /// # Errors
-    /// When the table of the bootstrap policy is malformed, which a test excludes.
+    /// When the table of bootstrap roles is malformed. A test checks that it is not.
     pub fn new(objects: Arc<dyn Objects>) -> Result<Self, String> {
         let roles = bootstrap::objects()?;
         let role = roles.iter().find(|role| role.kind() == "ClusterRole" && role.name() == ROLE);
@@ -131,7 +135,7 @@ impl NodeAuthorizer {
         Ok(Self { rules, graph: RwLock::default(), objects })
     }
 
-    /// Takes one change of the stored pods.
+    /// Updates the index with a change of the stored pods.
     pub fn apply(&self, change: &Change) {
         let mut graph = self.graph.write();
         match change {
@@ -146,119 +150,130 @@ impl NodeAuthorizer {
         }
     }
 
-    /// Decides about requests of nodes; has no opinion about others.
+    /// Decides on a node's request. Has no opinion on the requests of other users.
     pub async fn authorize(&self, request: &Attributes) -> Decision {
-        let Some(node) = node_name(&request.user) else { return no("") };
+        let Some(node) = node_name(&request.user) else { return no_opinion("") };
         if node.is_empty() {
-            return no(&format!("unknown node for user {}", quote(&request.user.name)));
+            return no_opinion(&format!("unknown node for user {}", quote(&request.user.name)));
         }
+
         if request.resource_request {
             match (request.group.as_str(), request.resource.as_str()) {
-                ("", "secrets") => return self.read(node, Kind::Secret, request).await,
-                ("", "configmaps") => return self.read(node, Kind::ConfigMap, request).await,
-                ("", "serviceaccounts") => return self.account(node, request).await,
-                ("coordination.k8s.io", "leases") => return lease(node, request),
-                ("", "nodes") => return own_node(node, request),
-                ("", "pods") => return self.pod(node, request).await,
+                ("", "secrets") => return self.authorize_read(node, Kind::Secret, request).await,
+                ("", "configmaps") => return self.authorize_read(node, Kind::ConfigMap, request).await,
+                ("", "serviceaccounts") => return self.authorize_service_account(node, request).await,
+                ("coordination.k8s.io", "leases") => return authorize_lease(node, request),
+                ("", "nodes") => return authorize_node(node, request),
+                ("", "pods") => return self.authorize_pod(node, request).await,
                 _ => {}
             }
         }
-        if self.rules.iter().any(|rule| rule.allows(request)) { yes() } else { no("") }
+
+        if self.rules.iter().any(|rule| rule.allows(request)) { allow() } else { no_opinion("") }
     }
 
-    async fn read(&self, node: &str, kind: Kind, request: &Attributes) -> Decision {
+    async fn authorize_read(&self, node: &str, kind: Kind, request: &Attributes) -> Decision {
         if !matches!(request.verb.as_str(), "get" | "list" | "watch") {
-            return no("can only read resources of this type");
+            return no_opinion("can only read resources of this type");
         }
         if !request.subresource.is_empty() {
-            return no("cannot read subresource");
+            return no_opinion("cannot read subresource");
         }
         if request.namespace.is_empty() {
-            return no("can only read namespaced object of this type");
+            return no_opinion("can only read namespaced object of this type");
         }
-        self.related(node, kind, request).await
+        self.allow_if_related(node, kind, request).await
     }
 
-    async fn account(&self, node: &str, request: &Attributes) -> Decision {
+    async fn authorize_service_account(&self, node: &str, request: &Attributes) -> Decision {
         if request.verb == "get" && request.subresource.is_empty() {
-            return self.related(node, Kind::ServiceAccount, request).await;
+            return self.allow_if_related(node, Kind::ServiceAccount, request).await;
         }
         if request.verb != "create" || request.name.is_empty() {
-            return no("can only create tokens for individual service accounts");
+            return no_opinion("can only create tokens for individual service accounts");
         }
         if request.subresource != "token" {
-            return no("can only create token subresource of serviceaccount");
+            return no_opinion("can only create token subresource of serviceaccount");
         }
-        self.related(node, Kind::ServiceAccount, request).await
+        self.allow_if_related(node, Kind::ServiceAccount, request).await
     }
 
-    async fn pod(&self, node: &str, request: &Attributes) -> Decision {
+    async fn authorize_pod(&self, node: &str, request: &Attributes) -> Decision {
         match (request.subresource.as_str(), request.verb.as_str()) {
-            ("", "get") => self.related(node, Kind::Pod, request).await,
-            ("", "list" | "watch") if request.selected_node == node => yes(),
+            ("", "get") => self.allow_if_related(node, Kind::Pod, request).await,
+            ("", "list" | "watch") if request.selected_node == node => allow(),
             ("", "list" | "watch") if !request.name.is_empty() => {
-                self.related(node, Kind::Pod, request).await
+                self.allow_if_related(node, Kind::Pod, request).await
             }
-            ("", "list" | "watch") => no("can only list/watch pods with spec.nodeName field selector"),
+            ("", "list" | "watch") => {
+                no_opinion("can only list/watch pods with spec.nodeName field selector")
+            }
             // The admission plugin NodeRestriction limits these to the node's own pods.
-            ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => yes(),
-            _ => no(""),
+            ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => allow(),
+            _ => no_opinion(""),
         }
     }
 
-    async fn related(&self, node: &str, kind: Kind, request: &Attributes) -> Decision {
+    /// Allows the request if a pod on `node` refers to the requested object.
+    async fn allow_if_related(&self, node: &str, kind: Kind, request: &Attributes) -> Decision {
         if request.name.is_empty() {
-            return no("No Object name found");
+            return no_opinion("No Object name found");
         }
+
         let object = (kind, request.namespace.clone(), request.name.clone());
-        if self.graph.read().related(node, &object) || self.found(node, &object).await {
-            return yes();
+        if self.graph.read().is_related(node, &object) || self.is_related_in_store(node, &object).await {
+            return allow();
         }
-        no(&format!("no relationship found between node '{node}' and this object"))
+        no_opinion(&format!("no relationship found between node '{node}' and this object"))
     }
 
-    /// Looks where the node itself looks.
-    async fn found(&self, node: &str, object: &Object) -> bool {
+    /// Searches the namespace's stored pods, which may include a pod that the graph has not received yet.
+    async fn is_related_in_store(&self, node: &str, object: &ObjectKey) -> bool {
         let pods = self.objects.list(&GroupResource::new("", "pods"), &object.1).await.unwrap_or_default();
-        pods.iter().filter_map(references).any(|(of, objects)| of == node && objects.contains(object))
+        pods.iter()
+            .filter_map(references)
+            .any(|(pod_node, objects)| pod_node == node && objects.contains(object))
     }
 }
 
-fn lease(node: &str, request: &Attributes) -> Decision {
+fn authorize_lease(node: &str, request: &Attributes) -> Decision {
     if !matches!(request.verb.as_str(), "get" | "create" | "update" | "patch" | "delete") {
-        return no("can only get, create, update, patch, or delete a node lease");
+        return no_opinion("can only get, create, update, patch, or delete a node lease");
     }
     if request.namespace != LEASE_NAMESPACE {
-        return no(&format!("can only access leases in the {} system namespace", quote(LEASE_NAMESPACE)));
+        return no_opinion(&format!(
+            "can only access leases in the {} system namespace",
+            quote(LEASE_NAMESPACE)
+        ));
     }
-    // The name of a new one is in its body: the admission plugin looks at it.
+    // The name of a new Lease is in the request's body, where NodeRestriction checks it.
     if request.verb != "create" && request.name != node {
-        return no("can only access node lease with the same name as the requesting node");
+        return no_opinion("can only access node lease with the same name as the requesting node");
     }
-    yes()
+    allow()
 }
 
-fn own_node(node: &str, request: &Attributes) -> Decision {
+fn authorize_node(node: &str, request: &Attributes) -> Decision {
     match (request.subresource.as_str(), request.verb.as_str()) {
         // The admission plugin NodeRestriction limits these to the node itself.
-        ("", "create" | "update" | "patch") | ("status", "update" | "patch") => yes(),
-        ("", "get" | "list" | "watch") if request.name == node => yes(),
+        ("", "create" | "update" | "patch") | ("status", "update" | "patch") => allow(),
+        ("", "get" | "list" | "watch") if request.name == node => allow(),
         ("", "get" | "list" | "watch") if request.name.is_empty() => {
-            no(&format!("node '{node}' cannot read all nodes, only its own Node object"))
+            no_opinion(&format!("node '{node}' cannot read all nodes, only its own Node object"))
         }
         ("", "get" | "list" | "watch") => {
-            no(&format!("node '{node}' cannot read '{}', only its own Node object", request.name))
+            no_opinion(&format!("node '{node}' cannot read '{}', only its own Node object", request.name))
         }
-        _ => no(""),
+        _ => no_opinion(""),
     }
 }
 
-fn yes() -> Decision {
+fn allow() -> Decision {
     Decision::Allow(String::new())
 }
 
-fn no(why: &str) -> Decision {
-    Decision::NoOpinion(why.to_owned())
+fn no_opinion(reason: &str) -> Decision {
+    Decision::NoOpinion(reason.to_owned())
 }
 
 #[cfg(test)]
@@ -278,7 +293,7 @@ mod tests {
         UserInfo { name: "system:node:n1".into(), groups: vec![GROUP.into()], ..UserInfo::default() }
     }
 
-    /// `verb group:resource/subresource namespace name` and a selected node.
+    /// Parses `VERB [GROUP:]RESOURCE[/SUBRESOURCE] NAMESPACE NAME [SELECTED_NODE]`, where `-` is empty.
     fn request(line: &str) -> Attributes {
         let words: Vec<&str> = line.split(' ').map(|word| if word == "-" { "" } else { word }).collect();
         let (group, resource) = words[1].split_once(':').unwrap_or(("", words[1]));
@@ -305,7 +320,7 @@ mod tests {
         }
     }
 
-    const NONE: &str = "no: no relationship found between node 'n1' and this object";
+    const UNRELATED: &str = "no: no relationship found between node 'n1' and this object";
 
     #[test]
     fn a_node_reads_what_its_pods_refer_to() {
@@ -317,11 +332,13 @@ mod tests {
             "initContainers":[{"name":"i","env":[{"name":"A","valueFrom":{"secretKeyRef":{"name":"in-env","key":"k"}}}]}],
             "containers":[{"name":"c","envFrom":[{"secretRef":{"name":"in-env-from"}},{"configMapRef":{"name":"map-in-env-from"}}],
                 "env":[{"name":"A","valueFrom":{"configMapKeyRef":{"name":"map-in-env","key":"k"}}}]}]"#;
+
         let authorizer = NodeAuthorizer::new(Arc::new(MemoryObjects::default())).expect("a table");
         authorizer.apply(&Change::Reset(vec![
             pod("ns/own", "n1", spec),
             pod("ns/other", "n2", r#","volumes":[{"name":"s","secret":{"secretName":"of-n2"}}]"#),
         ]));
+
         let cases = [
             ("get secrets ns in-volume", "yes"),
             ("list secrets ns in-volume", "yes"),
@@ -334,12 +351,12 @@ mod tests {
             ("get configmaps ns map-projected", "yes"),
             ("get configmaps ns map-in-env", "yes"),
             ("get configmaps ns map-in-env-from", "yes"),
-            // Neither another node's, nor another kind's, nor another namespace's, nor what nobody names.
-            ("get secrets ns of-n2", NONE),
-            ("get secrets ns map-in-env", NONE),
-            ("get configmaps ns in-env", NONE),
-            ("get secrets other in-volume", NONE),
-            ("get secrets ns unnamed", NONE),
+            // Objects of another node, kind or namespace are unrelated, and so are those that no pod names.
+            ("get secrets ns of-n2", UNRELATED),
+            ("get secrets ns map-in-env", UNRELATED),
+            ("get configmaps ns in-env", UNRELATED),
+            ("get secrets other in-volume", UNRELATED),
+            ("get secrets ns unnamed", UNRELATED),
             ("list secrets ns -", "no: No Object name found"),
             ("watch secrets ns -", "no: No Object name found"),
             ("list secrets - -", "no: can only read namespaced object of this type"),
@@ -348,19 +365,19 @@ mod tests {
             ("create secrets ns -", "no: can only read resources of this type"),
             ("delete configmaps ns map-in-env", "no: can only read resources of this type"),
             ("create serviceaccounts/token ns sa", "yes"),
-            ("create serviceaccounts/token ns other", NONE),
+            ("create serviceaccounts/token ns other", UNRELATED),
             ("create serviceaccounts ns -", "no: can only create tokens for individual service accounts"),
             ("create serviceaccounts ns sa", "no: can only create token subresource of serviceaccount"),
             ("get serviceaccounts ns sa", "yes"),
-            ("get serviceaccounts ns other", NONE),
+            ("get serviceaccounts ns other", UNRELATED),
             ("get pods ns own", "yes"),
-            ("get pods ns other", NONE),
+            ("get pods ns other", UNRELATED),
             ("list pods - - n1", "yes"),
             ("watch pods ns - n1", "yes"),
             ("list pods - - n2", "no: can only list/watch pods with spec.nodeName field selector"),
             ("list pods - -", "no: can only list/watch pods with spec.nodeName field selector"),
             ("watch pods ns own", "yes"),
-            ("watch pods ns other", NONE),
+            ("watch pods ns other", UNRELATED),
             ("patch pods/status ns own", "yes"),
             ("update pods ns own", "no: "),
             ("delete pods ns own", "yes"),
@@ -391,9 +408,11 @@ mod tests {
             ("get rbac.authorization.k8s.io:roles ns x", "no: "),
             ("delete namespaces - ns", "no: "),
         ];
+
         for (line, expected) in cases {
             assert_eq!(show(block_on(authorizer.authorize(&request(line)))), expected, "{line}");
         }
+
         for (name, groups, expected) in [
             ("system:node:n1", vec!["system:authenticated"], "no: "),
             ("ann", vec![GROUP], "no: "),
@@ -409,35 +428,39 @@ mod tests {
     #[test]
     fn the_graph_follows_the_pods() {
         let authorizer = NodeAuthorizer::new(Arc::new(MemoryObjects::default())).expect("a table");
-        let may = |expected: bool, what: &str| {
+        let assert_allowed = |expected: bool, what: &str| {
             let found = block_on(authorizer.authorize(&request("get secrets ns s")));
-            assert_eq!(found == yes(), expected, "{what}");
+            assert_eq!(found == allow(), expected, "{what}");
         };
         let volume = r#","volumes":[{"name":"v","secret":{"secretName":"s"}}]"#;
         let apply = |pod: Value| authorizer.apply(&Change::Applied(Box::new(pod)));
         let delete = |key: &str| authorizer.apply(&Change::Deleted(Box::new(pod(key, "n1", volume))));
-        may(false, "no pod");
+
+        assert_allowed(false, "no pod");
         apply(pod("ns/a", "", volume));
-        may(false, "a pod without a node");
+        assert_allowed(false, "a pod without a node");
         apply(pod("ns/a", "n1", volume));
-        may(true, "bound");
+        assert_allowed(true, "bound");
         apply(pod("ns/b", "n1", volume));
         delete("ns/a");
-        may(true, "another pod is left");
+        assert_allowed(true, "another pod is left");
         delete("ns/b");
-        may(false, "no pod is left");
+        assert_allowed(false, "no pod is left");
+
         apply(pod("ns/a", "n1", ""));
         let ephemeral = r#","ephemeralContainers":[{"name":"e","envFrom":[{"secretRef":{"name":"s"}}]}]"#;
         apply(pod("ns/a", "n1", ephemeral));
-        may(true, "an ephemeral container came");
+        assert_allowed(true, "an ephemeral container came");
+
         let mut mirror = pod("ns/a", "n1", volume);
         mirror.set(&["metadata", "annotations", MIRROR_ANNOTATION], "x");
         apply(mirror);
-        may(false, "a mirror pod gives nothing");
+        assert_allowed(false, "a mirror pod gives nothing");
+
         authorizer.apply(&Change::Reset(vec![pod("ns/c", "n1", volume)]));
-        may(true, "all anew");
+        assert_allowed(true, "all anew");
         authorizer.apply(&Change::Reset(vec![]));
-        may(false, "all gone");
+        assert_allowed(false, "all gone");
         assert!(authorizer.graph.read().nodes.is_empty());
     }
 
@@ -448,6 +471,6 @@ mod tests {
         let objects = MemoryObjects::with(&[("", "pods", pod("ns/a", "n1", volume))]);
         let authorizer = NodeAuthorizer::new(objects).expect("a table");
         assert_eq!(show(block_on(authorizer.authorize(&request("get secrets ns s")))), "yes");
-        assert_eq!(show(block_on(authorizer.authorize(&request("get secrets ns t")))), NONE);
+        assert_eq!(show(block_on(authorizer.authorize(&request("get secrets ns t")))), UNRELATED);
     }
 }

@@ -4,6 +4,7 @@
 //! account, so its cost does not grow with the number of bindings of others.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -16,7 +17,7 @@ use super::RuleResolver;
 use super::rule::Rule;
 use crate::ports::{Attributes, Authorizer, Change, Decision, UserInfo};
 
-/// The authorizer and the rule resolver, over a policy that [`Rbac::apply`] keeps up to date.
+/// Authorizes requests and lists a user's rules, from a policy that [`Rbac::apply`] keeps up to date.
 #[derive(Debug, Default)]
 pub struct Rbac {
     policy: RwLock<Policy>,
@@ -26,24 +27,25 @@ pub struct Rbac {
 #[derive(Debug, Default)]
 struct Policy {
     cluster_roles: HashMap<String, Arc<[Rule]>>,
-    /// By namespace and name.
+    /// The rules of each Role, by its namespace and name.
     roles: HashMap<(String, String), Arc<[Rule]>>,
     cluster_bindings: Scope,
-    /// By namespace.
+    /// The RoleBindings of each namespace.
     bindings: HashMap<String, Scope>,
 }
 
 /// The bindings of one namespace, or those of the cluster.
 #[derive(Debug, Default)]
 struct Scope {
-    /// Ordered, so that the reason of a decision is always the same.
+    /// The bindings by name. The map is ordered, so that a decision always cites the same binding.
     bindings: BTreeMap<String, Arc<Binding>>,
-    by_subject: HashMap<Holder, BTreeSet<String>>,
+    /// The names of the bindings that list each user or group.
+    by_subject: HashMap<Principal, BTreeSet<String>>,
 }
 
 #[derive(Debug)]
 struct Binding {
-    /// `ClusterRoleBinding "b"` or `RoleBinding "b/ns"`.
+    /// The binding as a decision's reason cites it: `ClusterRoleBinding "b"` or `RoleBinding "b/ns"`.
     description: String,
     role_kind: String,
     role_name: String,
@@ -52,14 +54,16 @@ struct Binding {
 
 #[derive(Debug)]
 struct Subject {
-    /// `User "u"`, `Group "g"` or `ServiceAccount "name/namespace"`.
+    /// The subject as a decision's reason cites it: `User "u"`, `Group "g"` or `ServiceAccount
+    /// "name/namespace"`.
     description: String,
-    holder: Option<Holder>,
+    /// `None` for a subject that matches nobody, such as one of an unknown kind.
+    principal: Option<Principal>,
 }
 
-/// Who holds a binding: a service account is a user of a special name.
+/// A user or group that a binding applies to. A service account is represented by its user name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Holder {
+enum Principal {
     User(String),
     Group(String),
 }
@@ -91,7 +95,7 @@ impl PolicyKind {
         }
     }
 
-    /// The plural.
+    /// The plural name of the resource, as it appears in a URL.
     pub fn resource(self) -> &'static str {
         match self {
             Self::ClusterRole => "clusterroles",
@@ -103,7 +107,7 @@ impl PolicyKind {
 }
 
 impl Rbac {
-    /// Takes one change of the stored roles and bindings.
+    /// Updates the policy with a change of the stored objects of `kind`.
     pub fn apply(&self, kind: PolicyKind, change: &Change) {
         let mut policy = self.policy.write();
         match change {
@@ -118,16 +122,18 @@ impl Rbac {
         }
     }
 
-    /// Every rule that applies to `user` in `namespace`, and what could not be resolved.
+    /// Returns every rule that applies to `user` in `namespace`, and an error message for each binding whose
+    /// role cannot be found.
     pub fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>) {
         let policy = self.policy.read();
-        let (mut rules, mut errors) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut errors = Vec::new();
         policy.visit(user, namespace, |_, found| {
             match found {
                 Ok(found) => rules.extend(found.iter().cloned()),
                 Err(error) => errors.push(error),
             }
-            true
+            ControlFlow::Continue(())
         });
         (rules, errors)
     }
@@ -150,17 +156,19 @@ impl Rbac {
         let policy = self.policy.read();
         let mut reason = None;
         let mut errors = Vec::new();
+
         policy.visit(&attributes.user, &attributes.namespace, |source, found| {
             match found {
                 Ok(rules) if rules.iter().any(|rule| rule.allows(attributes)) => {
                     reason = Some(format!("RBAC: allowed by {}", source()));
-                    return false;
+                    return ControlFlow::Break(());
                 }
                 Ok(_) => {}
                 Err(error) => errors.push(error),
             }
-            true
+            ControlFlow::Continue(())
         });
+
         match reason {
             Some(reason) => Decision::Allow(reason),
             None if errors.is_empty() => Decision::NoOpinion(String::new()),
@@ -193,7 +201,8 @@ impl Policy {
     }
 
     fn put(&mut self, kind: PolicyKind, object: &Value) {
-        let (namespace, name) = (object.namespace(), object.name());
+        let namespace = object.namespace();
+        let name = object.name();
         match kind {
             PolicyKind::ClusterRole => {
                 self.cluster_roles.insert(name.to_owned(), Rule::list_from(object).into());
@@ -233,24 +242,26 @@ impl Policy {
         }
     }
 
-    /// Shows the rules of every binding that applies, cluster first, until `visitor` says no.
+    /// Calls `visitor` for each binding that applies to `user`, ClusterRoleBindings first, until it breaks.
+    /// The visitor receives a function that describes the binding, and the role's rules or the reason that
+    /// there are none.
     fn visit(
         &self,
         user: &UserInfo,
         namespace: &str,
-        mut visitor: impl FnMut(&dyn Fn() -> String, Result<&[Rule], String>) -> bool,
+        mut visitor: impl FnMut(&dyn Fn() -> String, Result<&[Rule], String>) -> ControlFlow<()>,
     ) {
         let scopes = [
             Some((&self.cluster_bindings, "")),
             self.bindings.get(namespace).map(|scope| (scope, namespace)),
         ];
         for (scope, namespace) in scopes.into_iter().flatten() {
-            for (binding, subject) in scope.of(user) {
+            for (binding, subject) in scope.bindings_of(user) {
                 let source = || {
                     let Binding { description, role_kind, role_name, .. } = binding;
                     format!("{description} of {role_kind} {} to {}", quote(role_name), subject.description)
                 };
-                if !visitor(&source, self.resolve(binding, namespace)) {
+                if visitor(&source, self.resolve(binding, namespace)).is_break() {
                     return;
                 }
             }
@@ -272,37 +283,39 @@ impl Policy {
 impl Scope {
     fn put(&mut self, name: &str, binding: Binding) {
         self.remove(name);
-        for holder in binding.subjects.iter().filter_map(|subject| subject.holder.clone()) {
-            self.by_subject.entry(holder).or_default().insert(name.to_owned());
+        for principal in binding.subjects.iter().filter_map(|subject| subject.principal.clone()) {
+            self.by_subject.entry(principal).or_default().insert(name.to_owned());
         }
         self.bindings.insert(name.to_owned(), Arc::new(binding));
     }
 
     fn remove(&mut self, name: &str) {
         let Some(old) = self.bindings.remove(name) else { return };
-        for holder in old.subjects.iter().filter_map(|subject| subject.holder.as_ref()) {
-            if let Some(names) = self.by_subject.get_mut(holder) {
+        for principal in old.subjects.iter().filter_map(|subject| subject.principal.as_ref()) {
+            if let Some(names) = self.by_subject.get_mut(principal) {
                 names.remove(name);
                 if names.is_empty() {
-                    self.by_subject.remove(holder);
+                    self.by_subject.remove(principal);
                 }
             }
         }
     }
 
-    /// The bindings that apply to `user` in the order of their names, each with its first subject that does.
-    fn of<'a>(&'a self, user: &UserInfo) -> Vec<(&'a Binding, &'a Subject)> {
-        let holders: Vec<Holder> = std::iter::once(Holder::User(user.name.clone()))
-            .chain(user.groups.iter().cloned().map(Holder::Group))
+    /// Returns the bindings that apply to `user`, sorted by name, each with its first subject that matches
+    /// the user.
+    fn bindings_of<'a>(&'a self, user: &UserInfo) -> Vec<(&'a Binding, &'a Subject)> {
+        let principals: Vec<Principal> = std::iter::once(Principal::User(user.name.clone()))
+            .chain(user.groups.iter().cloned().map(Principal::Group))
             .collect();
         let names: BTreeSet<&String> =
-            holders.iter().filter_map(|holder| self.by_subject.get(holder)).flatten().collect();
+            principals.iter().filter_map(|principal| self.by_subject.get(principal)).flatten().collect();
+
         names
             .into_iter()
             .filter_map(|name| {
                 let binding = self.bindings.get(name)?;
                 let applies = |subject: &&Subject| {
-                    subject.holder.as_ref().is_some_and(|holder| holders.contains(holder))
+                    subject.principal.as_ref().is_some_and(|principal| principals.contains(principal))
                 };
                 Some((&**binding, binding.subjects.iter().find(applies)?))
             })
@@ -330,16 +343,18 @@ impl Subject {
             "" => binding_namespace,
             own => own,
         };
-        let holder = match kind {
-            "User" => Some(Holder::User(name.to_owned())),
-            "Group" => Some(Holder::Group(name.to_owned())),
+
+        let principal = match kind {
+            "User" => Some(Principal::User(name.to_owned())),
+            "Group" => Some(Principal::Group(name.to_owned())),
             "ServiceAccount" if !namespace.is_empty() => {
-                Some(Holder::User(crate::authn::service_account_username(namespace, name)))
+                Some(Principal::User(crate::authn::service_account_username(namespace, name)))
             }
             _ => None,
         };
+
         let shown = if kind == "ServiceAccount" { format!("{name}/{namespace}") } else { name.to_owned() };
-        Self { description: format!("{kind} {}", quote(&shown)), holder }
+        Self { description: format!("{kind} {}", quote(&shown)), principal }
     }
 }
 
@@ -348,7 +363,7 @@ mod tests {
     use super::*;
     use crate::testing::{rbac, user};
 
-    /// A policy from lines of the bootstrap table.
+    /// Builds a request of `who`, which is a user name followed by `+GROUP` for each group.
     fn request(who: &str, verb: &str, resource: &str, namespace: &str, name: &str) -> Attributes {
         let mut words = who.split('+');
         let user = user(words.next().unwrap_or_default(), &words.collect::<Vec<_>>());
@@ -380,16 +395,19 @@ RoleBinding n1/writers Role writer ServiceAccount:n1/robot User:cleo
 RoleBinding n2/writers Role writer User:cleo
 ";
 
-    /// In whatever order the bindings came to be, the reason names the first by name.
+    /// The order in which the bindings were created does not affect the reason.
     #[test]
     fn the_reason_names_the_first_binding_by_name() {
         const ROLE: &str = "ClusterRole reader\n  get core secrets\n";
-        let bindings = |kind: &str, place: &str| {
-            ["c", "a", "b"]
-                .map(|name| format!("{kind} {place}{name} ClusterRole reader Group:ops User:ann\n"))
+        let bindings = |kind: &str, namespace_prefix: &str| {
+            ["c", "a", "b"].map(|name| {
+                format!("{kind} {namespace_prefix}{name} ClusterRole reader Group:ops User:ann\n")
+            })
         };
-        for (kind, place, shown) in [("ClusterRoleBinding", "", "a"), ("RoleBinding", "n1/", "a/n1")] {
-            let [c, a, b] = bindings(kind, place);
+        for (kind, namespace_prefix, shown) in
+            [("ClusterRoleBinding", "", "a"), ("RoleBinding", "n1/", "a/n1")]
+        {
+            let [c, a, b] = bindings(kind, namespace_prefix);
             for order in [[&a, &b, &c], [&a, &c, &b], [&b, &a, &c], [&b, &c, &a], [&c, &a, &b], [&c, &b, &a]]
             {
                 let rbac = rbac(&format!("{ROLE}{}", order.map(String::as_str).concat()));
@@ -525,11 +543,12 @@ RoleBinding n2/writers Role writer User:cleo
         for object in super::super::bootstrap::parse(&table).expect("a table") {
             rbac.apply(PolicyKind::ClusterRoleBinding, &Change::Applied(Box::new(object)));
         }
+
         let mut user = user("ann", &["ops"]);
         let policy = rbac.policy.read();
-        assert_eq!(policy.cluster_bindings.of(&user).len(), 1);
+        assert_eq!(policy.cluster_bindings.bindings_of(&user).len(), 1);
         user.groups.push("g7".to_owned());
-        assert_eq!(policy.cluster_bindings.of(&user).len(), 2);
+        assert_eq!(policy.cluster_bindings.bindings_of(&user).len(), 2);
     }
 
     #[test]
@@ -545,6 +564,7 @@ RoleBinding n2/writers Role writer User:cleo
         let allowed = |attributes: Attributes| matches!(rbac.decide(&attributes), Decision::Allow(_));
         let anonymous = "system:anonymous+system:unauthenticated";
         let someone = "ann+system:authenticated";
+
         assert!(allowed(path(anonymous, "get", "/version")));
         assert!(allowed(path(anonymous, "get", "/healthz")));
         assert!(!allowed(path(anonymous, "get", "/api")));

@@ -1,4 +1,4 @@
-//! One RBAC rule: what it allows, what it covers, how it reads.
+//! RBAC rules: matching them against requests, comparing them with each other, and formatting them.
 
 use coffer_types::Value;
 use coffer_types::go::quote::quote_list;
@@ -8,20 +8,20 @@ use crate::ports::Attributes;
 /// `rbac.authorization.k8s.io/v1` PolicyRule.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Hash)]
 pub struct Rule {
-    /// `verbs`; `*` is all.
+    /// The permitted verbs. `*` matches any verb.
     pub verbs: Vec<String>,
-    /// `apiGroups`; `*` is all, "" is core.
+    /// The API groups. `*` matches any group, and "" is the core group.
     pub api_groups: Vec<String>,
-    /// `resources`: `pods`, `pods/log`, `*/scale`, `*`.
+    /// The resources, in forms such as `pods`, `pods/log`, `*/scale` and `*`.
     pub resources: Vec<String>,
-    /// `resourceNames`; empty is all.
+    /// The names of the objects. An empty list matches any name.
     pub resource_names: Vec<String>,
-    /// `nonResourceURLs`: a path, a prefix that ends in `*`, or `*`.
+    /// The `nonResourceURLs`. Each is a path, a prefix that ends in `*`, or `*`.
     pub non_resource_urls: Vec<String>,
 }
 
 impl Rule {
-    /// From a decoded rule. What is not a list of strings counts as empty.
+    /// Reads a decoded PolicyRule. Anything that is not a string in a list is ignored.
     pub fn from_value(value: &Value) -> Self {
         Self {
             verbs: strings(value, "verbs"),
@@ -32,7 +32,7 @@ impl Rule {
         }
     }
 
-    /// The decoded form; empty lists are left out, except `verbs`, which is always there.
+    /// Converts the rule to a PolicyRule object. Empty lists are omitted, except `verbs`.
     pub fn to_value(&self) -> Value {
         let list = |items: &[String]| items.iter().map(|item| Value::from(item.as_str())).collect::<Vec<_>>();
         let mut value = Value::from([("verbs", Value::from(list(&self.verbs)))]);
@@ -63,6 +63,7 @@ impl Rule {
         if !request.resource_request {
             return self.non_resource_urls.iter().any(|url| url == "*" || url_covers(url, &request.path));
         }
+
         has_or_star(&self.api_groups, &request.group)
             && self.resource_matches(&request.resource, &request.subresource)
             && (self.resource_names.is_empty() || self.resource_names.contains(&request.name))
@@ -108,6 +109,7 @@ impl Rule {
                 }
             }
         }
+
         for url in &self.non_resource_urls {
             let urls = self.verbs.iter().map(|verb| Self {
                 verbs: one(verb),
@@ -124,16 +126,22 @@ impl Rule {
         let all = |own: &[String], wanted: &[String]| wanted.iter().all(|item| own.contains(item));
         let star_or_all =
             |own: &[String], wanted: &[String]| own.iter().any(|item| item == "*") || all(own, wanted);
+
+        let covers_resources = || {
+            star_or_all(&self.resources, &part.resources)
+                || part.resources.iter().all(|wanted| self.covers_resource(wanted))
+        };
+        let covers_url = |url: &String| self.non_resource_urls.iter().any(|own| url_covers(own, url));
+        let covers_names = || {
+            self.resource_names.is_empty()
+                || (!part.resource_names.is_empty() && all(&self.resource_names, &part.resource_names))
+        };
+
         star_or_all(&self.verbs, &part.verbs)
             && star_or_all(&self.api_groups, &part.api_groups)
-            && (star_or_all(&self.resources, &part.resources)
-                || part.resources.iter().all(|wanted| self.covers_resource(wanted)))
-            && part
-                .non_resource_urls
-                .iter()
-                .all(|url| self.non_resource_urls.iter().any(|own| url_covers(own, url)))
-            && (self.resource_names.is_empty()
-                || (!part.resource_names.is_empty() && all(&self.resource_names, &part.resource_names)))
+            && covers_resources()
+            && part.non_resource_urls.iter().all(covers_url)
+            && covers_names()
     }
 
     fn covers_resource(&self, wanted: &str) -> bool {
@@ -143,7 +151,7 @@ impl Rule {
             })
     }
 
-    /// As escalation errors print a rule.
+    /// Formats the rule as upstream's errors about privilege escalation do.
     pub fn compact_string(&self) -> String {
         let parts: Vec<String> = [
             ("APIGroups", &self.api_groups),
@@ -160,8 +168,8 @@ impl Rule {
         format!("{{{}}}", parts.join(", "))
     }
 
-    /// Whether it has one group, one resource, at most one name and no path.
-    fn simple(&self) -> bool {
+    /// Whether the rule has one group, one resource, at most one name and no path.
+    fn is_simple(&self) -> bool {
         self.api_groups.len() == 1
             && self.resources.len() == 1
             && self.resource_names.len() <= 1
@@ -169,7 +177,7 @@ impl Rule {
     }
 }
 
-/// What of `wanted` no rule of `held` covers, in parts.
+/// Returns the permissions of `wanted` that no rule of `held` covers, split as by [`Rule::breakdown`].
 pub fn uncovered(held: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
     wanted
         .iter()
@@ -178,13 +186,13 @@ pub fn uncovered(held: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
         .collect()
 }
 
-/// Joins rules that differ only in their verbs, for shorter error texts.
+/// Merges rules that differ only in their verbs, to shorten error messages.
 pub fn compact(rules: &[Rule]) -> Vec<Rule> {
     let mut compacted: Vec<Rule> = Vec::new();
     for rule in rules {
         let same = compacted.iter_mut().find(|other| {
-            rule.simple()
-                && other.simple()
+            rule.is_simple()
+                && other.is_simple()
                 && other.api_groups == rule.api_groups
                 && other.resources == rule.resources
                 && other.resource_names == rule.resource_names

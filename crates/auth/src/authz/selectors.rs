@@ -13,6 +13,7 @@ pub struct Selectors {
     pub(super) labels: Vec<Requirement>,
 }
 
+/// One condition of a selector, in the form that a SubjectAccessReview uses.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Requirement {
     pub(super) key: String,
@@ -23,12 +24,15 @@ pub(super) struct Requirement {
 impl Selectors {
     /// Parses the query parameters `fieldSelector` and `labelSelector`.
     pub fn parse(fields: &str, labels: &str) -> Self {
-        let (fields, labels) = (FieldSelector::parse(fields), LabelSelector::parse(labels));
+        let fields = FieldSelector::parse(fields);
+        let labels = LabelSelector::parse(labels);
+
         let fields = fields.iter().flat_map(FieldSelector::terms).map(|term| Requirement {
             key: term.field.clone(),
             operator: if term.equal { "In" } else { "NotIn" },
             values: vec![term.value.clone()],
         });
+
         let labels = labels.iter().flat_map(LabelSelector::requirements).filter_map(|label| {
             let operator = match label.operator {
                 Operator::In | Operator::Equals | Operator::DoubleEquals => "In",
@@ -43,6 +47,7 @@ impl Selectors {
                 values: label.values.iter().cloned().collect(),
             })
         });
+
         Self { fields: fields.collect(), labels: labels.collect() }
     }
 
@@ -50,6 +55,7 @@ impl Selectors {
     pub(crate) fn of_review(resource: &Value) -> Self {
         let raw = |field| resource.str_at(&[field, "rawSelector"]);
         let listed = |field| resource.items_at(&[field, "requirements"]).iter().filter_map(Requirement::read);
+
         let mut selectors = Self::parse(raw("fieldSelector"), raw("labelSelector"));
         selectors.fields.extend(listed("fieldSelector").filter(|field| field.values.len() == 1));
         selectors.labels.extend(listed("labelSelector"));
@@ -64,6 +70,7 @@ impl Selectors {
 }
 
 impl Requirement {
+    /// Reads a requirement. Returns `None` if its operator is unknown or does not fit the presence of values.
     fn read(item: &Value) -> Option<Self> {
         let values: Vec<String> =
             item.items_at(&["values"]).iter().filter_map(Value::as_str).map(str::to_owned).collect();

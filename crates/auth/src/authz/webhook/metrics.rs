@@ -19,19 +19,19 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new(registry: &Registry, name: &str) -> Self {
-        let own = |family: Arc<Family>| family.one(&["Webhook", name]);
+        let series = |family: Arc<Family>| family.one(&["Webhook", name]);
         Self {
-            condition_errors: own(registry.counter(
+            condition_errors: series(registry.counter(
                 "apiserver_authorization_match_condition_evaluation_errors_total",
                 "Requests for which a match condition of an authorizer failed to evaluate.",
                 BY_AUTHORIZER,
             )),
-            condition_exclusions: own(registry.counter(
+            condition_exclusions: series(registry.counter(
                 "apiserver_authorization_match_condition_exclusions_total",
                 "Requests that skipped an authorizer because a match condition was false.",
                 BY_AUTHORIZER,
             )),
-            condition_seconds: own(registry.histogram(
+            condition_seconds: series(registry.histogram(
                 "apiserver_authorization_match_condition_evaluation_seconds",
                 "Time to evaluate the match conditions of an authorizer.",
                 BY_AUTHORIZER,

@@ -30,7 +30,7 @@ type Outcome = (Decision, Option<String>);
 pub(super) struct WebhookAuthorizer {
     config: Webhook,
     client: ReviewClient,
-    /// Responses with their expiry on the monotonic clock.
+    /// The webhook's responses by the digest of their request, each with its expiry on the monotonic clock.
     cache: Mutex<LruCache<[u8; 32], (Duration, Outcome)>>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
@@ -54,13 +54,15 @@ impl WebhookAuthorizer {
         if let Some(outcome) = key.and_then(|key| self.cached(&key)) {
             return outcome;
         }
-        let request = spec::tree(attributes, selectors);
+
+        let request = spec::condition_input(attributes, selectors);
         let result = match self.matches(&request) {
             // Boxed, so that cached requests do not pay for the size of this future.
             Ok(true) => Box::pin(self.call(request)).await.inspect(|outcome| self.store(key, outcome)),
             Ok(false) => Ok((Decision::NoOpinion(String::new()), None)),
             Err(error) => Err(error),
         };
+
         let on_failure = if self.config.deny_on_failure { Decision::Deny } else { Decision::NoOpinion };
         result.unwrap_or_else(|error| (on_failure(String::new()), Some(error)))
     }
@@ -79,12 +81,15 @@ impl WebhookAuthorizer {
         }
     }
 
-    /// A false condition takes precedence over the errors of the others.
+    /// Whether the request meets all match conditions. A false condition takes precedence over the errors of
+    /// the others.
     fn matches(&self, request: &Value) -> Result<bool, String> {
         if self.config.match_conditions.is_empty() {
             return Ok(true);
         }
-        let (started, mut errors) = (self.clock.monotonic(), Vec::new());
+
+        let started = self.clock.monotonic();
+        let mut errors = Vec::new();
         let excluded = self.config.match_conditions.iter().any(|condition| {
             let error = match condition.evaluate(request) {
                 Ok(CelValue::Bool(matched)) => return !matched,
@@ -94,6 +99,7 @@ impl WebhookAuthorizer {
             errors.push(format!("cel evaluation error: {error}"));
             false
         });
+
         self.metrics.condition_seconds.observe(self.clock.monotonic().saturating_sub(started).as_secs_f64());
         if !errors.is_empty() {
             self.metrics.condition_errors.add(1.0);
@@ -101,6 +107,7 @@ impl WebhookAuthorizer {
         if excluded {
             self.metrics.condition_exclusions.add(1.0);
         }
+
         if excluded || errors.is_empty() { Ok(!excluded) } else { Err(aggregate(&errors)) }
     }
 
@@ -110,6 +117,7 @@ impl WebhookAuthorizer {
             self.metrics.calls.increment(&[name, result]);
             self.metrics.call_seconds.observe(&[name, result], elapsed.as_secs_f64());
         };
+
         let review = (spec::wire(request, &self.config.version), json!({"allowed": false}));
         self.client.review(review, outcome, &observe).await.map_err(|error| {
             tracing::warn!(name, error = error.message, "the authorization webhook failed");
@@ -121,6 +129,7 @@ impl WebhookAuthorizer {
     }
 }
 
+/// Reads the `status` of the webhook's response, or returns `None` if it is malformed.
 fn outcome(status: &Json) -> Option<Outcome> {
     let reason = string(&status["reason"])?.to_owned();
     Some(match (boolean(&status["allowed"])?, boolean(&status["denied"])?) {
@@ -146,6 +155,7 @@ mod tests {
                 &json!({"status": {"allowed": request.json()["spec"]["user"] == "ann"}}),
             ))
         });
+
         let file = tempfile::NamedTempFile::new().expect("a file");
         let kubeconfig = json!({"clusters": [{"cluster": {"server": hook.url()}}], "contexts": [{}]});
         std::fs::write(&file, kubeconfig.to_string()).expect("written");
@@ -157,10 +167,12 @@ mod tests {
         let Authorizer::Webhook(config) = flags.configuration().expect("valid").authorizers.remove(0) else {
             panic!("not a webhook")
         };
+
         let clock = SimClock::default();
         let webhook = WebhookAuthorizer::load(&config, &Services::for_tests(Arc::new(clock.clone())))
             .await
             .expect("loaded");
+
         // Seconds to advance, the user, the length of the path, and the calls so far.
         for (seconds, user, length, calls) in [
             (0, "ann", 1, 1),

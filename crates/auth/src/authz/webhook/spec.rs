@@ -12,7 +12,7 @@ use crate::ports::Attributes;
 const MAX_CACHED_ATTRIBUTES: usize = 10_000;
 
 /// The value of `request` in match conditions. Empty fields are present.
-pub(super) fn tree(attributes: &Attributes, selectors: &Selectors) -> Value {
+pub(super) fn condition_input(attributes: &Attributes, selectors: &Selectors) -> Value {
     let user = &attributes.user;
     let extra = user.extra.iter().map(|(key, values)| (key.clone(), list(values)));
     let mut spec = Value::from([
@@ -28,6 +28,7 @@ pub(super) fn tree(attributes: &Attributes, selectors: &Selectors) -> Value {
         );
         return spec;
     }
+
     let mut resource = Value::from(resource_fields(attributes));
     for (field, requirements) in [("fieldSelector", &selectors.fields), ("labelSelector", &selectors.labels)]
     {
@@ -40,7 +41,7 @@ pub(super) fn tree(attributes: &Attributes, selectors: &Selectors) -> Value {
     spec
 }
 
-/// The result of [`tree`] as it is sent in `version`.
+/// Converts the result of [`condition_input`] to the JSON that is sent to a webhook of API `version`.
 pub(super) fn wire(mut spec: Value, version: &str) -> Json {
     if version == "v1beta1"
         && let Some(groups) = spec.remove(&["groups"])
@@ -50,13 +51,15 @@ pub(super) fn wire(mut spec: Value, version: &str) -> Json {
     without_empty_fields(&spec)
 }
 
-/// A digest of everything in [`tree`]; `None` if the request must not be cached.
+/// Returns a digest of everything in [`condition_input`], or `None` if the request is too large to cache.
 pub(super) fn cache_key(attributes: &Attributes, selectors: &Selectors) -> Option<[u8; 32]> {
     let Attributes { user, resource_request, path, .. } = attributes;
     let fields = resource_fields(attributes).map(|(_, value)| value);
-    if MAX_CACHED_ATTRIBUTES <= path.len() + fields.iter().map(|value| value.len()).sum::<usize>() {
+    let size = path.len() + fields.iter().map(|value| value.len()).sum::<usize>();
+    if MAX_CACHED_ATTRIBUTES <= size {
         return None;
     }
+
     let mut encoded = Encoded(Vec::with_capacity(512));
     let path = (!resource_request).then_some(path);
     (&user.name, &user.uid, &user.groups, &user.extra, fields, path, selectors).hash(&mut encoded);

@@ -1,13 +1,14 @@
-//! The claims of service account tokens: made, read and checked.
+//! Encodes, decodes and validates the claims of service account tokens.
 
 use coffer_types::time::Timestamp;
 use serde_json::{Map, Value as Json, json};
 
-/// Lifetime that a pod's projected token asks for; it is extended when it is exactly this.
+/// The lifetime that the default projected token of a pod requests. Only a token with exactly this lifetime
+/// is extended.
 pub const WARN_ONLY_SECONDS: i64 = 60 * 60 + 7;
 /// Lifetime of an extended token: a year.
 pub const EXTENDED_SECONDS: i64 = 24 * 365 * 60 * 60;
-/// How far clocks may differ.
+/// The tolerated clock skew between the issuer and the verifier.
 pub const LEEWAY_SECONDS: i64 = 60;
 
 /// Name and UID of an object that a token is bound to. `uid` is "" when unknown.
@@ -19,43 +20,43 @@ pub struct Bound {
     pub uid: String,
 }
 
-/// What a token says about its service account and what it is bound to.
+/// The `kubernetes.io` claim, which names a token's service account and the objects that it is bound to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Private {
-    /// Namespace of everything below but the node.
+    /// The namespace of the service account, the pod and the Secret.
     pub namespace: String,
     /// The service account.
     pub service_account: Bound,
-    /// The pod it was made for.
+    /// The pod that the token is bound to.
     pub pod: Option<Bound>,
-    /// The Secret it lives as long as.
+    /// The Secret that the token is bound to.
     pub secret: Option<Bound>,
-    /// The node of the pod, or the node it lives as long as.
+    /// The node of `pod`, or without a pod, the node that the token is bound to.
     pub node: Option<Bound>,
-    /// When an extended token should have been replaced, in seconds since 1970.
+    /// For an extended token, the Unix time by which its client should have replaced it.
     pub warn_after: Option<i64>,
 }
 
-/// The registered claims that are looked at.
+/// The registered claims of RFC 7519 that service account tokens use.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Public {
-    /// `iss`.
+    /// The issuer, `iss`.
     pub issuer: String,
-    /// `sub`.
+    /// The subject, `sub`, which is the service account's user name.
     pub subject: String,
-    /// `aud`.
+    /// The audiences, `aud`.
     pub audiences: Vec<String>,
-    /// `jti`.
+    /// The token's unique ID, `jti`.
     pub id: String,
-    /// `exp`, seconds since 1970.
+    /// The expiry, `exp`, in Unix seconds.
     pub expires: Option<i64>,
-    /// `nbf`.
+    /// The start of the token's validity, `nbf`, in Unix seconds.
     pub not_before: Option<i64>,
-    /// `iat`.
+    /// The time of issue, `iat`, in Unix seconds.
     pub issued_at: Option<i64>,
 }
 
-/// The claims of a new token.
+/// Builds the JSON claims of a new token.
 pub fn encode(public: &Public, private: &Private) -> Map<String, Json> {
     let bound = |bound: &Bound| {
         let mut members = Map::new();
@@ -66,6 +67,7 @@ pub fn encode(public: &Public, private: &Private) -> Map<String, Json> {
         }
         Json::Object(members)
     };
+
     let mut kubernetes = Map::new();
     kubernetes.insert("namespace".to_owned(), json!(private.namespace));
     kubernetes.insert("serviceaccount".to_owned(), bound(&private.service_account));
@@ -77,6 +79,7 @@ pub fn encode(public: &Public, private: &Private) -> Map<String, Json> {
     if let Some(seconds) = private.warn_after {
         kubernetes.insert("warnafter".to_owned(), json!(seconds));
     }
+
     let mut claims = Map::new();
     claims.insert("aud".to_owned(), json!(public.audiences));
     for (name, seconds) in [("exp", public.expires), ("iat", public.issued_at), ("nbf", public.not_before)] {
@@ -93,7 +96,7 @@ pub fn encode(public: &Public, private: &Private) -> Map<String, Json> {
     claims
 }
 
-/// Reads the registered claims; `None` when one has a type that it must not have.
+/// Reads the registered claims, or returns `None` if one has the wrong type.
 pub fn public(claims: &Map<String, Json>) -> Option<Public> {
     Some(Public {
         issuer: text(claims, "iss")?,
@@ -113,7 +116,7 @@ pub fn public(claims: &Map<String, Json>) -> Option<Public> {
     })
 }
 
-/// Reads `kubernetes.io`; `None` when something in it has a type that it must not have.
+/// Reads the `kubernetes.io` claim, or returns `None` if one of its fields has the wrong type.
 pub fn private(claims: &Map<String, Json>) -> Option<Private> {
     let empty = Map::new();
     let kubernetes = match claims.get("kubernetes.io") {
@@ -121,6 +124,7 @@ pub fn private(claims: &Map<String, Json>) -> Option<Private> {
         Some(Json::Object(members)) => members,
         Some(_) => return None,
     };
+
     let bound = |name: &str| -> Option<Option<Bound>> {
         match kubernetes.get(name) {
             None | Some(Json::Null) => Some(None),
@@ -130,6 +134,7 @@ pub fn private(claims: &Map<String, Json>) -> Option<Private> {
             Some(_) => None,
         }
     };
+
     Some(Private {
         namespace: text(kubernetes, "namespace")?,
         service_account: bound("serviceaccount")?.unwrap_or_default(),
@@ -140,10 +145,10 @@ pub fn private(claims: &Map<String, Json>) -> Option<Private> {
     })
 }
 
-/// Whether the token may be used now; the error is upstream's text.
+/// Checks that the token is valid at `now`, allowing for [`LEEWAY_SECONDS`] of clock skew.
 ///
 /// # Errors
-/// When it is too early or too late.
+/// Upstream's message, if the token is not valid yet, has expired or was issued in the future.
 pub fn check_time(public: &Public, now: Timestamp) -> Result<(), &'static str> {
     let now = now.as_second();
     if public.not_before.is_some_and(|not_before| now.saturating_add(LEEWAY_SECONDS) < not_before) {
@@ -166,13 +171,13 @@ fn text(members: &Map<String, Json>, name: &str) -> Option<String> {
     }
 }
 
-/// A JSON number, fractions cut off, as the Go library reads a NumericDate.
+/// Reads an optional NumericDate as go-jose does, without its fraction. The outer `None` means a wrong type.
 fn seconds(members: &Map<String, Json>, name: &str) -> Option<Option<i64>> {
     match members.get(name) {
         None | Some(Json::Null) => Some(None),
         Some(Json::Number(number)) => match (number.as_i64(), number.as_f64()) {
             (Some(whole), _) => Some(Some(whole)),
-            // `as` saturates, which is what a date beyond all dates should do.
+            // `as` saturates, so a date that is out of range becomes the earliest or latest one.
             (None, Some(fraction)) if fraction.is_finite() => Some(Some(fraction as i64)),
             _ => None,
         },

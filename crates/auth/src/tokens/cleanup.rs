@@ -30,9 +30,10 @@ const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 pub struct LegacyTokenCleaner {
     /// The stored objects.
     pub objects: Arc<dyn Objects>,
-    /// Time.
+    /// The clock that determines the age of tokens.
     pub clock: Arc<dyn Clock>,
-    /// The length of each of the two stages. Zero only starts tracking.
+    /// How long a token must be unused before it is invalidated, and again before it is deleted. With zero, a
+    /// sweep only starts the tracking.
     pub period: Duration,
 }
 
@@ -50,35 +51,41 @@ impl LegacyTokenCleaner {
         if self.period.is_zero() || day(cutoff) <= tracked_since {
             return Ok(());
         }
+
         // The first event of a watch is a list that skips other Secrets without decoding them.
         let first = self.objects.watch(&core("secrets"), Interest::Field("type", SECRET_TYPE)).next().await;
         let Some(Change::Reset(secrets)) = first else { return Ok(()) };
+
         let mut result = Ok(());
         for secret in secrets {
-            if let Some(step) = due(&secret, cutoff) {
+            if let Some(step) = due_step(&secret, cutoff) {
                 result = result.and(self.retire(secret, step, day(now)).await);
             }
         }
         result
     }
 
-    /// Starts tracking today unless a valid date is stored.
+    /// Returns the date on which the tracking of token use began. If no valid date is stored, stores `today`.
     async fn tracked_since(&self, today: Date) -> Result<Date, Status> {
         let stored = self.objects.get(&core("configmaps"), "kube-system", TRACKING, true).await?;
         if let Some(since) = stored.as_ref().and_then(|map| date(map.str_at(&["data", "since"]))) {
             return Ok(since);
         }
+
         let data = Value::from([("since", today.to_string())]);
         crate::authn::trust::write_config_map(&*self.objects, TRACKING, stored, data).await?;
         Ok(today)
     }
 
-    /// Both writes fail if the Secret has changed, as it does when its token is used.
+    /// Invalidates or deletes a generated token that no pod mounts. The write fails if the Secret has changed
+    /// since it was read, as it does when its token is used.
     async fn retire(&self, mut secret: Value, step: Step, today: Date) -> Result<(), Status> {
         if !self.is_generated(&secret).await? || self.is_mounted(&secret).await? {
             return Ok(());
         }
-        let (namespace, name) = (secret.namespace().to_owned(), secret.name().to_owned());
+
+        let namespace = secret.namespace().to_owned();
+        let name = secret.name().to_owned();
         match step {
             Step::Invalidate => {
                 secret.set(&["metadata", "labels", INVALID_SINCE], today.to_string());
@@ -95,7 +102,8 @@ impl LegacyTokenCleaner {
         Ok(())
     }
 
-    /// A generated token is listed in its service account; one created by a user is not.
+    /// Whether Kubernetes generated the token. Its service account lists a generated Secret, but not one that
+    /// a user created.
     async fn is_generated(&self, secret: &Value) -> Result<bool, Status> {
         let Some(name) = secret.annotation("kubernetes.io/service-account.name") else { return Ok(false) };
         let uid = secret.annotation("kubernetes.io/service-account.uid").unwrap_or_default();
@@ -112,20 +120,24 @@ impl LegacyTokenCleaner {
     }
 }
 
-/// The step that the Secret's own dates call for. An unreadable date of creation or use calls for none.
-fn due(secret: &Value, cutoff: Timestamp) -> Option<Step> {
+/// Returns the step that the Secret's dates call for. An unreadable date of creation or last use calls for
+/// none.
+fn due_step(secret: &Value, cutoff: Timestamp) -> Option<Step> {
     let created: Timestamp = secret.str_at(&["metadata", "creationTimestamp"]).parse().ok()?;
     let used = secret.label(LAST_USED).map_or(Some(Date::MIN), date)?;
-    let recent = cutoff <= created || day(cutoff) <= used;
-    if recent || secret.str_at(&["type"]) != SECRET_TYPE || secret.deletion_timestamp().is_some() {
+    let is_recent = cutoff <= created || day(cutoff) <= used;
+    let is_token = secret.str_at(&["type"]) == SECRET_TYPE;
+    if is_recent || !is_token || secret.deletion_timestamp().is_some() {
         return None;
     }
+
     match secret.label(INVALID_SINCE).and_then(date) {
         None => Some(Step::Invalidate),
         Some(since) => (since < day(cutoff)).then_some(Step::Delete),
     }
 }
 
+/// Parses a date that is written exactly as `YYYY-MM-DD`.
 fn date(text: &str) -> Option<Date> {
     text.parse().ok().filter(|date: &Date| date.to_string() == text)
 }
@@ -147,13 +159,16 @@ mod tests {
 
     const OLD: &str = "2020-01-01";
 
-    /// Returns the state of one token after a sweep on 2026-06-01 with a period of 365 days.
-    fn swept(tracked_since: &str, change: (&str, &[&str], &str)) -> String {
+    /// Returns the state of one token after a sweep on 2026-06-01 with a period of 365 days: `valid`,
+    /// `deleted` or the date of its invalidation. `field` of its Secret is first set to `value`, unless the
+    /// path is empty.
+    fn swept(tracked_since: &str, (case, field, value): (&str, &[&str], &str)) -> String {
         let annotations = json!({"kubernetes.io/service-account.name": "robot"});
         let metadata = json!({"creationTimestamp": "2020-01-01T00:00:00Z", "annotations": annotations});
-        let listed = if change.0 == "unlisted" { "other" } else { "token" };
-        let mounted = if change.0 == "mounted" { "token" } else { "other" };
+        let listed = if case == "unlisted" { "other" } else { "token" };
+        let mounted = if case == "mounted" { "token" } else { "other" };
         let objects = Arc::new(MemoryObjects::default());
+
         for (resource, name, object) in [
             ("configmaps", TRACKING, json!({"data": {"since": tracked_since}})),
             ("secrets", "token", json!({"type": SECRET_TYPE, "metadata": metadata})),
@@ -165,12 +180,14 @@ mod tests {
                 .object;
             object.set_meta_str("namespace", "kube-system");
             object.set_meta_str("name", name);
-            if resource == "secrets" && !change.1.is_empty() {
-                object.set(change.1, change.2);
+            if resource == "secrets" && !field.is_empty() {
+                object.set(field, value);
             }
             objects.put("", resource, object);
         }
-        let (clock, period) = (TestClock::at("2026-06-01T12:00:00Z"), Duration::from_secs(365 * 86_400));
+
+        let clock = TestClock::at("2026-06-01T12:00:00Z");
+        let period = Duration::from_secs(365 * 86_400);
         block_on(LegacyTokenCleaner { objects: objects.clone(), clock, period }.sweep()).expect("swept");
         match block_on(objects.get(&core("secrets"), "kube-system", "token", true)).expect("read") {
             Some(secret) => secret.label(INVALID_SINCE).unwrap_or("valid").to_owned(),
@@ -180,8 +197,8 @@ mod tests {
 
     #[test]
     fn only_old_unused_generated_tokens_are_retired() {
-        let (used, invalid) =
-            (&["metadata", "labels", LAST_USED][..], &["metadata", "labels", INVALID_SINCE][..]);
+        let used = &["metadata", "labels", LAST_USED][..];
+        let invalid = &["metadata", "labels", INVALID_SINCE][..];
         let uid = &["metadata", "annotations", "kubernetes.io/service-account.uid"][..];
         for (change, expected) in [
             (("never used", &[][..], ""), "2026-06-01"),

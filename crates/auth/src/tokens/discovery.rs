@@ -1,4 +1,4 @@
-//! What lets others verify service account tokens: the OpenID provider document and the key set.
+//! The OpenID provider document and the key set, with which other services verify service account tokens.
 
 use super::jws::{KeyError, PublicKey};
 
@@ -10,10 +10,10 @@ pub const JWKS_PATH: &str = "/openid/v1/jwks";
 pub const CONFIGURATION_CONTENT_TYPE: &str = "application/json";
 /// `Content-Type` of the key set.
 pub const JWKS_CONTENT_TYPE: &str = "application/jwk-set+json";
-/// `Cache-Control` of both.
+/// The `Cache-Control` header of both documents.
 pub const CACHE_CONTROL: &str = "public, max-age=3600";
 
-/// The two documents.
+/// The JSON bodies of the OpenID provider document and the key set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Documents {
     /// Body of [`CONFIGURATION_PATH`].
@@ -22,10 +22,11 @@ pub struct Documents {
     pub jwks: String,
 }
 
-/// Makes both documents. `external_address` is host and port under which the server is reached.
+/// Builds both documents. `external_address` is the host and port at which clients reach the server.
 ///
 /// # Errors
-/// Upstream's text when the issuer cannot be one; then the documents are not served.
+/// Upstream's message, if `issuer` is not an HTTPS URL without query and fragment. The documents are then not
+/// served.
 pub fn documents(issuer: &str, external_address: &str, keys: &[PublicKey]) -> Result<Documents, String> {
     documents_with_uri(issuer, &format!("https://{external_address}{JWKS_PATH}"), keys)
 }
@@ -45,6 +46,7 @@ pub fn documents_with_uri(issuer: &str, jwks_uri: &str, keys: &[PublicKey]) -> R
     if !fragment.is_empty() {
         return Err(format!("issuer URL may not include a fragment, got: {issuer}"));
     }
+
     let mut algorithms: Vec<&str> = keys.iter().map(PublicKey::algorithm).collect();
     algorithms.sort_unstable();
     algorithms.dedup();
@@ -54,6 +56,7 @@ pub fn documents_with_uri(issuer: &str, jwks_uri: &str, keys: &[PublicKey]) -> R
         json(jwks_uri),
         serde_json::Value::from(algorithms),
     );
+
     let jwks = jwks(keys).map_err(|error| error.to_string())?;
     Ok(Documents { configuration, jwks })
 }

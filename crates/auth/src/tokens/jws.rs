@@ -1,6 +1,7 @@
-//! Compact JWS: what service account tokens are signed with and checked against.
+//! Signs and verifies tokens in the compact form of JSON Web Signature.
 //!
-//! Absent on purpose: symmetric algorithms and `none`, so that no token can choose its own strength.
+//! Symmetric algorithms and `none` are deliberately unsupported, so that a token cannot select a weaker
+//! check.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,30 +19,31 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::public_key::PublicKey as ParsedKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-/// Why a key cannot be used. Never holds key bytes.
+/// The reason that a key cannot be used. It never contains key material.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The file holds no PEM block of a kind that is understood.
+    /// The file has no PEM block with a private key.
     #[error("data does not contain a valid RSA or ECDSA private key")]
     NoPrivateKey,
-    /// The file holds no PEM block of a kind that is understood.
+    /// The file has no PEM block with a public key, a certificate or a private key.
     #[error("data does not contain any valid RSA or ECDSA public keys")]
     NoPublicKey,
     /// A curve or key type that Kubernetes does not sign with.
     #[error("unknown private key curve, must be 256, 384, or 521")]
     UnknownCurve,
-    /// Malformed or too weak (RSA below 2048 bits).
+    /// The key is malformed, or is an RSA key of fewer than 2048 bits.
     #[error("the key is malformed or too weak: {0}")]
     Rejected(&'static str),
 }
 
-/// Why a token does not verify; the texts are those of the Go library that Kubernetes uses.
+/// The reason that a token's signature was rejected. The messages are those of go-jose, which Kubernetes
+/// uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     /// The signature is wrong.
     #[error("go-jose/go-jose: error in cryptographic primitive")]
     Signature,
-    /// The header names an algorithm that the key cannot do.
+    /// The header names an algorithm that the key does not support.
     #[error("go-jose/go-jose: unknown/unsupported algorithm")]
     Algorithm,
 }
@@ -56,7 +58,7 @@ enum KeyKind {
 }
 
 impl KeyKind {
-    /// What Kubernetes signs with.
+    /// The JWS algorithm that Kubernetes signs with for this kind of key.
     fn algorithm(self) -> &'static str {
         match self {
             Self::Rsa => "RS256",
@@ -66,7 +68,7 @@ impl KeyKind {
         }
     }
 
-    /// How to verify `algorithm` with a key of this kind.
+    /// Returns the verifier for the JWS `algorithm`, or `None` if it does not fit this kind of key.
     fn verification(self, algorithm: &str) -> Option<&'static dyn VerificationAlgorithm> {
         Some(match (self, algorithm) {
             (Self::Rsa, "RS256") => &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -87,7 +89,7 @@ impl KeyKind {
 #[derive(Clone, PartialEq, Eq)]
 pub struct PublicKey {
     kind: KeyKind,
-    /// SubjectPublicKeyInfo.
+    /// The key as a DER-encoded SubjectPublicKeyInfo.
     der: Vec<u8>,
     id: String,
 }
@@ -96,7 +98,7 @@ impl PublicKey {
     /// Every public key of a PEM file: public keys, certificates and private keys (their public half).
     ///
     /// # Errors
-    /// When there is none, or one is malformed.
+    /// When the file has no key, or one of its keys is malformed.
     pub fn all_from_pem(pem: &[u8]) -> Result<Vec<Self>, KeyError> {
         let mut keys = Vec::new();
         for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(pem) {
@@ -127,14 +129,17 @@ impl PublicKey {
             ("EC", Some("P-521")) => KeyKind::P521,
             _ => return None,
         };
+
         let der = if kind == KeyKind::Rsa {
-            let (n, e) = (bytes("n")?, bytes("e")?);
+            let n = bytes("n")?;
+            let e = bytes("e")?;
             signature::RsaPublicKeyComponents { n: without_leading_zeros(&n), e: without_leading_zeros(&e) }
                 .as_der()
         } else {
             let uncompressed = [vec![4], bytes("x")?, bytes("y")?].concat();
             signature::ParsedPublicKey::new(kind.verification(kind.algorithm())?, uncompressed).ok()?.as_der()
         };
+
         Some(Self {
             kind,
             der: der.ok()?.as_ref().to_vec(),
@@ -142,7 +147,7 @@ impl PublicKey {
         })
     }
 
-    /// From SubjectPublicKeyInfo.
+    /// Reads a DER-encoded SubjectPublicKeyInfo.
     fn from_der(der: &[u8]) -> Result<Self, KeyError> {
         let (_, info) =
             SubjectPublicKeyInfo::from_der(der).map_err(|_| KeyError::Rejected("not a public key"))?;
@@ -160,24 +165,26 @@ impl PublicKey {
             }
             _ => return Err(KeyError::UnknownCurve),
         };
+
         let id = URL_SAFE_NO_PAD.encode(digest(&SHA256, der));
         Ok(Self { kind, der: der.to_vec(), id })
     }
 
-    /// The key ID that Kubernetes gives: base64url of SHA-256 of the PKIX DER.
+    /// The key ID. For a key from a PEM file, it is the base64url of the SHA-256 of the DER, as in
+    /// Kubernetes.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// What the key's owner signs with.
+    /// The JWS algorithm with which Kubernetes signs for this key, such as `RS256`.
     pub fn algorithm(&self) -> &'static str {
         self.kind.algorithm()
     }
 
-    /// Checks a parsed token.
+    /// Verifies the signature of a parsed token.
     ///
     /// # Errors
-    /// When the signature or the algorithm does not fit.
+    /// When the signature is wrong, or the token's algorithm does not fit the key.
     pub fn verify(&self, token: &Jws<'_>) -> Result<(), VerifyError> {
         let algorithm = self.kind.verification(&token.algorithm).ok_or(VerifyError::Algorithm)?;
         UnparsedPublicKey::new(algorithm, &self.der)
@@ -189,6 +196,7 @@ impl PublicKey {
     pub fn to_jwk(&self) -> Result<Vec<(&'static str, String)>, KeyError> {
         let (_, info) =
             SubjectPublicKeyInfo::from_der(&self.der).map_err(|_| KeyError::Rejected("not a public key"))?;
+
         let mut members = vec![("use", "sig".to_owned())];
         let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         match info.parsed().map_err(|_| KeyError::Rejected("not a public key"))? {
@@ -233,11 +241,11 @@ impl fmt::Debug for PublicKey {
 /// A key that tokens are signed with. Its `Debug` shows the public half only.
 #[derive(Clone)]
 pub struct SigningKey {
-    secret: Arc<Secret>,
+    key_pair: Arc<KeyPair>,
     public: PublicKey,
 }
 
-enum Secret {
+enum KeyPair {
     Rsa(RsaKeyPair),
     Ecdsa(EcdsaKeyPair),
 }
@@ -246,7 +254,8 @@ impl SigningKey {
     /// The first private key of a PEM file: PKCS#1, SEC1 or PKCS#8.
     ///
     /// # Errors
-    /// When there is none, or it is malformed or of a kind that Kubernetes does not sign with.
+    /// When the file has no private key, or the first is malformed or of a kind that Kubernetes does not sign
+    /// with.
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(pem) {
             let Ok((kind, der)) = section else { continue };
@@ -260,6 +269,8 @@ impl SigningKey {
         Err(KeyError::NoPrivateKey)
     }
 
+    /// Reads the private key in one PEM section. A PKCS#8 section is tried as RSA first, and then with each
+    /// curve.
     fn from_section(kind: SectionKind, der: &[u8]) -> Result<Self, KeyError> {
         if kind != SectionKind::EcPrivateKey {
             let pair = match kind {
@@ -274,6 +285,7 @@ impl SigningKey {
                 Err(_) => {}
             }
         }
+
         for algorithm in [
             &signature::ECDSA_P256_SHA256_FIXED_SIGNING,
             &signature::ECDSA_P384_SHA384_FIXED_SIGNING,
@@ -293,13 +305,13 @@ impl SigningKey {
     fn from_rsa(pair: RsaKeyPair) -> Result<Self, KeyError> {
         let der = pair.public_key().as_der().map_err(|_| KeyError::Rejected("no public half"))?;
         let public = PublicKey::from_der(der.as_ref())?;
-        Ok(Self { secret: Arc::new(Secret::Rsa(pair)), public })
+        Ok(Self { key_pair: Arc::new(KeyPair::Rsa(pair)), public })
     }
 
     fn from_ecdsa(pair: EcdsaKeyPair) -> Result<Self, KeyError> {
         let der = pair.public_key().as_der().map_err(|_| KeyError::Rejected("no public half"))?;
         let public = PublicKey::from_der(der.as_ref())?;
-        Ok(Self { secret: Arc::new(Secret::Ecdsa(pair)), public })
+        Ok(Self { key_pair: Arc::new(KeyPair::Ecdsa(pair)), public })
     }
 
     /// The public half.
@@ -310,28 +322,30 @@ impl SigningKey {
     /// Signs claims into a compact token.
     ///
     /// # Errors
-    /// When the backend refuses, which no valid key makes it do.
+    /// When the cryptography library fails, which a valid key does not cause.
     pub fn sign(&self, claims: &Map<String, Json>) -> Result<zeroize::Zeroizing<String>, KeyError> {
-        const REFUSED: KeyError = KeyError::Rejected("signing failed");
+        const FAILED: KeyError = KeyError::Rejected("signing failed");
         let header = format!(r#"{{"alg":"{}","kid":"{}"}}"#, self.public.algorithm(), self.public.id());
-        let claims = serde_json::to_vec(claims).map_err(|_| REFUSED)?;
+        let claims = serde_json::to_vec(claims).map_err(|_| FAILED)?;
         let mut token = zeroize::Zeroizing::new(format!(
             "{}.{}",
             URL_SAFE_NO_PAD.encode(header),
             URL_SAFE_NO_PAD.encode(claims)
         ));
+
         let random = SystemRandom::new();
-        let signature = match &*self.secret {
-            Secret::Rsa(pair) => {
+        let signature = match &*self.key_pair {
+            KeyPair::Rsa(pair) => {
                 let mut signature = vec![0; pair.public_modulus_len()];
                 pair.sign(&signature::RSA_PKCS1_SHA256, &random, token.as_bytes(), &mut signature)
-                    .map_err(|_| REFUSED)?;
+                    .map_err(|_| FAILED)?;
                 signature
             }
-            Secret::Ecdsa(pair) => {
-                pair.sign(&random, token.as_bytes()).map_err(|_| REFUSED)?.as_ref().to_vec()
+            KeyPair::Ecdsa(pair) => {
+                pair.sign(&random, token.as_bytes()).map_err(|_| FAILED)?.as_ref().to_vec()
             }
         };
+
         token.push('.');
         token.push_str(&URL_SAFE_NO_PAD.encode(signature));
         Ok(token)
@@ -344,33 +358,36 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// A token taken apart, not verified. No `Debug`: it is a credential.
+/// A parsed token that has not been verified. It is a credential, so it does not implement `Debug`.
 pub struct Jws<'a> {
+    /// The encoded header and claims, which the signature covers.
     signed: &'a str,
     signature: Vec<u8>,
     algorithm: String,
-    /// `kid`, or "".
+    /// The header's `kid`, or "" if it has none.
     pub key_id: String,
     /// The claims. Not to be trusted before [`PublicKey::verify`].
     pub claims: Map<String, Json>,
 }
 
 impl<'a> Jws<'a> {
-    /// Takes a compact token apart; `None` when it is not one.
+    /// Parses a token in compact form, or returns `None` if it is malformed.
     pub fn parse(token: &'a str) -> Option<Self> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         if claims.contains('.') {
             return None;
         }
+
         let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).ok();
         let object = |text: &str| serde_json::from_slice::<Map<String, Json>>(&decode(text)?).ok();
         let header = object(header)?;
         let text = |name: &str| header.get(name).and_then(Json::as_str).unwrap_or_default().to_owned();
-        // A critical extension that is not understood makes the token unusable.
+        // No extension is supported, so RFC 7515 requires rejecting a token that marks any as critical.
         if header.contains_key("crit") {
             return None;
         }
+
         Some(Self {
             signed,
             signature: decode(signature)?,

@@ -38,50 +38,45 @@ const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 
-/// What tokens are checked against.
+/// Verifies service account tokens, and checks that the objects they name still exist.
 pub struct Verifier {
-    /// Whose tokens are taken.
+    /// The accepted values of the `iss` claim.
     pub issuers: Vec<String>,
-    /// Keys; more than one while keys are rotated.
+    /// The public keys that may have signed a token. There are several during a key rotation.
     pub keys: Vec<PublicKey>,
-    /// Audiences of this server: those of a token without any, and what a request without any asks for.
+    /// The audiences of this server. They are the default for a token or a request that names none.
     pub api_audiences: Vec<String>,
-    /// Where service accounts and bound objects are looked up.
+    /// Reads the service accounts and the objects that tokens are bound to.
     pub objects: Arc<dyn Objects>,
-    /// Time.
+    /// The clock that decides whether a token has expired.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Verifier {
-    /// Whether the token claims one of the issuers, before anything about it is believed.
+    /// Parses a token if its unverified `iss` claim is one of `issuers`.
     fn parse<'a>(issuers: &[String], token: &'a str) -> Option<Jws<'a>> {
         let jws = Jws::parse(token)?;
         let issuer = jws.claims.get("iss").and_then(Json::as_str)?;
         issuers.iter().any(|known| known == issuer).then_some(jws)
     }
 
-    /// Checks signature and audiences; gives the claims that may now be believed, and the audiences in common.
+    /// Checks the signature, the issuer and the audiences. Returns the registered claims, and the audiences
+    /// that the token shares with the request.
     fn verify(
         &self,
         issuers: &[String],
         jws: &Jws<'_>,
         audiences: Option<&[String]>,
     ) -> Result<(Public, Vec<String>), String> {
-        let keys: Vec<&PublicKey> =
-            self.keys.iter().filter(|key| jws.key_id.is_empty() || key.id() == jws.key_id).collect();
-        if keys.is_empty() {
-            return Err("invalid signature, no keys found".to_owned());
-        }
-        let failures: Vec<_> = keys.iter().map_while(|key| key.verify(jws).err()).collect();
-        if failures.len() == keys.len() {
-            return Err(aggregate(&failures.iter().map(ToString::to_string).collect::<Vec<_>>()));
-        }
+        self.verify_signature(jws)?;
+
         let public = claims::public(&jws.claims).ok_or(
             "service account token claims could not be validated due to unexpected validation error",
         )?;
         if !issuers.contains(&public.issuer) {
             return Err(format!("token issuer {} is invalid", quote(&public.issuer)));
         }
+
         let own = if public.audiences.is_empty() { &self.api_audiences } else { &public.audiences };
         let wanted = audiences.unwrap_or(&self.api_audiences);
         let common: Vec<String> = own.iter().filter(|audience| wanted.contains(audience)).cloned().collect();
@@ -95,7 +90,23 @@ impl Verifier {
         Ok((public, common))
     }
 
-    /// From the cache, else from the store: what a token speaks of may be newer than the cache.
+    /// Checks that one of the keys has signed the token. A key ID in the token selects the key.
+    fn verify_signature(&self, jws: &Jws<'_>) -> Result<(), String> {
+        let keys: Vec<&PublicKey> =
+            self.keys.iter().filter(|key| jws.key_id.is_empty() || key.id() == jws.key_id).collect();
+        if keys.is_empty() {
+            return Err("invalid signature, no keys found".to_owned());
+        }
+
+        let failures: Vec<_> = keys.iter().map_while(|key| key.verify(jws).err()).collect();
+        if failures.len() == keys.len() {
+            return Err(aggregate(&failures.iter().map(ToString::to_string).collect::<Vec<_>>()));
+        }
+        Ok(())
+    }
+
+    /// Reads an object from the cache, or else from the store, because a token may name an object that is
+    /// newer than the cache.
     async fn find(&self, resource: &str, namespace: &str, name: &str) -> Result<Value, String> {
         let kind = GroupResource::new("", resource);
         for live in [false, true] {
@@ -109,7 +120,8 @@ impl Verifier {
     }
 }
 
-/// Tokens from TokenRequest: bound to a service account and perhaps to a pod, a node or a Secret.
+/// Authenticates the tokens of TokenRequest, which are bound to a service account and optionally to a pod, a
+/// node or a Secret.
 #[async_trait]
 impl TokenAuthenticator for Verifier {
     async fn authenticate(
@@ -122,10 +134,12 @@ impl TokenAuthenticator for Verifier {
         let private = claims::private(&jws.claims).ok_or(
             "service account token claims could not be validated due to unexpected validation error",
         )?;
+
         let now = self.clock.now();
         claims::check_time(&public, now)?;
         self.check_service_account(&private, now).await?;
         self.check_bound(&private, now).await?;
+
         Ok(Some(TokenUser {
             user: user(&public, &private),
             source: AuthenticationSource::ServiceAccountToken,
@@ -148,7 +162,8 @@ impl Verifier {
         Ok(())
     }
 
-    /// What the token is bound to must still be there. The node of a pod is only information.
+    /// Checks that the object the token is bound to still exists. The node in a pod's token is informational,
+    /// and is not checked.
     async fn check_bound(&self, private: &Private, now: Timestamp) -> Result<(), String> {
         const INVALIDATED: &str = "service account token has been invalidated";
         let node = if private.pod.is_some() { &None } else { &private.node };
@@ -181,26 +196,27 @@ fn user(public: &Public, private: &Private) -> UserInfo {
         groups: service_account_groups(namespace),
         ..UserInfo::default()
     };
-    let mut add = |key: &str, text: &str| {
+
+    let mut add_extra = |key: &str, text: &str| {
         user.extra.insert(key.to_owned(), vec![text.to_owned()]);
     };
     if let Some(pod) = private.pod.as_ref().filter(|pod| !pod.name.is_empty() && !pod.uid.is_empty()) {
-        add(POD_NAME, &pod.name);
-        add(POD_UID, &pod.uid);
+        add_extra(POD_NAME, &pod.name);
+        add_extra(POD_UID, &pod.uid);
     }
     if !public.id.is_empty() {
-        add(CREDENTIAL_ID, &format!("JTI={}", public.id));
+        add_extra(CREDENTIAL_ID, &format!("JTI={}", public.id));
     }
     if let Some(node) = private.node.as_ref().filter(|node| !node.name.is_empty()) {
-        add(NODE_NAME, &node.name);
+        add_extra(NODE_NAME, &node.name);
         if !node.uid.is_empty() {
-            add(NODE_UID, &node.uid);
+            add_extra(NODE_UID, &node.uid);
         }
     }
     user
 }
 
-/// Deleted for longer than clocks may differ.
+/// Whether the object's `deletionTimestamp` is further in the past than the tolerated clock skew.
 fn deleted_long_ago(object: &Value, now: Timestamp) -> bool {
     object.deletion_timestamp().is_some_and(|time| {
         // A deletion time that cannot be read counts as long ago.
@@ -208,7 +224,8 @@ fn deleted_long_ago(object: &Value, now: Timestamp) -> bool {
     })
 }
 
-/// Tokens that live in a Secret of type `kubernetes.io/service-account-token`: no expiry, no audience.
+/// Authenticates the tokens in Secrets of type `kubernetes.io/service-account-token`, which have no expiry
+/// and no audience.
 pub struct LegacyVerifier(pub Arc<Verifier>);
 
 #[async_trait]
@@ -223,14 +240,16 @@ impl TokenAuthenticator for LegacyVerifier {
         let Some(jws) = Verifier::parse(&issuers, token) else { return Ok(None) };
         let (public, audiences) = verifier.verify(&issuers, &jws, audiences)?;
         let names = LegacyClaims::read(&public, &jws.claims)?;
+
         let (secret, warnings) = self.check(&names, token).await?;
-        verifier.note_use(&secret).await;
+        verifier.record_use(&secret).await;
         if secret.label(INVALID_SINCE).is_some_and(|since| !since.is_empty()) {
             let LegacyClaims { namespace, secret, account, .. } = names;
             return Err(format!(
                 "the token in secret {namespace}/{secret} for service account {namespace}/{account} has been marked invalid. Use tokens from the TokenRequest API or manually created secret-based tokens, or remove the '{INVALID_SINCE}' label from the secret to temporarily allow use of this token"
             ));
         }
+
         let user = UserInfo {
             name: service_account_username(&names.namespace, &names.account),
             uid: names.uid,
@@ -242,7 +261,7 @@ impl TokenAuthenticator for LegacyVerifier {
     }
 }
 
-/// The claims of a token in a Secret.
+/// The claims of a legacy token, which name its Secret and its service account.
 struct LegacyClaims {
     namespace: String,
     secret: String,
@@ -259,31 +278,34 @@ impl LegacyClaims {
         if public.subject.is_empty() {
             return Err("sub claim is missing".to_owned());
         }
-        let read = Self {
+
+        let legacy = Self {
             namespace: text("namespace"),
             secret: text("secret.name"),
             account: text("service-account.name"),
             uid: text("service-account.uid"),
         };
         for (claim, found) in [
-            ("namespace", &read.namespace),
-            ("secretName", &read.secret),
-            ("serviceAccountName", &read.account),
-            ("serviceAccountUID", &read.uid),
+            ("namespace", &legacy.namespace),
+            ("secretName", &legacy.secret),
+            ("serviceAccountName", &legacy.account),
+            ("serviceAccountUID", &legacy.uid),
         ] {
             if found.is_empty() {
                 return Err(format!("{claim} claim is missing"));
             }
         }
-        if split_service_account_username(&public.subject) != Some((&read.namespace, &read.account)) {
+
+        if split_service_account_username(&public.subject) != Some((&legacy.namespace, &legacy.account)) {
             return Err("sub claim is invalid".to_owned());
         }
-        Ok(read)
+        Ok(legacy)
     }
 }
 
 impl LegacyVerifier {
-    /// The Secret, which must hold this very token, and warnings for the client.
+    /// Checks that the Secret holds exactly this token and that the service account still exists. Returns the
+    /// Secret and the warnings for the client.
     async fn check(&self, names: &LegacyClaims, token: &str) -> Result<(Value, Vec<String>), String> {
         let LegacyClaims { namespace, secret: secret_name, account: account_name, uid } = names;
         let secret = self.0.find("secrets", namespace, secret_name).await;
@@ -291,10 +313,12 @@ impl LegacyVerifier {
             .ok()
             .filter(|secret| secret.deletion_timestamp().is_none())
             .ok_or("Token has been invalidated")?;
+
         let stored = secret.at(&["data", "token"]).and_then(Value::as_bytes).cloned().unwrap_or_default();
         if stored != SecretBytes::from(token.to_owned()) {
             return Err("Token does not match server's copy".to_owned());
         }
+
         let account = self.0.find("serviceaccounts", namespace, account_name).await?;
         if account.deletion_timestamp().is_some() {
             return Err(format!("ServiceAccount {namespace}/{account_name} has been deleted"));
@@ -302,6 +326,7 @@ impl LegacyVerifier {
         if account.uid() != uid {
             return Err(format!("ServiceAccount UID ({}) does not match claim ({uid})", account.uid()));
         }
+
         let references = account.get("secrets").and_then(Value::as_array).unwrap_or_default();
         let generated = references.iter().any(|reference| reference.str_at(&["name"]) == secret_name);
         let warnings = generated.then(|| {
@@ -312,8 +337,9 @@ impl LegacyVerifier {
 }
 
 impl Verifier {
-    /// Labels the Secret with today's date, at most once a day. A failure is logged, the request goes on.
-    async fn note_use(&self, secret: &Value) {
+    /// Labels the Secret with today's date, at most once a day. A failure is logged and does not fail the
+    /// request.
+    async fn record_use(&self, secret: &Value) {
         let now = self.clock.now();
         let date = |time: Timestamp| time.strftime("%Y-%m-%d").to_string();
         let today = date(now);
@@ -322,6 +348,7 @@ impl Verifier {
         if last == today || last == tomorrow {
             return;
         }
+
         let mut labelled = secret.clone();
         labelled.set(&["metadata", "labels", LAST_USED], today);
         if let Err(status) = self.objects.update(&GroupResource::new("", "secrets"), "", labelled).await {

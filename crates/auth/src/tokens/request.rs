@@ -17,14 +17,14 @@ use crate::ports::{Attributes, CreateOnly, GroupResource, Objects};
 
 const GROUP: &str = "authentication.k8s.io";
 const KIND: &str = "TokenRequest";
-/// Lifetime when the request names none.
+/// The lifetime of a token whose request names none.
 const DEFAULT_SECONDS: i64 = 60 * 60;
-/// Shortest lifetime.
+/// The shortest lifetime that may be requested.
 const MINIMUM_SECONDS: i64 = 10 * 60;
-/// Longest lifetime.
+/// The longest lifetime that may be requested.
 const MAXIMUM_SECONDS: i64 = 1 << 32;
 
-/// Issues tokens.
+/// Issues service account tokens in response to TokenRequests.
 pub struct TokenRequests {
     /// `iss` of every token.
     pub issuer: String,
@@ -32,13 +32,14 @@ pub struct TokenRequests {
     pub key: SigningKey,
     /// Audiences of a request that names none.
     pub api_audiences: Vec<String>,
-    /// Whether tokens of pods live a year while clients that do not reload them are found.
+    /// Whether a pod's default projected token is valid for a year, for clients that do not reload it. The
+    /// response still reports the requested lifetime.
     pub extend_expiration: bool,
-    /// Where service accounts and bound objects are looked up.
+    /// Reads the service accounts and the objects that tokens are bound to.
     pub objects: Arc<dyn Objects>,
-    /// Time.
+    /// The clock that dates the tokens.
     pub clock: Arc<dyn Clock>,
-    /// Token IDs.
+    /// The randomness for token IDs.
     pub random: Arc<dyn Random>,
 }
 
@@ -48,32 +49,31 @@ impl CreateOnly for TokenRequests {
         let Attributes { namespace, name, .. } = attributes;
         check_names(&object, namespace, name)?;
         let account = self.get("serviceaccounts", namespace, name).await?;
-        if !object.uid().is_empty() && object.uid() != account.uid() {
-            let why = format!(
-                "the UID in the token request ({}) does not match the UID of the service account ({})",
-                object.uid(),
-                account.uid()
-            );
-            return Err(Status::conflict(GROUP, KIND, name, why));
-        }
+        check_uid(&object, &account, name)?;
+
         let now = self.clock.now();
-        let mut answer = self.default(object, &account, now);
-        validate(&answer)?;
+        let mut response = self.with_defaults(object, &account, now);
+        validate(&response)?;
         let seconds =
-            answer.at(&["spec", "expirationSeconds"]).and_then(Value::as_i64).unwrap_or(DEFAULT_SECONDS);
+            response.at(&["spec", "expirationSeconds"]).and_then(Value::as_i64).unwrap_or(DEFAULT_SECONDS);
+
         let mut private = Private {
             namespace: namespace.clone(),
             service_account: Bound { name: name.clone(), uid: account.uid().to_owned() },
             ..Private::default()
         };
-        self.bind(&answer, name, &mut private).await?;
-        let audiences = strings(&answer, &["spec", "audiences"]);
+        self.bind(&response, name, &mut private).await?;
+
+        let audiences = strings(&response, &["spec", "audiences"]);
         let mut lifetime = seconds;
-        let ours = audiences.iter().all(|audience| self.api_audiences.contains(audience));
-        if self.extend_expiration && private.pod.is_some() && seconds == WARN_ONLY_SECONDS && ours {
+        let only_for_this_server = audiences.iter().all(|audience| self.api_audiences.contains(audience));
+        let is_default_pod_token =
+            private.pod.is_some() && seconds == WARN_ONLY_SECONDS && only_for_this_server;
+        if self.extend_expiration && is_default_pod_token {
             private.warn_after = Some(now.as_second() + seconds);
             lifetime = EXTENDED_SECONDS;
         }
+
         let public = Public {
             issuer: self.issuer.clone(),
             subject: service_account_username(namespace, name),
@@ -87,10 +87,11 @@ impl CreateOnly for TokenRequests {
             .key
             .sign(&claims::encode(&public, &private))
             .map_err(|error| Status::internal(format!("failed to generate token: {error}")))?;
+
         let expires = Timestamp::from_second(now.as_second() + seconds).map_err(Status::internal)?;
-        answer.set(&["status", "token"], token.as_str());
-        answer.set(&["status", "expirationTimestamp"], rfc3339(expires));
-        Ok(answer)
+        response.set(&["status", "token"], token.as_str());
+        response.set(&["status", "expirationTimestamp"], rfc3339(expires));
+        Ok(response)
     }
 }
 
@@ -124,7 +125,7 @@ impl CreateOnly for LimitedTokenRequests {
     }
 }
 
-/// What a request has when it is left out.
+/// Sets the default lifetime in a TokenRequest that names none.
 pub fn set_defaults(request: &mut Value) {
     if request.at(&["spec", "expirationSeconds"]).is_none_or(Value::is_null) {
         request.set(&["spec", "expirationSeconds"], DEFAULT_SECONDS);
@@ -132,13 +133,14 @@ pub fn set_defaults(request: &mut Value) {
 }
 
 impl TokenRequests {
-    /// The request with everything filled in that the answer shows.
-    fn default(&self, mut object: Value, account: &Value, now: Timestamp) -> Value {
+    /// Turns the request into the response, with the account's metadata, the defaults and an empty status.
+    fn with_defaults(&self, mut object: Value, account: &Value, now: Timestamp) -> Value {
         object.set_type("authentication.k8s.io/v1", KIND);
         object.set_meta_str("name", account.name());
         object.set_meta_str("namespace", account.namespace());
         object.set_meta_str("uid", account.uid());
         object.set_meta_str("creationTimestamp", &rfc3339(now));
+
         if strings(&object, &["spec", "audiences"]).is_empty() {
             let audiences: Vec<Value> =
                 self.api_audiences.iter().map(|text| Value::from(text.as_str())).collect();
@@ -152,13 +154,15 @@ impl TokenRequests {
         object
     }
 
-    /// Looks up what the token is to be bound to.
+    /// Looks up the object in the request's `boundObjectRef`, if there is one, and records it in the
+    /// `private` claims.
     async fn bind(&self, request: &Value, account: &str, private: &mut Private) -> Result<(), Status> {
         let Some(reference) =
             request.at(&["spec", "boundObjectRef"]).filter(|reference| !reference.is_null())
         else {
             return Ok(());
         };
+
         let (group, version) = split_api_version(reference.str_at(&["apiVersion"]));
         let kind = reference.str_at(&["kind"]);
         let name = reference.str_at(&["name"]);
@@ -193,17 +197,18 @@ impl TokenRequests {
                 return Err(Status::bad_request(format!("cannot bind token to object of type {what}")));
             }
         };
+
         let wanted = reference.str_at(&["uid"]);
         if !wanted.is_empty() && wanted != uid {
-            let why = format!(
+            let message = format!(
                 "the UID in the bound object reference ({wanted}) does not match the UID in record. The object might have been deleted and then recreated"
             );
-            return Err(Status::conflict(group, kind, name, why));
+            return Err(Status::conflict(group, kind, name, message));
         }
         Ok(())
     }
 
-    /// The node that a pod runs on, by name alone when there is no such object.
+    /// Returns the node that a pod is scheduled to. Its UID is empty if the Node object does not exist.
     async fn node_of(&self, pod: &Value) -> Result<Option<Bound>, Status> {
         let name = pod.str_at(&["spec", "nodeName"]);
         if name.is_empty() {
@@ -224,6 +229,7 @@ impl TokenRequests {
     }
 }
 
+/// Checks that any name and namespace in the request's metadata are those in its URL.
 fn check_names(request: &Value, namespace: &str, name: &str) -> Result<(), Status> {
     for (field, given, expected) in
         [("name", request.name(), name), ("namespace", request.namespace(), namespace)]
@@ -235,6 +241,20 @@ fn check_names(request: &Value, namespace: &str, name: &str) -> Result<(), Statu
         }
     }
     Ok(())
+}
+
+/// Returns a conflict if the request names another UID than that of the service account `name`.
+fn check_uid(request: &Value, account: &Value, name: &str) -> Result<(), Status> {
+    if request.uid().is_empty() || request.uid() == account.uid() {
+        return Ok(());
+    }
+
+    let message = format!(
+        "the UID in the token request ({}) does not match the UID of the service account ({})",
+        request.uid(),
+        account.uid()
+    );
+    Err(Status::conflict(GROUP, KIND, name, message))
 }
 
 fn validate(request: &Value) -> Result<(), Status> {
@@ -251,6 +271,7 @@ fn validate(request: &Value) -> Result<(), Status> {
             "may not specify a duration larger than 2^32 seconds",
         ));
     }
+
     let attestations = request.at(&["spec", "attestations"]).filter(|attestations| !attestations.is_null());
     if let Some(attestations) =
         attestations.filter(|value| value.as_object().is_none_or(|map| !map.is_empty()))

@@ -1,7 +1,8 @@
-//! Tokens against vectors made by OpenSSL and by a real kube-apiserver v1.37.2.
+//! Tests tokens against vectors from OpenSSL and from kube-apiserver v1.37.2.
 
 use std::sync::Arc;
 
+use coffer_types::Status;
 use coffer_types::time::rfc3339;
 use serde_json::json;
 
@@ -11,7 +12,7 @@ use super::*;
 use crate::ports::{Attributes, CreateOnly as _};
 use crate::testing::{FixedRandom, MemoryObjects, TestClock, block_on};
 
-/// When the vectors of OpenSSL were issued; they live an hour.
+/// The time at which the OpenSSL vectors were issued. They are valid for an hour.
 const ISSUED: &str = "2026-01-02T03:04:05Z";
 const ISSUER: &str = "https://kubernetes.default.svc";
 
@@ -30,7 +31,7 @@ fn private_pem(name: &str) -> &'static [u8] {
     }
 }
 
-/// Key name, key ID, public PEM, token, JWK.
+/// Returns the key name, key ID, public PEM, token and JWK of each OpenSSL vector.
 fn vectors() -> Vec<[String; 5]> {
     let vectors: Vec<Map<String, Json>> = serde_json::from_slice(testdata!("vectors.json")).expect("vectors");
     let text = |vector: &Map<String, Json>, field: &str| vector[field].as_str().expect("text").to_owned();
@@ -50,11 +51,14 @@ fn tokens_signed_by_openssl_verify() {
         assert_eq!(keys[0].algorithm(), name.to_uppercase());
         assert_eq!(SigningKey::from_pem(private_pem(name)).expect("a key").public(), &keys[0]);
         assert_eq!(PublicKey::all_from_pem(private_pem(name)).expect("its public half"), keys);
+
         let jws = Jws::parse(token).expect("a token");
         assert_eq!(&jws.key_id, kid);
         assert_eq!(keys[0].verify(&jws), Ok(()), "{name}");
+
         let document = discovery::documents(ISSUER, "h:1", &keys).expect("documents");
         assert_eq!(document.jwks, format!(r#"{{"keys":[{jwk}]}}"#));
+
         for [other, _, _, token, _] in &vectors {
             let jws = Jws::parse(token).expect("a token");
             assert_eq!(keys[0].verify(&jws).is_ok(), other == name, "{name} on a token of {other}");
@@ -83,26 +87,29 @@ fn our_tokens_verify_and_any_change_is_seen() {
 }
 
 #[test]
-fn nothing_chooses_its_own_strength() {
+fn a_token_cannot_choose_a_weaker_algorithm() {
     let [_, kid, public, token, _] = &vectors()[0];
     let key = &PublicKey::all_from_pem(public.as_bytes()).expect("a key")[0];
     let rest = token.split_once('.').expect("three parts").1;
     let encode = |text: &str| base64::Engine::encode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, text);
+
     for algorithm in ["none", "HS256", "ES256", "EdDSA", "", "rs256"] {
         let header = encode(&format!(r#"{{"alg":"{algorithm}","kid":"{kid}"}}"#));
         let forged = format!("{header}.{rest}");
         let jws = Jws::parse(&forged).expect("a token");
         assert_eq!(key.verify(&jws), Err(jws::VerifyError::Algorithm), "{algorithm}");
     }
+
     let critical = format!("{}.{rest}", encode(r#"{"alg":"RS256","crit":["x"]}"#));
     assert!(Jws::parse(&critical).is_none());
+
     for text in ["", "a", "a.b", "a.b.c", "..", "{}", "e30.e30", "e30.e30.!", "e30.W10.AA", "e30.e30.AA.AA"] {
         assert!(Jws::parse(text).is_none(), "{text}");
     }
 }
 
 #[test]
-fn keys_that_are_none() {
+fn files_without_a_valid_key_are_rejected() {
     for (pem, private, public) in [
         ("", KeyError::NoPrivateKey, KeyError::NoPublicKey),
         ("junk", KeyError::NoPrivateKey, KeyError::NoPublicKey),
@@ -123,7 +130,7 @@ fn keys_that_are_none() {
 }
 
 #[test]
-fn s17_keys_and_their_debug_show_no_secret() {
+fn the_debug_output_of_a_key_shows_no_secret() {
     let key = SigningKey::from_pem(private_pem("es256")).expect("a key");
     let shown = format!("{key:?}");
     assert!(shown.starts_with("SigningKey { public: PublicKey { kind: P256"), "{shown}");
@@ -138,9 +145,11 @@ fn discovery_documents() {
         documents.configuration,
         r#"{"issuer":"https://kubernetes.default.svc","jwks_uri":"https://127.0.0.1:6443/openid/v1/jwks","response_types_supported":["id_token"],"subject_types_supported":["public"],"id_token_signing_alg_values_supported":["ES256","RS256"]}"#
     );
+
     let real = PublicKey::all_from_pem(testdata!("kube_apiserver.pub.pem")).expect("a key");
     let documents = discovery::documents(ISSUER, "h", &real).expect("documents");
     assert_eq!(documents.jwks.as_bytes(), testdata!("kube_apiserver.jwks.json"));
+
     for (issuer, expected) in [
         ("", "empty issuer URL"),
         ("http://x", "issuer URL must use https scheme, got: http://x"),
@@ -206,6 +215,7 @@ fn a_token_of_a_real_kube_apiserver_is_taken() {
         objects,
         clock: TestClock::at("2026-11-30T08:00:00Z"),
     };
+
     let token = std::str::from_utf8(testdata!("kube_apiserver.jwt")).expect("text");
     let found = block_on(verifier.authenticate(token, None)).expect("valid").expect("ours");
     assert_eq!(found.audiences, [issuer]);
@@ -218,7 +228,7 @@ fn a_token_of_a_real_kube_apiserver_is_taken() {
     assert_eq!(extra(CREDENTIAL_ID), ["JTI=9ec796c2-b3b8-4166-afca-d6e3d2089163"]);
 }
 
-/// Signs claims that differ from good ones in what `change` does.
+/// Signs a token with valid claims, after `change` has modified them.
 fn token(change: impl FnOnce(&mut Public, &mut Private)) -> zeroize::Zeroizing<String> {
     let issued = ISSUED.parse::<Timestamp>().expect("a time").as_second();
     let mut public = Public {
@@ -235,6 +245,7 @@ fn token(change: impl FnOnce(&mut Public, &mut Private)) -> zeroize::Zeroizing<S
         service_account: Bound { name: "sa1".to_owned(), uid: "sa-uid".to_owned() },
         ..Private::default()
     };
+
     change(&mut public, &mut private);
     SigningKey::from_pem(private_pem("es256"))
         .expect("a key")
@@ -280,7 +291,7 @@ fn each_condition_of_a_token() {
             Err("serviceaccounts \"gone\" not found"),
         ),
         (
-            "account made anew",
+            "account recreated",
             0,
             Box::new(|_, private| private.service_account.uid = "old".into()),
             Err("service account UID (sa-uid) does not match claim (old)"),
@@ -288,7 +299,7 @@ fn each_condition_of_a_token() {
         ("pod there", 0, Box::new(|_, private| private.pod = bound("p", "pod-uid")), Ok(true)),
         ("pod gone", 0, Box::new(|_, private| private.pod = bound("gone", "x")), Err(invalidated)),
         (
-            "pod made anew",
+            "pod recreated",
             0,
             Box::new(|_, private| private.pod = bound("p", "old")),
             Err("pod UID (pod-uid) does not match service account pod ref claim (old)"),
@@ -296,7 +307,7 @@ fn each_condition_of_a_token() {
         ("secret there", 0, Box::new(|_, private| private.secret = bound("s1", "secret-uid")), Ok(true)),
         ("secret gone", 0, Box::new(|_, private| private.secret = bound("gone", "x")), Err(invalidated)),
         (
-            "secret made anew",
+            "secret recreated",
             0,
             Box::new(|_, private| private.secret = bound("s1", "old")),
             Err("secret UID (secret-uid) does not match service account secret ref claim (old)"),
@@ -304,7 +315,7 @@ fn each_condition_of_a_token() {
         ("node there", 0, Box::new(|_, private| private.node = bound("n1", "node-uid")), Ok(true)),
         ("node gone", 0, Box::new(|_, private| private.node = bound("gone", "x")), Err(invalidated)),
         (
-            "node made anew",
+            "node recreated",
             0,
             Box::new(|_, private| private.node = bound("n1", "old")),
             Err("node UID (node-uid) does not match service account node ref claim (old)"),
@@ -319,6 +330,7 @@ fn each_condition_of_a_token() {
             Ok(true),
         ),
     ];
+
     for (name, seconds, change, expected) in cases {
         let clock = TestClock::at(ISSUED);
         clock.advance(seconds);
@@ -374,7 +386,7 @@ fn legacy_token(changes: &[(&str, &str)]) -> zeroize::Zeroizing<String> {
     {
         claims.insert((*name).to_owned(), json!(text));
     }
-    // Deterministic, so that two calls give the same token.
+    // RS256 is deterministic, so two calls return the same token.
     SigningKey::from_pem(private_pem("rs256")).expect("a key").sign(&claims).expect("signed")
 }
 
@@ -393,6 +405,7 @@ fn legacy_tokens_and_their_secret() {
         let found = block_on(LegacyVerifier(verifier).authenticate(token, None));
         (found.map(|found| found.map(|found| found.user.name)), objects.log.lock().clone())
     };
+
     let (found, log) = run(&good, &|_| {});
     assert_eq!(found, Ok(Some("system:serviceaccount:default:sa1".to_owned())));
     assert_eq!(log, ["update secrets default/t1"], "the day of use is recorded");
@@ -401,7 +414,7 @@ fn legacy_tokens_and_their_secret() {
     let (_, log) = run(&good, &|secret| secret.set(&["metadata", "labels", LAST_USED], "2026-01-03"));
     assert_eq!(log, [""; 0]);
 
-    let refused = |token: &str, change: &dyn Fn(&mut Value)| run(token, change).0.expect_err("refused");
+    let rejection = |token: &str, change: &dyn Fn(&mut Value)| run(token, change).0.expect_err("refused");
     for (claim, expected) in [
         ("sub", "sub claim is missing"),
         ("kubernetes.io/serviceaccount/namespace", "namespace claim is missing"),
@@ -409,20 +422,20 @@ fn legacy_tokens_and_their_secret() {
         ("kubernetes.io/serviceaccount/service-account.name", "serviceAccountName claim is missing"),
         ("kubernetes.io/serviceaccount/service-account.uid", "serviceAccountUID claim is missing"),
     ] {
-        assert_eq!(refused(&legacy_token(&[(claim, "")]), &|_| {}), expected);
+        assert_eq!(rejection(&legacy_token(&[(claim, "")]), &|_| {}), expected);
     }
     assert_eq!(
-        refused(&legacy_token(&[("sub", "system:serviceaccount:default:sa2")]), &|_| {}),
+        rejection(&legacy_token(&[("sub", "system:serviceaccount:default:sa2")]), &|_| {}),
         "sub claim is invalid"
     );
-    assert_eq!(refused(&good, &|secret| secret.set_meta_str("name", "")), "Token has been invalidated");
+    assert_eq!(rejection(&good, &|secret| secret.set_meta_str("name", "")), "Token has been invalidated");
     assert_eq!(
-        refused(&good, &|secret| secret.set_meta_str("deletionTimestamp", ISSUED)),
+        rejection(&good, &|secret| secret.set_meta_str("deletionTimestamp", ISSUED)),
         "Token has been invalidated"
     );
-    assert_eq!(refused(&legacy_token(&[("x", "y")]), &|_| {}), "Token does not match server's copy");
+    assert_eq!(rejection(&legacy_token(&[("x", "y")]), &|_| {}), "Token does not match server's copy");
     assert_eq!(
-        refused(&good, &|secret| secret.set(&["metadata", "labels", INVALID_SINCE], "2025-01-01")),
+        rejection(&good, &|secret| secret.set(&["metadata", "labels", INVALID_SINCE], "2025-01-01")),
         "the token in secret default/t1 for service account default/sa1 has been marked invalid. Use tokens from the TokenRequest API or manually created secret-based tokens, or remove the 'kubernetes.io/legacy-token-invalid-since' label from the secret to temporarily allow use of this token"
     );
 }
@@ -456,8 +469,6 @@ fn issue(name: &str, body: Json) -> Result<Value, Status> {
     let attributes = Attributes { namespace: "default".into(), name: name.into(), ..Attributes::default() };
     block_on(requests.create(&attributes, request(body), false))
 }
-
-use coffer_types::Status;
 
 #[test]
 fn token_requests_are_refused_as_upstream() {
@@ -540,14 +551,16 @@ fn token_requests_are_refused_as_upstream() {
 #[test]
 fn token_requests_are_answered_as_upstream() {
     let reference = |kind: &str, name: &str| json!({"kind": kind, "apiVersion": "v1", "name": name});
-    let day = |seconds: i64| {
+    let after_issue = |seconds: i64| {
         rfc3339(
             Timestamp::from_second(ISSUED.parse::<Timestamp>().expect("a time").as_second() + seconds)
                 .expect("in range"),
         )
     };
-    // Spec of the request; lifetime that the answer tells; lifetime in the token; what else the token says.
-    for (spec, told, real, bound) in [
+
+    // The request's spec, the lifetime that the response reports, the lifetime in the token, and its further
+    // claims.
+    for (spec, reported, actual, bound) in [
         (json!({}), 3600, 3600, json!({})),
         (json!({"expirationSeconds": 600, "audiences": ["a", "b"]}), 600, 600, json!({})),
         (json!({"expirationSeconds": 4_294_967_296_i64}), 4_294_967_296, 4_294_967_296, json!({})),
@@ -595,14 +608,14 @@ fn token_requests_are_answered_as_upstream() {
             json!({"secret": {"name": "s1", "uid": "secret-uid"}}),
         ),
     ] {
-        let answer = issue("sa1", json!({"spec": spec})).expect("issued");
+        let response = issue("sa1", json!({"spec": spec})).expect("issued");
         assert_eq!(
-            (answer.kind(), answer.name(), answer.namespace(), answer.uid()),
+            (response.kind(), response.name(), response.namespace(), response.uid()),
             ("TokenRequest", "sa1", "default", "sa-uid")
         );
-        assert_eq!(answer.str_at(&["metadata", "creationTimestamp"]), ISSUED);
-        assert_eq!(answer.str_at(&["status", "expirationTimestamp"]), day(told), "{spec}");
-        assert_eq!(answer.at(&["spec", "expirationSeconds"]), Some(&Value::Int(told)));
+        assert_eq!(response.str_at(&["metadata", "creationTimestamp"]), ISSUED);
+        assert_eq!(response.str_at(&["status", "expirationTimestamp"]), after_issue(reported), "{spec}");
+        assert_eq!(response.at(&["spec", "expirationSeconds"]), Some(&Value::Int(reported)));
 
         let issued = ISSUED.parse::<Timestamp>().expect("a time").as_second();
         let mut kubernetes =
@@ -611,9 +624,9 @@ fn token_requests_are_answered_as_upstream() {
             kubernetes[key] = if key == "warnafter" { json!(issued + 3607) } else { value.clone() };
         }
         let audiences = spec.get("audiences").cloned().unwrap_or(json!([ISSUER]));
-        let jws = Jws::parse(answer.str_at(&["status", "token"])).expect("a token");
+        let jws = Jws::parse(response.str_at(&["status", "token"])).expect("a token");
         let expected = json!({
-            "aud": audiences, "exp": issued + real, "iat": issued, "iss": ISSUER,
+            "aud": audiences, "exp": issued + actual, "iat": issued, "iss": ISSUER,
             "jti": "00000000-0000-4000-8000-000000000000", "kubernetes.io": kubernetes, "nbf": issued,
             "sub": "system:serviceaccount:default:sa1",
         });
@@ -622,7 +635,7 @@ fn token_requests_are_answered_as_upstream() {
 }
 
 #[test]
-fn s17_no_token_in_the_debug_of_an_answer() {
+fn the_debug_output_of_a_response_shows_no_token() {
     let answer = issue("sa1", json!({"spec": {}})).expect("issued");
     let token = answer.str_at(&["status", "token"]).to_owned();
     let shown = format!("{answer:?}");
@@ -630,11 +643,12 @@ fn s17_no_token_in_the_debug_of_an_answer() {
 }
 
 #[test]
-fn s17_refusals_and_logs_never_hold_the_token() {
+fn rejections_and_logs_never_contain_the_token() {
     let good = token(|_, _| {});
     let legacy = legacy_token(&[]);
     let forged = format!("{}AAAA", &good[..good.len() - 4]);
     let expired = token(|public, _| public.expires = Some(0));
+
     let logs = crate::testing::logs_of(|| {
         for text in [forged.as_str(), &expired, &legacy, "canary.canary.canary"] {
             let verifier = Arc::new(verifier(store(), TestClock::at(ISSUED)));
@@ -652,6 +666,7 @@ fn s17_refusals_and_logs_never_hold_the_token() {
             assert!(text.split('.').all(|part| !shown.contains(part)), "{shown}");
         }
     });
+
     for text in [forged.as_str(), &expired, &legacy, "canary.canary.canary"] {
         assert!(text.split('.').all(|part| !logs.contains(part)), "{logs}");
     }

@@ -1,7 +1,8 @@
-//! The generated CA, the certificates that it signs, the service account key, and kubeconfigs.
+//! Generates a standalone server's CA, the certificates that it signs, the service account key and
+//! kubeconfigs.
 //!
-//! Everything is returned as bytes; the binary writes files, private ones with mode 0600.
-//! Absent on purpose: the file system, and a clock: what must be renewed is a function of `now`.
+//! This module uses neither the file system nor a clock. It returns bytes, which the caller writes, private
+//! keys with mode 0600, and it decides on renewals from the `now` that it is given.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,17 +22,17 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 
-/// How long the CA lives.
+/// The lifetime of the CA's certificate.
 pub const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * DAY);
-/// How long every other certificate lives.
+/// The lifetime of every other certificate.
 pub const LIFETIME: Duration = Duration::from_secs(365 * DAY);
-/// A certificate is renewed when it has less than this left.
+/// A certificate is renewed when its remaining lifetime is less than this.
 pub const RENEW_BEFORE: Duration = Duration::from_secs(30 * DAY);
-/// Clocks of clients may be behind by this much.
+/// How long before its creation a certificate becomes valid, for clients whose clocks are behind.
 const BACKDATE: Duration = Duration::from_secs(5 * 60);
 const DAY: u64 = 24 * 60 * 60;
 
-/// The names under which every API server is reached.
+/// The names and addresses that every server certificate has.
 const SERVER_NAMES: [&str; 7] = [
     "localhost",
     "kubernetes",
@@ -42,10 +43,10 @@ const SERVER_NAMES: [&str; 7] = [
     "::1",
 ];
 
-/// Why the keys and certificates cannot be made or read. Never holds key bytes.
+/// The reason that keys and certificates cannot be generated or read. It never contains key material.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// A file that exists is not what its name says: someone changed it.
+    /// An existing file does not hold the certificate or key that its name promises.
     #[error("{file}: {why}; restore it, or remove it to generate a new one")]
     Unreadable {
         /// Name of the file.
@@ -53,37 +54,37 @@ pub enum PkiError {
         /// What is wrong with it.
         why: String,
     },
-    /// The certificate is there but its private key is not, or the other way round.
+    /// A certificate exists without its private key, or a key without its certificate.
     #[error(
         "{missing} is missing although {present} exists; restore it, or remove {present} to regenerate both"
     )]
     HalfPair {
-        /// The file that is there.
+        /// The file that exists.
         present: String,
-        /// The file that is not.
+        /// The file that is missing.
         missing: String,
     },
-    /// Names that cannot stand in a certificate: a wrong flag.
+    /// The certificate library failed, usually because a flag gives a name that a certificate cannot have.
     #[error("cannot generate a certificate: {0}")]
     Refused(#[from] rcgen::Error),
-    /// A user with more groups than can be written: a fault of the caller.
+    /// The caller requested a client certificate with more groups than can be encoded.
     #[error("a generated client certificate holds at most {MAX_GROUPS} groups")]
     TooManyGroups,
 }
 
-/// A certificate that a client shows.
+/// The identity and the file name of a client certificate to generate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
-    /// Name of the files, without ending.
+    /// The name of the certificate's and the key's files, without the extension.
     pub file: String,
-    /// User name (CN).
+    /// The user name, which becomes the subject's common name.
     pub user: String,
-    /// Groups (O).
+    /// The groups, which become the subject's organizations.
     pub groups: Vec<String>,
 }
 
 impl Client {
-    /// Who may do anything.
+    /// The administrator, who is in `system:masters` and so may do anything.
     pub fn admin() -> Self {
         Self {
             file: "admin".to_owned(),
@@ -102,10 +103,10 @@ impl Client {
     }
 }
 
-/// What there must be.
+/// The server names and client certificates that [`complete`] must provide.
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
-    /// Names and addresses of the server beside the usual ones.
+    /// The server's names and addresses, in addition to the standard ones such as `localhost`.
     pub extra_names: Vec<String>,
     /// Client certificates.
     pub clients: Vec<Client>,
@@ -114,32 +115,41 @@ pub struct Wanted {
 /// File names and contents. Private keys end in `.key`.
 pub type Files = BTreeMap<String, SecretBytes>;
 
-/// Completes `files` to what is wanted and gives the names of those that are new and must be written.
+/// Generates or renews the entries of `files` that `wanted` requires. Returns the names of the new ones,
+/// which the caller must write.
 ///
-/// A certificate is renewed, with a new key, when it is near its end, when another CA signed it,
-/// or when it lacks a name or group. The CA and the service account key are never replaced,
-/// because everything signed by them would be lost: an expired CA is left as it is.
+/// A certificate is renewed, with a new key, if it is about to expire or not valid yet, if another CA signed
+/// it, if it does not match its key, or if it lacks a name or group. The CA and the service account key are
+/// never replaced, even if the CA has expired, because that would invalidate everything they have signed.
 ///
 /// # Errors
-/// When a file that exists is damaged or half of a pair is missing.
+/// When an existing file is damaged, or a certificate or its key is missing without the other.
 pub fn complete(files: &mut Files, wanted: &Wanted, now: Timestamp) -> Result<Vec<String>, PkiError> {
     let mut written = Vec::new();
     if !has_pair(files, "ca")? {
         put_pair(files, &mut written, "ca", new_ca(now)?);
     }
     let ca = Authority::read(files)?;
+
     let names = server_names(&wanted.extra_names)?;
-    if needs_renewal(files, "server", &ca, now, |certificate| {
-        names.iter().all(|name| certificate.has_name(name))
-    })? {
+    let has_all_names = |certificate: &Certificate| names.iter().all(|name| certificate.has_name(name));
+    if needs_renewal(files, "server", &ca, now, has_all_names)? {
         put_pair(files, &mut written, "server", ca.sign(server_params(&names), now)?);
     }
+
     for client in &wanted.clients {
-        let fits = |certificate: &Certificate| certificate.is_of(client);
+        let fits = |certificate: &Certificate| certificate.identifies(client);
         if needs_renewal(files, &client.file, &ca, now, fits)? {
             put_pair(files, &mut written, &client.file, ca.sign(client_params(client)?, now)?);
         }
     }
+
+    ensure_service_account_key(files, &mut written)?;
+    Ok(written)
+}
+
+/// Generates the key that signs service account tokens, or checks that the existing one is usable.
+fn ensure_service_account_key(files: &mut Files, written: &mut Vec<String>) -> Result<(), PkiError> {
     const ACCOUNT_KEY: &str = "service-account.key";
     match files.get(ACCOUNT_KEY) {
         Some(pem) => {
@@ -151,7 +161,7 @@ pub fn complete(files: &mut Files, wanted: &Wanted, now: Timestamp) -> Result<Ve
             written.push(ACCOUNT_KEY.to_owned());
         }
     }
-    Ok(written)
+    Ok(())
 }
 
 /// The expiry of the first certificate in a PEM file, if that is less than [`RENEW_BEFORE`] from `now` and in
@@ -159,13 +169,13 @@ pub fn complete(files: &mut Files, wanted: &Wanted, now: Timestamp) -> Result<Ve
 pub fn expires_soon(pem: &[u8], now: Timestamp) -> Option<Timestamp> {
     let der = CertificateDer::from_pem_slice(pem).ok()?;
     let (_, certificate) = X509Certificate::from_der(&der).ok()?;
-    let (start, end) =
-        (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
+    let start = certificate.validity().not_before.timestamp();
+    let end = certificate.validity().not_after.timestamp();
     let margin = ((end - start) / 5).min(RENEW_BEFORE.as_secs().cast_signed());
     Timestamp::from_second(end).ok().filter(|_| end - margin < now.as_second())
 }
 
-/// A kubeconfig that holds everything it needs. Its text is secret, because the key is in it.
+/// Builds a kubeconfig with embedded certificates. It contains the private key, and so is secret.
 pub fn kubeconfig(server: &str, ca: &[u8], certificate: &[u8], key: &SecretBytes) -> SecretBytes {
     let encode = |bytes: &[u8]| zeroize::Zeroizing::new(STANDARD.encode(bytes));
     let text = format!(
@@ -195,7 +205,8 @@ pub fn kubeconfig(server: &str, ca: &[u8], certificate: &[u8], key: &SecretBytes
 }
 
 fn has_pair(files: &Files, name: &str) -> Result<bool, PkiError> {
-    let (certificate, key) = (format!("{name}.crt"), format!("{name}.key"));
+    let certificate = format!("{name}.crt");
+    let key = format!("{name}.key");
     match (files.contains_key(&certificate), files.contains_key(&key)) {
         (true, true) => Ok(true),
         (false, false) => Ok(false),
@@ -217,6 +228,7 @@ fn put_pair(
     }
 }
 
+/// Whether the certificate `name` must be generated. `fits` checks that an existing one has the wanted names.
 fn needs_renewal(
     files: &Files,
     name: &str,
@@ -227,15 +239,16 @@ fn needs_renewal(
     if !has_pair(files, name)? {
         return Ok(true);
     }
+
     let certificate = Certificate::read(files, &format!("{name}.crt"))?;
-    let left = certificate.not_after.saturating_sub(now.as_second());
-    let near_its_end = left < i64::try_from(RENEW_BEFORE.as_secs()).unwrap_or(i64::MAX);
-    // The clock was ahead when it was made.
-    let not_yet = now.as_second() < certificate.not_before;
-    // A crash between the two files of a renewal leaves the new one beside the old one.
-    let halves = !certificate.belongs_to(&key_pair(files, &format!("{name}.key"))?);
-    let stranger = certificate.authority_key != ca.certificate.subject_key;
-    Ok(near_its_end || not_yet || halves || stranger || !fits(&certificate))
+    let remaining = certificate.not_after.saturating_sub(now.as_second());
+    let is_expiring = remaining < i64::try_from(RENEW_BEFORE.as_secs()).unwrap_or(i64::MAX);
+    // This happens if the clock was ahead when the certificate was generated.
+    let is_not_yet_valid = now.as_second() < certificate.not_before;
+    // A crash between writing the two files of a renewal leaves a new one with an old one.
+    let has_other_key = !certificate.belongs_to(&key_pair(files, &format!("{name}.key"))?);
+    let has_other_ca = certificate.authority_key != ca.certificate.subject_key;
+    Ok(is_expiring || is_not_yet_valid || has_other_key || has_other_ca || !fits(&certificate))
 }
 
 fn text<'a>(files: &'a Files, file: &str) -> Result<&'a str, PkiError> {
@@ -251,7 +264,7 @@ fn unreadable(file: &str, why: impl ToString) -> PkiError {
     PkiError::Unreadable { file: file.to_owned(), why: why.to_string() }
 }
 
-/// What is looked at in a certificate.
+/// The fields of an existing certificate that determine whether it must be renewed.
 struct Certificate {
     not_before: i64,
     not_after: i64,
@@ -268,18 +281,19 @@ impl Certificate {
         let pem = files.get(file).map(SecretBytes::expose).unwrap_or_default();
         let der = CertificateDer::from_pem_slice(pem).map_err(|error| unreadable(file, error))?;
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|error| unreadable(file, error))?;
+
         let alternatives = certificate
             .subject_alternative_name()
             .ok()
             .flatten()
             .map(|extension| &extension.value.general_names);
-        let mut read = Self {
+        let mut fields = Self {
             not_before: certificate.validity().not_before.timestamp(),
             not_after: certificate.validity().not_after.timestamp(),
             public_key: certificate.public_key().raw.to_vec(),
             authority_key: None,
             subject_key: None,
-            names: alternatives.into_iter().flatten().filter_map(shown_name).collect(),
+            names: alternatives.into_iter().flatten().filter_map(name_to_string).collect(),
             common_name: certificate
                 .subject()
                 .iter_common_name()
@@ -294,18 +308,19 @@ impl Certificate {
                 .map(str::to_owned)
                 .collect(),
         };
+
         for extension in certificate.iter_extensions() {
             match extension.parsed_extension() {
                 x509_parser::extensions::ParsedExtension::AuthorityKeyIdentifier(identifier) => {
-                    read.authority_key = identifier.key_identifier.as_ref().map(|key| key.0.to_vec());
+                    fields.authority_key = identifier.key_identifier.as_ref().map(|key| key.0.to_vec());
                 }
                 x509_parser::extensions::ParsedExtension::SubjectKeyIdentifier(identifier) => {
-                    read.subject_key = Some(identifier.0.to_vec());
+                    fields.subject_key = Some(identifier.0.to_vec());
                 }
                 _ => {}
             }
         }
-        Ok(read)
+        Ok(fields)
     }
 
     fn belongs_to(&self, key: &KeyPair) -> bool {
@@ -321,12 +336,12 @@ impl Certificate {
         self.names.contains(&name)
     }
 
-    fn is_of(&self, client: &Client) -> bool {
+    fn identifies(&self, client: &Client) -> bool {
         self.common_name == client.user && self.groups == client.groups
     }
 }
 
-fn shown_name(name: &GeneralName<'_>) -> Option<String> {
+fn name_to_string(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
@@ -353,6 +368,7 @@ impl Authority {
         if !certificate.belongs_to(&key) {
             return Err(unreadable("ca.key", "it is the key of another certificate than ca.crt"));
         }
+
         let issuer = Issuer::from_ca_cert_pem(text(files, "ca.crt")?, key)
             .map_err(|error| unreadable("ca.crt", error))?;
         Ok(Self { issuer, certificate })
@@ -405,7 +421,8 @@ fn server_params(names: &[SanType]) -> CertificateParams {
     params
 }
 
-/// The library keeps one value for each type of name; the second group goes in under the bare number of its type.
+/// rcgen keeps one value for each attribute type of a subject. The second group is written under the numeric
+/// OID of the same type, which rcgen treats as a different one.
 const MAX_GROUPS: usize = 2;
 
 fn client_params(client: &Client) -> Result<CertificateParams, PkiError> {
@@ -415,6 +432,7 @@ fn client_params(client: &Client) -> Result<CertificateParams, PkiError> {
     if types.len() < client.groups.len() {
         return Err(PkiError::TooManyGroups);
     }
+
     for (kind, group) in types.into_iter().zip(&client.groups) {
         params.distinguished_name.push(kind, group.as_str());
     }
@@ -456,6 +474,7 @@ mod tests {
         let run = |files: &mut Files, wanted: &Wanted, days: i64| {
             complete(files, wanted, at(days)).expect("complete")
         };
+
         let all = [
             "ca.crt",
             "ca.key",
@@ -467,6 +486,7 @@ mod tests {
             "node.key",
             "service-account.key",
         ];
+
         assert_eq!(run(&mut files, &wanted(&[], &both), 0), all);
         assert_eq!(run(&mut files, &wanted(&[], &both), 0), [""; 0]);
         assert_eq!(run(&mut files, &wanted(&[], &both), 334), [""; 0], "31 days left");
@@ -499,6 +519,7 @@ mod tests {
     fn damaged_files_are_named_and_never_replaced() {
         let mut files = Files::new();
         complete(&mut files, &wanted(&[], &[]), at(0)).expect("complete");
+
         for (file, expected) in [
             ("ca.key", "ca.key: "),
             ("ca.crt", "ca.crt: "),
@@ -510,6 +531,7 @@ mod tests {
             let error = complete(&mut damaged, &wanted(&[], &[]), at(0)).expect_err("damaged").to_string();
             assert!(error.starts_with(expected) && !error.contains("hunter2"), "{error}");
         }
+
         files.remove("ca.key");
         let error = complete(&mut files, &wanted(&[], &[]), at(0)).expect_err("half a pair").to_string();
         assert_eq!(
@@ -518,13 +540,16 @@ mod tests {
         );
     }
 
-    /// What a crash between the two files of a pair leaves, and what somebody's hand does.
+    /// A crash between writing the two files of a pair, or a manual copy, can leave a key with another key's
+    /// certificate.
     #[test]
     fn a_key_beside_another_ones_certificate_is_noticed() {
-        let (mut files, mut other) = (Files::new(), Files::new());
+        let mut files = Files::new();
+        let mut other = Files::new();
         let wanted = wanted(&[], &[Client::admin()]);
         complete(&mut files, &wanted, at(0)).expect("made");
         complete(&mut other, &wanted, at(0)).expect("made");
+
         for pair in ["server", "admin"] {
             for ending in ["crt", "key"] {
                 let file = format!("{pair}.{ending}");
@@ -534,6 +559,7 @@ mod tests {
                 assert!(complete(&mut files, &wanted, at(0)).expect("whole").is_empty(), "{file}");
             }
         }
+
         files.insert("ca.key".to_owned(), other["ca.key"].clone());
         assert_eq!(
             complete(&mut files, &wanted, at(0)).expect_err("another CA's key").to_string(),

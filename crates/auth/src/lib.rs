@@ -32,7 +32,7 @@ pub mod pki;
 pub mod pod_references;
 pub mod ports;
 pub mod reinvocation;
-// Behind a feature, it would make the tests compile every crate above this one a second time.
+// This module has no feature gate, which would make the tests compile every dependent crate a second time.
 pub mod testing;
 pub mod tokens;
 pub mod trail;

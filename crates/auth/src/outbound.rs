@@ -22,9 +22,9 @@ const JITTER: f64 = 0.2;
 /// The dependencies of authenticators and authorizers that call other services.
 #[derive(Clone)]
 pub struct Services {
-    /// For timeouts, caches and token lifetimes.
+    /// The clock for timeouts, caches and token lifetimes.
     pub clock: Arc<dyn Clock>,
-    /// For cache keys and jitter.
+    /// The randomness for cache keys and the jitter of retries.
     pub random: Arc<dyn Random>,
     /// The server's metrics.
     pub metrics: Arc<Registry>,
@@ -64,12 +64,14 @@ impl ReviewClient {
                 r#"unsupported {kind} version {version}, supported versions are "v1", "v1beta1""#
             ));
         }
+
         let Services { clock, random, variables, .. } = services.clone();
         let endpoint = Endpoint::load(kubeconfig, variables, timeout, clock.clone()).await?;
         Ok(Self { endpoint, kind, api_version: format!("{group}/{version}"), clock, random })
     }
 
-    /// Sends a review and reads the response's `status` with `decode`. `observe` sees every attempt.
+    /// Sends a review, with retries, and reads the response's `status` with `decode`. `observe` is called
+    /// with the result label and the duration of every attempt.
     pub(crate) async fn review<T>(
         &self,
         (spec, status): (Json, Json),
@@ -79,18 +81,22 @@ impl ReviewClient {
         let Self { kind, api_version, clock, .. } = self;
         let body =
             json!({"kind": kind, "apiVersion": api_version, "metadata": {}, "spec": spec, "status": status});
-        let (mut delay, mut attempts) = (FIRST_DELAY, 1);
+
+        let mut delay = FIRST_DELAY;
+        let mut attempts = 1;
         loop {
             let started = clock.monotonic();
             let result =
                 self.attempt(&body).await.and_then(|status| decode(&status).ok_or_else(|| self.malformed()));
             let label = result.as_ref().map_or_else(|error| error.result, |_| "success");
             observe(label, clock.monotonic().saturating_sub(started));
+
             if attempts == ATTEMPTS || !result.as_ref().is_err_and(|error| error.retry) {
                 return result;
             }
             clock.sleep(self.with_jitter(delay)).await;
-            (delay, attempts) = (delay.mul_f64(DELAY_FACTOR), attempts + 1);
+            delay = delay.mul_f64(DELAY_FACTOR);
+            attempts += 1;
         }
     }
 
@@ -102,14 +108,19 @@ impl ReviewClient {
                 retry: error.kind == ErrorKind::ConnectionReset,
             })?;
         check_status(&response)?;
+
         let mut review: Json =
             serde_json::from_slice(response.body.expose()).map_err(|_| self.malformed())?;
-        let is = |key: &str, expected: &str| {
+        let is_absent_or = |key: &str, expected: &str| {
             string(&review[key]).is_some_and(|found| found.is_empty() || found == expected)
         };
-        if !(review.is_object() && is("kind", self.kind) && is("apiVersion", &self.api_version)) {
+        if !(review.is_object()
+            && is_absent_or("kind", self.kind)
+            && is_absent_or("apiVersion", &self.api_version))
+        {
             return Err(self.malformed());
         }
+
         match review["status"].take() {
             status @ (Json::Object(_) | Json::Null) => Ok(status),
             _ => Err(self.malformed()),
@@ -142,7 +153,7 @@ fn check_status(response: &Answer) -> Result<(), ReviewError> {
     })
 }
 
-/// Reads a field as Go does: `null` is the zero value, and any other type is an error.
+/// Reads a string field as Go does: `null` is the empty string, and any other type yields `None`.
 pub(crate) fn string(value: &Json) -> Option<&str> {
     if value.is_null() { Some("") } else { value.as_str() }
 }

@@ -1,56 +1,56 @@
-//! Every place in a pod that names a Secret, found by one function; and every ConfigMap.
+//! Finds the Secrets and ConfigMaps that a pod refers to.
 //!
-//! Twice the original forgot a place when it walked the pod by hand (CVE-2023-2728, CVE-2024-3177).
-//! Here the places are a table, and a test compares it with the tables of the pod's fields.
+//! Upstream has twice missed a field when it walked a pod by hand (CVE-2023-2728, CVE-2024-3177). Here, a
+//! test compares the visited fields with the schema of a pod.
 
 use coffer_types::Value;
 
-/// A place that names a Secret.
+/// The location in a pod's spec of a reference to a Secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place<'a> {
     /// `env[].valueFrom.secretKeyRef` of a container.
     Variable {
         /// The field of the pod's spec that holds the container.
         containers: &'static str,
-        /// The container.
+        /// The container's name.
         container: &'a str,
-        /// The variable.
+        /// The name of the environment variable.
         variable: &'a str,
     },
     /// `envFrom[].secretRef` of a container.
     AllVariables {
         /// The field of the pod's spec that holds the container.
         containers: &'static str,
-        /// The container.
+        /// The container's name.
         container: &'a str,
     },
     /// A volume that holds one Secret.
     SecretVolume,
     /// A source of a projected volume, or the credentials of another kind of volume.
     OtherVolume {
-        /// The volume.
+        /// The volume's name.
         volume: &'a str,
     },
     /// `imagePullSecrets[]`.
     PullSecret {
-        /// Which one.
+        /// The position in `imagePullSecrets`.
         index: usize,
     },
 }
 
-/// A Secret's name and where it stands.
+/// A reference from a pod to a Secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SecretReference<'a> {
     /// Name of the Secret.
     pub name: &'a str,
-    /// Where.
+    /// The location of the reference in the pod's spec.
     pub place: Place<'a>,
 }
 
 /// The fields of a pod's spec that hold containers.
 pub const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
-/// Where a volume's source names a Secret, the projected sources left out.
+/// The fields of a volume that name a Secret. The last is a list of sources, each of which may name one.
 const VOLUME_PATHS: [&[&str]; 11] = [
     &["secret", "secretName"],
     &["azureFile", "secretName"],
@@ -65,8 +65,8 @@ const VOLUME_PATHS: [&[&str]; 11] = [
     &["projected", "sources"],
 ];
 
-/// Every Secret that a pod's spec names, in the order in which upstream checks them:
-/// volumes, containers by kind, image pull secrets. Empty names are left out.
+/// Returns every reference to a Secret in a pod's spec, in the order in which upstream checks them: volumes,
+/// containers by kind, and image pull secrets. Empty names are omitted.
 pub fn secret_references(spec: &Value) -> Vec<SecretReference<'_>> {
     let mut found = Vec::new();
     for volume in items(spec, "volumes") {
@@ -81,6 +81,7 @@ pub fn secret_references(spec: &Value) -> Vec<SecretReference<'_>> {
         let place = Place::PullSecret { index };
         found.push(SecretReference { name: reference.str_at(&["name"]), place });
     }
+
     found.retain(|reference| !reference.name.is_empty());
     found
 }
@@ -110,6 +111,7 @@ fn container_references<'a>(
         let secret = variable.str_at(&["valueFrom", "secretKeyRef", "name"]);
         found.push(SecretReference { name: secret, place });
     }
+
     for source in items(container, "envFrom") {
         let place = Place::AllVariables { containers, container: name };
         found.push(SecretReference { name: source.str_at(&["secretRef", "name"]), place });
@@ -123,11 +125,13 @@ pub fn config_maps(spec: &Value) -> impl Iterator<Item = &str> {
             items(container, "env").iter().map(|item| item.str_at(&["valueFrom", "configMapKeyRef", "name"]));
         keys.chain(items(container, "envFrom").iter().map(|item| item.str_at(&["configMapRef", "name"])))
     });
+
     let of_volumes = items(spec, "volumes").iter().flat_map(|volume| {
         let sources = volume.at(&["projected", "sources"]).and_then(Value::as_array).unwrap_or_default();
         let projected = sources.iter().map(|source| source.str_at(&["configMap", "name"]));
         projected.chain([volume.str_at(&["configMap", "name"])])
     });
+
     of_containers.chain(of_volumes).filter(|name| !name.is_empty())
 }
 
@@ -142,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn s9_every_secret_field_of_the_tables_is_visited() {
+    fn every_secret_field_of_the_tables_is_visited() {
         for path in &secret_fields() {
             let spec = spec_with(path);
             let names: Vec<&str> = secret_references(&spec).iter().map(|reference| reference.name).collect();
@@ -161,6 +165,7 @@ mod tests {
             let Value::Object(members) = spec_with(path) else { panic!("an object") };
             spec.as_object_mut().expect("an object").extend(members);
         }
+
         let places: Vec<Place<'_>> =
             secret_references(&spec).iter().map(|reference| reference.place).collect();
         assert_eq!(

@@ -1,7 +1,7 @@
-//! The seams inside the server: who asks, may they, and may the object pass.
+//! The traits between the parts of the API server: authentication, authorization, admission and storage.
 //!
-//! The HTTP layer calls these traits; authentication, authorization and
-//! admission implement them; neither side knows the other.
+//! The HTTP layer calls these traits, and the authenticators, authorizers and admission plugins implement
+//! them, so neither side depends on the other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::authz::Selectors;
 pub use crate::reinvocation::Reinvocation;
 pub use crate::trail::Trail;
 
-/// Size of one request body, upstream's limit.
+/// The maximum size of a request body in bytes, which is upstream's limit.
 pub const MAX_BODY: usize = 3 * 1024 * 1024;
 
-/// Who asks.
+/// The identity of the user who sends a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct UserInfo {
     /// User name.
@@ -38,25 +38,26 @@ pub struct UserInfo {
 }
 
 impl UserInfo {
-    /// As reviews and audit events have it.
+    /// Converts the user to the `UserInfo` object of admission reviews and audit events.
     pub fn to_value(&self) -> Value {
         let texts = |texts: &[String]| {
             Value::from(texts.iter().map(|text| text.as_str().into()).collect::<Vec<Value>>())
         };
-        let mut told = Value::object();
-        told.set_str(&["username"], &self.name);
-        told.set_str(&["uid"], &self.uid);
+
+        let mut user = Value::object();
+        user.set_str(&["username"], &self.name);
+        user.set_str(&["uid"], &self.uid);
         if !self.groups.is_empty() {
-            told.set(&["groups"], texts(&self.groups));
+            user.set(&["groups"], texts(&self.groups));
         }
         for (key, values) in &self.extra {
-            told.set(&["extra", key], texts(values));
+            user.set(&["extra", key], texts(values));
         }
-        told
+        user
     }
 }
 
-/// What authentication looks at.
+/// The parts of a request that can identify its user.
 pub struct Credentials<'a> {
     /// Headers of the request.
     pub headers: &'a http::HeaderMap,
@@ -64,7 +65,7 @@ pub struct Credentials<'a> {
     pub certificates: &'a [Vec<u8>],
 }
 
-/// Which authenticator vouched for a user, for the records of requests.
+/// The kind of authenticator that identified a user, as recorded in request logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AuthenticationSource {
     /// None: the request had no credentials.
@@ -76,16 +77,16 @@ pub enum AuthenticationSource {
     TokenFile,
     /// A token from TokenRequest.
     ServiceAccountToken,
-    /// A token that lies in a Secret.
+    /// A service account token that is stored in a Secret.
     LegacyServiceAccountToken,
     /// A bootstrap token.
     BootstrapToken,
-    /// A part of this process.
+    /// A component of this process, such as a built-in controller.
     InProcess,
 }
 
 impl AuthenticationSource {
-    /// As it stands in records.
+    /// The name of the source in request logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Anonymous => "anonymous",
@@ -99,21 +100,22 @@ impl AuthenticationSource {
     }
 }
 
-/// Who the user is, and what else the answer must carry.
+/// The result of authenticating a request.
 #[derive(Debug, Clone, Default)]
 pub struct Authenticated {
     /// The user, `system:authenticated` or `system:unauthenticated` included.
     pub user: UserInfo,
-    /// Who vouched for the user.
+    /// The kind of authenticator that identified the user.
     pub source: AuthenticationSource,
-    /// Warning headers.
+    /// The messages for the response's `Warning` headers.
     pub warnings: Vec<String>,
 }
 
-/// Finds out who asks. An error is a 401; no credentials at all is the anonymous user.
+/// Identifies the user who sends a request. An error is a 401. A request without credentials may be
+/// anonymous.
 #[async_trait]
 pub trait Authenticator: Send + Sync + 'static {
-    /// Authenticates one request, impersonation not included.
+    /// Authenticates one request. Impersonation is applied later.
     async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Authenticated, Status>;
 
     /// Authenticates a request for `path`, and returns the authenticator's name for logs.
@@ -128,12 +130,12 @@ pub trait Authenticator: Send + Sync + 'static {
     }
 }
 
-/// What authorization looks at.
+/// The properties of a request that authorizers decide on.
 #[derive(Debug, Clone, Default)]
 pub struct Attributes {
-    /// Who.
+    /// The user who sends the request.
     pub user: UserInfo,
-    /// `get`, `list`, `create`, …
+    /// The Kubernetes verb, such as `get`, `list` or `create`.
     pub verb: String,
     /// API group.
     pub group: String,
@@ -149,30 +151,31 @@ pub struct Attributes {
     pub name: String,
     /// The node that a `spec.nodeName` field selector pins, or "".
     pub selected_node: String,
-    /// Whether this is about a resource at all.
+    /// Whether the request is for an API resource, as opposed to a path such as `/healthz`.
     pub resource_request: bool,
     /// Path, for requests that are not about a resource.
     pub path: String,
 }
 
-/// Whether they may.
+/// An authorizer's decision on a request. Each variant holds the reason, which may be empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Yes, and why.
+    /// The request is allowed.
     Allow(String),
-    /// No, and no other authorizer may say yes.
+    /// The request is denied, and no later authorizer is called.
     Deny(String),
-    /// This authorizer does not know; in the end that is a no.
+    /// The next authorizer decides. If none allows the request, it is denied.
     NoOpinion(String),
 }
 
 /// Decides whether a user may do something.
 #[async_trait]
 pub trait Authorizer: Send + Sync + 'static {
-    /// Decides. An error is reported with the refusal (`evaluationError`).
+    /// Returns the decision and any error that occurred while evaluating it, which a review reports as
+    /// `evaluationError`.
     async fn authorize(&self, attributes: &Attributes) -> (Decision, Option<String>);
 
-    /// Decides on a request that `selectors` narrow.
+    /// Decides on a request whose field and label `selectors` narrow the objects that it accesses.
     async fn authorize_selected(
         &self,
         attributes: &Attributes,
@@ -196,15 +199,15 @@ pub enum Operation {
     Update,
     /// A deletion.
     Delete,
-    /// A stream into a pod; the object is its options.
+    /// A stream to a pod, such as `exec`. The admitted object holds the stream's options.
     Connect,
 }
 
-/// What admission looks at.
+/// A request as admission plugins see it, without the new object.
 pub struct Admission<'a> {
-    /// Who, what and where.
+    /// The user, the verb and the target of the request.
     pub attributes: &'a Attributes,
-    /// What is done.
+    /// The kind of write.
     pub operation: Operation,
     /// Kind of the object.
     pub kind: &'a str,
@@ -212,77 +215,79 @@ pub struct Admission<'a> {
     pub old: Option<&'a Value>,
     /// Whether nothing will be stored.
     pub dry_run: bool,
-    /// What webhooks and policies look at beside that.
+    /// The further details that admission webhooks and policies need.
     pub context: &'a Context<'a>,
 }
 
-/// What of a request only webhooks and policies look at.
+/// The details of a request that only admission webhooks and policies use.
 pub struct Context<'a> {
-    /// The object in other forms.
+    /// Converts and encodes the request's object.
     pub forms: &'a dyn Forms,
-    /// Name of the object as the request has it: "" where the server makes one, and for collections.
+    /// The object's name in the request. It is empty if the server generates the name, and for a collection.
     pub name: &'a str,
     /// `CreateOptions`, `UpdateOptions` or `DeleteOptions`.
     pub options: &'a Value,
-    /// When the request must have been answered, on the monotonic clock.
+    /// The time on the monotonic clock by which the response is due.
     pub deadline: Option<Duration>,
-    /// What is remembered between the rounds of mutating.
+    /// The state that the first round of mutating admission keeps for the second.
     pub reinvocation: &'a Reinvocation,
-    /// What the audit log is told.
+    /// Collects the request's audit annotations.
     pub trail: &'a Trail,
 }
 
-/// A resource that shows the same objects in another version.
+/// A resource that serves the same objects as the requested one, in another group or version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Equivalent {
     /// Group of the resource.
     pub group: String,
-    /// Its version.
+    /// The resource's API version.
     pub version: String,
-    /// Its plural.
+    /// The resource's plural name.
     pub resource: String,
-    /// Kind of the object there.
+    /// The kind of the objects in that resource.
     pub kind: GroupVersionKind,
 }
 
-/// The object of a request in its versions, and how it is read and written. No error holds a value.
+/// Converts, encodes and decodes the object of a request in each of its versions. Errors never contain field
+/// values.
 #[async_trait]
 pub trait Forms: Send + Sync {
-    /// The kind that the request is about: a subresource's own.
+    /// The kind of the request's object. For a subresource such as `scale`, this is the subresource's kind.
     fn kind(&self) -> &GroupVersionKind;
 
-    /// Other resources with the same objects.
+    /// Returns the other resources that serve the same objects.
     fn equivalents(&self) -> Vec<Equivalent>;
 
-    /// The object as another kind.
+    /// Converts `object` to the equivalent kind `to`.
     async fn convert(&self, object: &Value, to: &GroupVersionKind) -> Result<Value, String>;
 
-    /// The object as JSON.
+    /// Encodes an object of `kind` as JSON.
     fn encode(&self, object: &Value, kind: &GroupVersionKind) -> Result<Vec<u8>, String>;
 
-    /// The object that a patch has made of one of `kind`, without defaults; and the texts about fields that were
-    /// dropped because the kind has none such.
+    /// Decodes the result of patching an object of `kind`, without applying defaults. Also returns the
+    /// messages about the unknown fields that were dropped.
     fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), String>;
 
-    /// How objects of `kind` are merged.
+    /// Returns the schema that determines how objects of `kind` are merged.
     fn schema(&self, kind: &GroupVersionKind) -> Schema<'_>;
 
     /// Fills in the defaults of `kind`.
     fn default(&self, object: &mut Value, kind: &GroupVersionKind);
 }
 
-/// What a plugin gets when the server is put together.
+/// The services that an admission plugin receives when the server starts.
 pub struct Startup {
     /// Metrics of the process.
     pub metrics: Arc<Registry>,
-    /// Ends what the plugin runs.
+    /// Cancelled when the plugin's background tasks must stop.
     pub stop: CancellationToken,
 }
 
-/// Changes or refuses objects before they are stored. A plugin has one of the two steps, or both.
+/// An admission plugin, which changes or rejects objects before they are stored. It implements
+/// [`Admit::mutate`], [`Admit::validate`] or both.
 #[async_trait]
 pub trait Admit: Send + Sync + 'static {
-    /// May change `object` (`None` on delete). Warnings go to the client.
+    /// Changes or rejects `object`, which is `None` on delete. Warnings go to the client.
     async fn mutate(
         &self,
         _request: &Admission<'_>,
@@ -292,18 +297,20 @@ pub trait Admit: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether the plugin stands in upstream's storage: it sees what all others have made of the object.
+    /// Whether the plugin runs after all others and sees their result, because upstream has its logic in the
+    /// storage layer.
     fn is_last(&self) -> bool {
         false
     }
 
-    /// Called once, when the server is put together; inside of a tokio runtime.
+    /// Starts the plugin's background tasks. It is called once, inside a Tokio runtime, when the server
+    /// starts.
     fn start(self: Arc<Self>, _startup: &Startup) {}
 
-    /// Returns once the plugin knows of all that has been written to a resource by now.
+    /// Waits until the plugin has seen every write to a resource that was committed before this call.
     async fn caught_up(&self, _resource: &GroupResource) {}
 
-    /// May only refuse.
+    /// Accepts or rejects the final object, without changing it.
     async fn validate(
         &self,
         _request: &Admission<'_>,
@@ -317,7 +324,7 @@ pub trait Admit: Send + Sync + 'static {
 /// A resource or subresource that stores nothing: TokenReview, SubjectAccessReview, `serviceaccounts/token`.
 #[async_trait]
 pub trait CreateOnly: Send + Sync + 'static {
-    /// Answers a POST; `object` has been decoded by the tables. Answered with 201.
+    /// Handles a POST of the decoded `object`, and returns the body of the 201 response.
     async fn create(&self, attributes: &Attributes, object: Value, dry_run: bool) -> Result<Value, Status>;
 
     /// Returns the warning header for a POST of `object`, if there is one.
@@ -329,7 +336,7 @@ pub trait CreateOnly: Send + Sync + 'static {
 /// Every admission plugin, in upstream's order.
 pub type AdmissionChain = Vec<Arc<dyn Admit>>;
 
-/// Names a resource: group ("" is core) and plural.
+/// The API group and plural name that identify a resource. The core group is "".
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupResource {
     /// API group.
@@ -339,18 +346,18 @@ pub struct GroupResource {
 }
 
 impl GroupResource {
-    /// From its two parts.
+    /// Creates the name of `resource` in `group`.
     pub fn new(group: &str, resource: &str) -> Self {
         Self { group: group.to_owned(), resource: resource.to_owned() }
     }
 }
 
-/// A served resource as garbage collection and namespace deletion need to know it.
+/// The description of a served resource that garbage collection and namespace deletion need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServedResource {
     /// Group and plural.
     pub name: GroupResource,
-    /// Version that [`Objects`] answers in.
+    /// The API version in which [`Objects`] returns the objects.
     pub version: String,
     /// Kind of one object.
     pub kind: String,
@@ -358,48 +365,48 @@ pub struct ServedResource {
     pub namespaced: bool,
 }
 
-/// How dependents fare when an object is deleted.
+/// The `propagationPolicy` of a deletion, which determines what happens to the object's dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Propagation {
-    /// The object goes first.
+    /// The object is deleted at once, and its dependents afterwards.
     #[default]
     Background,
-    /// The object goes last.
+    /// The object is deleted after its dependents.
     Foreground,
-    /// Dependents stay.
+    /// The dependents are kept.
     Orphan,
 }
 
-/// How to delete.
+/// The preconditions and the propagation policy of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Deletion {
-    /// Only the object with this UID.
+    /// If set, the object is deleted only if it has this UID.
     pub uid: Option<String>,
-    /// Only the object in this state.
+    /// If set, the object is deleted only if it has this `resourceVersion`.
     pub resource_version: Option<String>,
-    /// `None` keeps the finalizers that the object has, else the kind's default.
+    /// The propagation policy. With `None`, the object's finalizers decide, and otherwise the kind's default.
     pub propagation: Option<Propagation>,
 }
 
-/// What happened to the objects of one resource.
+/// An event in a watch of one resource.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    /// The whole state: first of all, and again whenever the watch had to start over.
+    /// All current objects. This is the first event, and it recurs whenever the watch has to restart.
     Reset(Vec<Value>),
-    /// An object came into being or changed.
+    /// An object was created or updated.
     Applied(Box<Value>),
-    /// An object is gone; its last state.
+    /// An object was deleted. The value is its last state.
     Deleted(Box<Value>),
 }
 
-/// What of the objects of a resource a follower looks at. Nothing else is decoded for it.
+/// The part of a resource's objects that a watcher needs. Nothing else is decoded for that watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interest {
-    /// Whole objects, all of them.
+    /// Every object in full.
     Whole,
-    /// The metadata of all objects, and of that all but who owns which field.
+    /// The metadata of every object, without `managedFields`.
     Metadata,
-    /// Whole objects, of those whose field (by which the kind can be selected) has this text.
+    /// In full, the objects in which a selectable field (first) has the given value (second).
     Field(&'static str, &'static str),
 }
 
@@ -416,13 +423,15 @@ impl Predicate for Interest {
     }
 }
 
-/// Stored objects as the server's own parts reach them: authenticators, admission, controllers.
+/// Access to stored objects for the server's own components: authenticators, admission plugins and
+/// controllers.
 ///
 /// Writes go through the resource's strategy (defaulting, validation, finalizers) and are
 /// always allowed. Every object carries `apiVersion`, `kind` and `resourceVersion`.
 #[async_trait]
 pub trait Objects: Send + Sync + 'static {
-    /// One object, or `None` where there is none. `live` reads what is stored now, else a cache may answer.
+    /// Returns an object, or `None` if it does not exist. With `live`, the result is current; otherwise it
+    /// may come from a cache.
     async fn get(
         &self,
         resource: &GroupResource,
@@ -431,8 +440,8 @@ pub trait Objects: Send + Sync + 'static {
         live: bool,
     ) -> Result<Option<Value>, Status>;
 
-    /// The text of a field by which the kind can be selected, such as `status.phase`, of one object: without
-    /// decoding it where that can be had. `None` where there is no such object.
+    /// Returns one selectable field of an object, such as `status.phase`, or `None` if the object does not
+    /// exist. An implementation may avoid decoding the object.
     async fn field(
         &self,
         resource: &GroupResource,
@@ -446,18 +455,18 @@ pub trait Objects: Send + Sync + 'static {
         Ok(found.map(|object| object.str_at(&path).to_owned()))
     }
 
-    /// Every object of one namespace, or of all for "".
+    /// Returns every object in `namespace`, or in all namespaces if that is empty.
     async fn list(&self, resource: &GroupResource, namespace: &str) -> Result<Vec<Value>, Status>;
 
-    /// The same, as a cache has them: what was written just now may be missing.
+    /// Like [`Objects::list`], but may read from a cache, which can lack the latest writes.
     async fn cached(&self, resource: &GroupResource, namespace: &str) -> Result<Vec<Value>, Status> {
         self.list(resource, namespace).await
     }
 
-    /// Creates; the namespace is the object's.
+    /// Creates `object` in the namespace that its metadata names, and returns the stored object.
     async fn create(&self, resource: &GroupResource, object: Value) -> Result<Value, Status>;
 
-    /// Replaces, as PUT does: a `resourceVersion` that is not the stored one is a 409.
+    /// Replaces an object as a PUT does, with a 409 if its `resourceVersion` is not the stored one.
     /// `subresource` is "", `status`, `finalize` or `binding`.
     async fn update(
         &self,
@@ -466,7 +475,7 @@ pub trait Objects: Send + Sync + 'static {
         object: Value,
     ) -> Result<Value, Status>;
 
-    /// Deletes; a missing object is a 404.
+    /// Deletes an object. The error is a 404 if it does not exist.
     async fn delete(
         &self,
         resource: &GroupResource,
@@ -475,20 +484,21 @@ pub trait Objects: Send + Sync + 'static {
         deletion: &Deletion,
     ) -> Result<(), Status>;
 
-    /// Every change from the present state on, of what `interest` says. Never ends: once the server has
-    /// stopped, nothing more comes.
+    /// Streams the current objects and then every change, limited to `interest`. The stream never ends; after
+    /// the server has stopped, it stays pending.
     fn watch(&self, resource: &GroupResource, interest: Interest) -> BoxStream<'static, Change>;
 
-    /// Every resource that can be listed and deleted; the same allocation as long as it is the same.
+    /// Returns every resource that can be listed and deleted. The same `Arc` is returned until the list
+    /// changes.
     fn served(&self) -> Arc<[ServedResource]>;
 
-    /// Every resource in each of its versions, by group, version and plural.
+    /// Returns every resource in each of its versions, sorted by group, version and plural name.
     fn versions(&self) -> Arc<[ServedResource]>;
 
-    /// The OpenAPI schema of one of those, with what it refers to put in place.
+    /// Returns the OpenAPI schema of one of [`Objects::versions`], with its references inlined.
     fn schema(&self, resource: &ServedResource) -> Option<Value>;
 
-    /// As [`Objects::get`], in the version of `resource`.
+    /// Like [`Objects::get`], but returns the object in the version of `resource`.
     async fn get_in(
         &self,
         resource: &ServedResource,
@@ -497,7 +507,8 @@ pub trait Objects: Send + Sync + 'static {
         live: bool,
     ) -> Result<Option<Value>, Status>;
 
-    /// As [`Objects::cached`], in the version of `resource`, and only those that labels select.
+    /// Like [`Objects::cached`], but returns only the objects that match `selector`, in the version of
+    /// `resource`.
     async fn selected(
         &self,
         resource: &ServedResource,

@@ -1,14 +1,15 @@
-//! Which mutating webhooks and policies are asked twice about one write. Pure.
+//! Decides which mutating webhooks and policies are called a second time for one write. It performs no I/O.
 //!
-//! When one of them changes the object, the whole of mutating admission runs once more: built-in plugins
-//! always, they only where they say `IfNeeded` and the object changed after they were asked.
+//! When one of them changes the object, mutating admission runs a second round. The built-in plugins always
+//! take part in it. A webhook or policy does only if its `reinvocationPolicy` is `IfNeeded` and the object
+//! changed after its first call.
 
 use std::collections::BTreeSet;
 
 use coffer_types::Value;
 use parking_lot::Mutex;
 
-/// What is remembered of the first round for the second.
+/// The state that the first round of mutating admission keeps for the second.
 #[derive(Default)]
 pub struct Reinvocation {
     /// The mutating policies.
@@ -17,83 +18,88 @@ pub struct Reinvocation {
     pub webhooks: Mutators,
 }
 
-/// The same of the policies, or of the webhooks.
+/// The reinvocation state of one group of mutators: either the policies or the webhooks.
 #[derive(Default)]
 pub struct Mutators(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    second: bool,
-    wanted: bool,
-    /// Those that were asked since the last change, and want to see changes.
-    asked: BTreeSet<String>,
-    /// Those that are asked again.
-    again: BTreeSet<String>,
-    /// The object as they left it, where that matters.
-    left: Option<Value>,
+    is_second_round: bool,
+    needs_second_round: bool,
+    /// The `IfNeeded` mutators that have been called since the object last changed.
+    up_to_date: BTreeSet<String>,
+    /// The mutators to call in the second round.
+    to_reinvoke: BTreeSet<String>,
+    /// The object after this group's first round. It is kept only if a later change would reinvoke a mutator.
+    last_output: Option<Value>,
 }
 
 impl Reinvocation {
-    /// Whether there must be a second round.
+    /// Whether a mutator has changed the object, so that a second round must run.
     pub fn is_wanted(&self) -> bool {
-        self.policies.0.lock().wanted || self.webhooks.0.lock().wanted
+        self.policies.0.lock().needs_second_round || self.webhooks.0.lock().needs_second_round
     }
 
-    /// The second round begins.
+    /// Starts the second round.
     pub fn begin_second(&self) {
-        self.policies.0.lock().second = true;
-        self.webhooks.0.lock().second = true;
+        self.policies.0.lock().is_second_round = true;
+        self.webhooks.0.lock().is_second_round = true;
     }
 
-    /// Whether it has begun.
+    /// Whether the second round has started.
     pub fn is_second(&self) -> bool {
-        self.webhooks.0.lock().second
+        self.webhooks.0.lock().is_second_round
     }
 }
 
 impl Mutators {
-    /// They are about to be asked: what the other plugins changed since counts as a change.
+    /// Starts this group's turn in a round. If other plugins have changed `object` since the group's first
+    /// turn, its `IfNeeded` mutators are reinvoked.
     pub fn begin(&self, object: Option<&Value>) {
         let mut state = self.0.lock();
-        if state.second && !state.asked.is_empty() && state.left.as_ref() != object {
-            state.all_again();
+        let may_reinvoke = state.is_second_round && !state.up_to_date.is_empty();
+        if may_reinvoke && state.last_output.as_ref() != object {
+            state.reinvoke_all();
         }
     }
 
-    /// Whether one is asked in this round.
+    /// Whether the mutator `key` must be called in the current round.
     pub fn asks(&self, key: &str) -> bool {
         let state = self.0.lock();
-        !state.second || state.again.contains(key)
+        !state.is_second_round || state.to_reinvoke.contains(key)
     }
 
-    /// One has answered.
+    /// Records a call of the mutator `key`: whether its `reinvocationPolicy` is `IfNeeded`, and whether it
+    /// changed the object.
     pub fn answered(&self, key: &str, if_needed: bool, changed: bool) {
         if changed {
             self.changed();
         }
         if if_needed {
-            self.0.lock().asked.insert(key.to_owned());
+            self.0.lock().up_to_date.insert(key.to_owned());
         }
     }
 
-    /// The object counts as changed for all that were asked by now.
+    /// Records a change of the object, which requires a second round for the `IfNeeded` mutators called so
+    /// far.
     pub fn changed(&self) {
         let mut state = self.0.lock();
-        state.all_again();
-        state.wanted = true;
+        state.reinvoke_all();
+        state.needs_second_round = true;
     }
 
-    /// All have been asked.
+    /// Ends this group's turn in a round, with the `object` that its mutators produced.
     pub fn end(&self, object: Option<&Value>) {
         let mut state = self.0.lock();
-        state.left = if state.second || state.asked.is_empty() { None } else { object.cloned() };
+        state.last_output =
+            if state.is_second_round || state.up_to_date.is_empty() { None } else { object.cloned() };
     }
 }
 
 impl State {
-    fn all_again(&mut self) {
-        let mut asked = std::mem::take(&mut self.asked);
-        self.again.append(&mut asked);
+    fn reinvoke_all(&mut self) {
+        let mut up_to_date = std::mem::take(&mut self.up_to_date);
+        self.to_reinvoke.append(&mut up_to_date);
     }
 }
 
@@ -101,24 +107,47 @@ impl State {
 mod tests {
     use super::*;
 
-    /// Each round: webhooks as `name`, `name!` when it changes the object, with `?` when it wants to be
-    /// asked again. Returns who is asked in the second round.
-    fn second(first: &[&str], changed_between: bool) -> Option<Vec<String>> {
+    /// A webhook's reinvocation policy and what it does in the first round.
+    #[derive(Debug, Clone, Copy)]
+    struct Webhook {
+        name: &'static str,
+        if_needed: bool,
+        changes_object: bool,
+    }
+
+    impl Webhook {
+        fn changing(self) -> Self {
+            Self { changes_object: true, ..self }
+        }
+    }
+
+    fn never(name: &'static str) -> Webhook {
+        Webhook { name, if_needed: false, changes_object: false }
+    }
+
+    fn if_needed(name: &'static str) -> Webhook {
+        Webhook { if_needed: true, ..never(name) }
+    }
+
+    /// Returns the webhooks that are called in the second round, or `None` if there is no second round.
+    fn reinvoked(first: &[Webhook], changed_between: bool) -> Option<Vec<String>> {
         let reinvocation = Reinvocation::default();
-        let (before, after) = (Value::from("before"), Value::from("after"));
+        let before = Value::from("before");
+        let after = Value::from("after");
+
         reinvocation.webhooks.begin(Some(&before));
         for webhook in first {
-            let name = webhook.trim_end_matches(['!', '?']);
-            assert!(reinvocation.webhooks.asks(name));
-            reinvocation.webhooks.answered(name, webhook.contains('?'), webhook.contains('!'));
+            assert!(reinvocation.webhooks.asks(webhook.name));
+            reinvocation.webhooks.answered(webhook.name, webhook.if_needed, webhook.changes_object);
         }
         reinvocation.webhooks.end(Some(&before));
         if !reinvocation.is_wanted() {
             return None;
         }
+
         reinvocation.begin_second();
         reinvocation.webhooks.begin(Some(if changed_between { &after } else { &before }));
-        let names = first.iter().map(|webhook| webhook.trim_end_matches(['!', '?']));
+        let names = first.iter().map(|webhook| webhook.name);
         Some(names.filter(|name| reinvocation.webhooks.asks(name)).map(str::to_owned).collect())
     }
 
@@ -126,18 +155,18 @@ mod tests {
     #[test]
     fn a_webhook_is_asked_again_when_the_object_changed_after_it() {
         for (first, changed_between, expected) in [
-            (&["a", "b"][..], false, None),
-            (&["a?", "b?"], false, None),
-            (&["a!", "b"], false, Some(vec![])),
-            (&["a?", "b!"], false, Some(vec!["a"])),
-            (&["a?", "b!?"], false, Some(vec!["a"])),
-            (&["a!?", "b"], false, Some(vec![])),
-            (&["a!?", "b"], true, Some(vec!["a"])),
-            (&["a?", "b!", "c?"], false, Some(vec!["a"])),
-            (&["a?", "b!", "c?"], true, Some(vec!["a", "c"])),
+            (&[never("a"), never("b")][..], false, None),
+            (&[if_needed("a"), if_needed("b")], false, None),
+            (&[never("a").changing(), never("b")], false, Some(vec![])),
+            (&[if_needed("a"), never("b").changing()], false, Some(vec!["a"])),
+            (&[if_needed("a"), if_needed("b").changing()], false, Some(vec!["a"])),
+            (&[if_needed("a").changing(), never("b")], false, Some(vec![])),
+            (&[if_needed("a").changing(), never("b")], true, Some(vec!["a"])),
+            (&[if_needed("a"), never("b").changing(), if_needed("c")], false, Some(vec!["a"])),
+            (&[if_needed("a"), never("b").changing(), if_needed("c")], true, Some(vec!["a", "c"])),
         ] {
             let expected = expected.map(|names| names.into_iter().map(str::to_owned).collect::<Vec<_>>());
-            assert_eq!(second(first, changed_between), expected, "{first:?} {changed_between}");
+            assert_eq!(reinvoked(first, changed_between), expected, "{first:?} {changed_between}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What the tests of several rooms share: a settable clock, fixed randomness, and stored objects in memory.
+//! Test support for this crate and its dependents: a settable clock, fixed randomness and an in-memory object
+//! store.
 
 #![allow(missing_docs, reason = "test support, not part of the public API")]
 
@@ -32,7 +33,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     tokio::runtime::Builder::new_current_thread().build().expect("a runtime").block_on(future)
 }
 
-/// Everything that is logged, at every level, while `run` runs.
+/// Returns everything that is logged, at any level, while `run` runs.
 pub fn logs_of(run: impl FnOnce()) -> String {
     let text = Arc::new(Mutex::new(String::new()));
     tracing::subscriber::with_default(Capture(text.clone()), run);
@@ -72,7 +73,7 @@ impl tracing::Subscriber for Capture {
     fn exit(&self, _span: &tracing::span::Id) {}
 }
 
-/// A clock that stands still until it is moved. Sleeping moves it.
+/// A clock with a resolution of one second that moves only when it is advanced or slept on.
 pub struct TestClock(Arc<AtomicI64>);
 
 impl TestClock {
@@ -104,7 +105,7 @@ impl Clock for TestClock {
     }
 }
 
-/// Objects that have one form, which is JSON.
+/// A [`Forms`] whose conversion changes only `apiVersion` and `kind`, and that has no schema or defaults.
 #[derive(Default)]
 pub struct OneForm {
     pub kind: GroupVersionKind,
@@ -144,7 +145,7 @@ impl Forms for OneForm {
     fn default(&self, _: &mut Value, _: &GroupVersionKind) {}
 }
 
-/// What a [`Context`] is made of.
+/// Owns the values that a [`Context`] borrows.
 #[derive(Default)]
 pub struct ContextParts {
     pub name: String,
@@ -167,7 +168,7 @@ impl ContextParts {
     }
 }
 
-/// `authorizer` and `authorizer.requestResource` of somebody who may nothing.
+/// Returns the CEL variables `authorizer` and `authorizer.requestResource` for a user without permissions.
 pub fn asked() -> [CelValue<'static>; 2] {
     struct Nobody;
     impl authorizer::Authorizer for Nobody {
@@ -186,7 +187,7 @@ pub fn asked() -> [CelValue<'static>; 2] {
     ]
 }
 
-/// Every byte is the same.
+/// A source of randomness that always yields the same byte.
 pub struct FixedRandom(pub u8);
 
 impl Random for FixedRandom {
@@ -225,7 +226,7 @@ impl MemoryObjects {
         self.objects.lock().insert(key, object);
     }
 
-    fn note(&self, verb: &str, resource: &GroupResource, namespace: &str, name: &str) {
+    fn log_write(&self, verb: &str, resource: &GroupResource, namespace: &str, name: &str) {
         self.log.lock().push(format!("{verb} {} {namespace}/{name}", resource.resource));
     }
 }
@@ -251,7 +252,7 @@ impl Objects for MemoryObjects {
     }
 
     async fn create(&self, resource: &GroupResource, object: Value) -> Result<Value, Status> {
-        self.note("create", resource, object.namespace(), object.name());
+        self.log_write("create", resource, object.namespace(), object.name());
         if self.get(resource, object.namespace(), object.name(), true).await?.is_some() {
             return Err(Status::already_exists(&resource.group, &resource.resource, object.name()));
         }
@@ -266,7 +267,7 @@ impl Objects for MemoryObjects {
         object: Value,
     ) -> Result<Value, Status> {
         let verb = if subresource.is_empty() { "update".to_owned() } else { format!("update/{subresource}") };
-        self.note(&verb, resource, object.namespace(), object.name());
+        self.log_write(&verb, resource, object.namespace(), object.name());
         if subresource == "binding" {
             return Ok(object);
         }
@@ -284,7 +285,7 @@ impl Objects for MemoryObjects {
         name: &str,
         _deletion: &Deletion,
     ) -> Result<(), Status> {
-        self.note("delete", resource, namespace, name);
+        self.log_write("delete", resource, namespace, name);
         let key = (resource.clone(), namespace.to_owned(), name.to_owned());
         match self.objects.lock().remove(&key) {
             Some(_) => Ok(()),
@@ -294,9 +295,9 @@ impl Objects for MemoryObjects {
 
     fn watch(&self, resource: &GroupResource, _interest: Interest) -> BoxStream<'static, Change> {
         let objects = self.objects.lock();
-        let now = objects.iter().filter(|((own, _, _), _)| own == resource);
-        let now = now.map(|(_, object)| object.clone()).collect();
-        futures::stream::iter([Change::Reset(now)]).chain(futures::stream::pending()).boxed()
+        let current = objects.iter().filter(|((own, _, _), _)| own == resource);
+        let current = current.map(|(_, object)| object.clone()).collect();
+        futures::stream::iter([Change::Reset(current)]).chain(futures::stream::pending()).boxed()
     }
 
     fn versions(&self) -> Arc<[ServedResource]> {
@@ -309,21 +310,21 @@ impl Objects for MemoryObjects {
 
     async fn get_in(
         &self,
-        of: &ServedResource,
+        resource: &ServedResource,
         namespace: &str,
         name: &str,
         live: bool,
     ) -> Result<Option<Value>, Status> {
-        self.get(&of.name, namespace, name, live).await
+        self.get(&resource.name, namespace, name, live).await
     }
 
     async fn selected(
         &self,
-        of: &ServedResource,
+        resource: &ServedResource,
         namespace: &str,
         selector: &LabelSelector,
     ) -> Result<Vec<Value>, Status> {
-        let all = self.list(&of.name, namespace).await?;
+        let all = self.list(&resource.name, namespace).await?;
         Ok(all.into_iter().filter(|object| selector.matches(object.labels())).collect())
     }
 
@@ -332,6 +333,7 @@ impl Objects for MemoryObjects {
     }
 }
 
+/// Builds an authorizer from roles and bindings in the format of `bootstrap_roles.txt`.
 pub fn rbac(table: &str) -> Rbac {
     let rbac = Rbac::default();
     for object in crate::authz::bootstrap::parse(table).expect("a table") {

@@ -1,4 +1,4 @@
-//! What a request leaves on its way for the audit log.
+//! The details that the handlers of a request collect for its audit event.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,26 +7,28 @@ use std::sync::Arc;
 use coffer_types::names::is_qualified_name;
 use parking_lot::Mutex;
 
-/// A handle on the notes of one request. The default is that of a request which is not logged, and costs nothing.
+/// A handle for adding details to one request's audit event. The default handle is for a request that is not
+/// audited, and discards everything at no cost.
 #[derive(Clone, Default)]
 pub struct Trail(Option<Arc<Mutex<Notes>>>);
 
-/// What was noted.
+/// The details that have been collected for an audit event.
 #[derive(Clone, Default)]
 pub struct Notes {
     /// Audit annotations, by key.
     pub annotations: BTreeMap<String, String>,
-    /// The name in the body of a creation, whose path has none.
+    /// The object's name for a create request, which has it in the body instead of the path.
     pub name: String,
 }
 
 impl Trail {
-    /// That of a request which is logged.
+    /// Creates the handle for a request that is audited.
     pub fn kept() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// Notes an annotation. As upstream, the first value of a key stays, and a key that is no qualified name is dropped.
+    /// Adds an audit annotation. As upstream, the first value of a key is kept, and a key that is not a
+    /// qualified name is dropped.
     pub fn annotate(&self, key: impl Display, value: impl FnOnce() -> String) {
         let Some(notes) = &self.0 else { return };
         let key = key.to_string();

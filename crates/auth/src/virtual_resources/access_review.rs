@@ -1,4 +1,4 @@
-//! SubjectAccessReview and its relatives: may someone do something, and what may I do.
+//! SubjectAccessReview and its variants, with which clients query permissions.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use crate::ports::{Attributes, Authorizer, CreateOnly, Decision, UserInfo};
 const GROUP: &str = "authorization.k8s.io";
 const API_VERSION: &str = "authorization.k8s.io/v1";
 
-/// May anyone do anything.
+/// Handles SubjectAccessReview, which checks whether a given user may make a request.
 pub struct SubjectAccessReviews(pub Arc<dyn Authorizer>);
-/// May I do something.
+/// Handles SelfSubjectAccessReview, which checks whether the caller may make a request.
 pub struct SelfSubjectAccessReviews(pub Arc<dyn Authorizer>);
-/// May anyone do something in this namespace.
+/// Handles LocalSubjectAccessReview, which checks whether a given user may make a request in one namespace.
 pub struct LocalSubjectAccessReviews(pub Arc<dyn Authorizer>);
-/// What may I do in a namespace.
+/// Handles SelfSubjectRulesReview, which lists the caller's permissions in a namespace.
 pub struct SelfSubjectRulesReviews(pub Arc<dyn RuleResolver>);
 
 #[async_trait]
@@ -31,7 +31,7 @@ impl CreateOnly for SubjectAccessReviews {
         let mut causes = spec_causes(&object);
         causes.extend(subject_causes(&object));
         causes.extend(metadata_causes(&object, ""));
-        answer(&*self.0, "SubjectAccessReview", subject(&object), object, &causes).await
+        evaluate(&*self.0, "SubjectAccessReview", subject(&object), object, &causes).await
     }
 }
 
@@ -40,7 +40,7 @@ impl CreateOnly for SelfSubjectAccessReviews {
     async fn create(&self, attributes: &Attributes, object: Value, _dry_run: bool) -> Result<Value, Status> {
         let mut causes = spec_causes(&object);
         causes.extend(metadata_causes(&object, ""));
-        answer(&*self.0, "SelfSubjectAccessReview", attributes.user.clone(), object, &causes).await
+        evaluate(&*self.0, "SelfSubjectAccessReview", attributes.user.clone(), object, &causes).await
     }
 }
 
@@ -55,21 +55,23 @@ impl CreateOnly for LocalSubjectAccessReviews {
         if object.namespace().is_empty() {
             object.set_meta_str("namespace", &attributes.namespace);
         }
+
         let mut causes = spec_causes(&object);
         causes.extend(subject_causes(&object));
         causes.extend(metadata_causes(&object, &attributes.namespace));
-        if let Some(resource) = given(&object, "resourceAttributes") {
+        if let Some(resource) = spec_field(&object, "resourceAttributes") {
             let namespace = resource.str_at(&["namespace"]);
             if namespace != object.namespace() {
                 let path = Path::of(&["spec", "resourceAttributes", "namespace"]);
                 causes.push(FieldError::invalid(&path, namespace, "must match metadata.namespace"));
             }
         }
-        if let Some(path) = given(&object, "nonResourceAttributes") {
+        if let Some(path) = spec_field(&object, "nonResourceAttributes") {
             let field = Path::of(&["spec", "nonResourceAttributes"]);
             causes.push(FieldError::invalid(&field, shown_path(path), "disallowed on this kind of request"));
         }
-        answer(&*self.0, "LocalSubjectAccessReview", subject(&object), object, &causes).await
+
+        evaluate(&*self.0, "LocalSubjectAccessReview", subject(&object), object, &causes).await
     }
 }
 
@@ -80,38 +82,42 @@ impl CreateOnly for SelfSubjectRulesReviews {
         if namespace.is_empty() {
             return Err(Status::bad_request("no namespace on request"));
         }
+
         let (rules, errors) = self.0.rules_for(&attributes.user, namespace);
         let mut resource_rules = Vec::new();
         let mut path_rules = Vec::new();
         for rule in rules {
             let value = rule.to_value();
-            let part = |fields: &[&str]| {
+            let with_fields = |fields: &[&str]| {
                 let fields =
                     fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(field)?.clone())));
                 Value::Object(fields.collect())
             };
             if !rule.resources.is_empty() {
-                resource_rules.push(part(&["verbs", "apiGroups", "resources", "resourceNames"]));
+                resource_rules.push(with_fields(&["verbs", "apiGroups", "resources", "resourceNames"]));
             }
             if !rule.non_resource_urls.is_empty() {
-                path_rules.push(part(&["verbs", "nonResourceURLs"]));
+                path_rules.push(with_fields(&["verbs", "nonResourceURLs"]));
             }
         }
-        let mut answer = Value::object();
-        answer.set_type(API_VERSION, "SelfSubjectRulesReview");
-        answer.set(&["metadata"], Value::object());
-        answer.set(&["spec"], Value::object());
-        answer.set(&["status", "resourceRules"], resource_rules);
-        answer.set(&["status", "nonResourceRules"], path_rules);
-        answer.set(&["status", "incomplete"], self.0.is_incomplete(&attributes.user));
+
+        let mut response = Value::object();
+        response.set_type(API_VERSION, "SelfSubjectRulesReview");
+        response.set(&["metadata"], Value::object());
+        response.set(&["spec"], Value::object());
+        response.set(&["status", "resourceRules"], resource_rules);
+        response.set(&["status", "nonResourceRules"], path_rules);
+        response.set(&["status", "incomplete"], self.0.is_incomplete(&attributes.user));
         if !errors.is_empty() {
-            answer.set(&["status", "evaluationError"], aggregate(&errors));
+            response.set(&["status", "evaluationError"], aggregate(&errors));
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-async fn answer(
+/// Rejects the review if there are `causes`. Otherwise, authorizes its request for `user` and writes the
+/// decision to its status.
+async fn evaluate(
     authorizer: &dyn Authorizer,
     kind: &str,
     user: UserInfo,
@@ -119,10 +125,11 @@ async fn answer(
     causes: &[FieldError],
 ) -> Result<Value, Status> {
     if !causes.is_empty() {
-        // Upstream's text begins with a dot, because the decoded object no longer knows its kind.
+        // Upstream's message begins with a dot, because its decoded object has an empty kind.
         return Err(to_status(GROUP, "", "", causes));
     }
-    let selected = given(&object, "resourceAttributes").map(Selectors::of_review).unwrap_or_default();
+
+    let selected = spec_field(&object, "resourceAttributes").map(Selectors::of_review).unwrap_or_default();
     let attributes = Attributes { selected_node: selected.node().to_owned(), ..attributes_of(user, &object) };
     let (decision, error) = authorizer.authorize_selected(&attributes, &selected).await;
     let (allowed, denied, reason) = match decision {
@@ -130,23 +137,27 @@ async fn answer(
         Decision::Deny(reason) => (false, true, reason),
         Decision::NoOpinion(reason) => (false, false, reason),
     };
+
     object.set_type(API_VERSION, kind);
     object.set(&["status"], Value::from([("allowed", allowed)]));
     if denied {
         object.set(&["status", "denied"], true);
     }
     object.set_str(&["status", "reason"], &reason);
-    let errors: Vec<String> = error.into_iter().chain(selectors(&object).filter_map(unreadable)).collect();
+    let errors: Vec<String> =
+        error.into_iter().chain(selectors(&object).filter_map(selector_parse_error)).collect();
     object.set_str(&["status", "evaluationError"], &errors.join("; "));
     Ok(object)
 }
 
-/// What is asked about. A selector never stands in for a name here.
+/// Builds the attributes of the request under review. Unlike in a real request, a field selector never
+/// supplies the name.
 fn attributes_of(user: UserInfo, object: &Value) -> Attributes {
-    let Some(resource) = given(object, "resourceAttributes") else {
+    let Some(resource) = spec_field(object, "resourceAttributes") else {
         let path = |field: &str| object.str_at(&["spec", "nonResourceAttributes", field]).to_owned();
         return Attributes { user, verb: path("verb"), path: path("path"), ..Attributes::default() };
     };
+
     let text = |field: &str| resource.str_at(&[field]).to_owned();
     let version = match text("version") {
         version if version.is_empty() => "*".to_owned(),
@@ -183,28 +194,30 @@ fn subject(object: &Value) -> UserInfo {
     }
 }
 
-fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
+fn spec_field<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
     object.at(&["spec", field]).filter(|attributes| !attributes.is_null())
 }
 
+/// Validates that the spec has exactly one kind of attributes, and that its selectors are well-formed.
 fn spec_causes(object: &Value) -> Vec<FieldError> {
-    let resource = given(object, "resourceAttributes");
-    let path = given(object, "nonResourceAttributes");
+    let resource = spec_field(object, "resourceAttributes");
+    let path = spec_field(object, "nonResourceAttributes");
     if resource.is_some() != path.is_some() {
         return selectors(object).filter_map(selector_cause).collect();
     }
+
     let shown = path.map_or_else(|| Shown::from(&Value::Null), shown_path);
     let detail = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
     vec![FieldError::invalid(&Path::new("spec"), shown, detail)]
 }
 
-/// The selectors that are given, each with its field's name.
+/// Returns the field selector and the label selector that the review has, each with its field's name.
 fn selectors(object: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
-    let selector = |field| Some((field, given(object, "resourceAttributes")?.present(field)?));
+    let selector = |field| Some((field, spec_field(object, "resourceAttributes")?.present(field)?));
     ["fieldSelector", "labelSelector"].into_iter().filter_map(selector)
 }
 
-/// A selector has one of its two forms.
+/// Validates that a selector has either `rawSelector` or `requirements`, but not both.
 fn selector_cause((field, selector): (&str, &Value)) -> Option<FieldError> {
     let path = Path::of(&["spec", "resourceAttributes", field]);
     match (selector.str_at(&["rawSelector"]), selector.items_at(&["requirements"])) {
@@ -220,21 +233,24 @@ fn selector_cause((field, selector): (&str, &Value)) -> Option<FieldError> {
     }
 }
 
-/// What is said of a selector that cannot be read, or only in part.
-fn unreadable((field, selector): (&str, &Value)) -> Option<String> {
-    let of_labels = field == "labelSelector";
+/// Returns the evaluation error for a selector that cannot be parsed, wholly or in part.
+fn selector_parse_error((field, selector): (&str, &Value)) -> Option<String> {
+    let is_label_selector = field == "labelSelector";
     let readable = |requirement: &&Value| match requirement.str_at(&["operator"]) {
-        "In" | "NotIn" => of_labels || requirement.items_at(&["values"]).len() == 1,
-        "Exists" | "DoesNotExist" => of_labels,
+        "In" | "NotIn" => is_label_selector || requirement.items_at(&["values"]).len() == 1,
+        "Exists" | "DoesNotExist" => is_label_selector,
         _ => false,
     };
-    let (raw, requirements) = (selector.str_at(&["rawSelector"]), selector.items_at(&["requirements"]));
+
+    let raw = selector.str_at(&["rawSelector"]);
+    let requirements = selector.items_at(&["requirements"]);
     let parses =
-        if of_labels { LabelSelector::parse(raw).is_ok() } else { FieldSelector::parse(raw).is_ok() };
-    let read = requirements.iter().filter(readable).count();
-    let how = if read == 0 { "ignored" } else { "partially ignored" };
-    (!parses || read < requirements.len())
-        .then(|| format!("spec.resourceAttributes.{field} {how} due to parse error"))
+        if is_label_selector { LabelSelector::parse(raw).is_ok() } else { FieldSelector::parse(raw).is_ok() };
+    let readable_count = requirements.iter().filter(readable).count();
+
+    let consequence = if readable_count == 0 { "ignored" } else { "partially ignored" };
+    (!parses || readable_count < requirements.len())
+        .then(|| format!("spec.resourceAttributes.{field} {consequence} due to parse error"))
 }
 
 fn subject_causes(object: &Value) -> Option<FieldError> {
@@ -245,7 +261,7 @@ fn subject_causes(object: &Value) -> Option<FieldError> {
     })
 }
 
-/// Metadata must hold nothing but, for the local review, the namespace.
+/// Validates that the metadata is empty. A local review passes its `namespace`, which is then permitted.
 fn metadata_causes(object: &Value, namespace: &str) -> Option<FieldError> {
     let members = object.get("metadata").and_then(Value::as_object)?;
     let extra: Map = members
@@ -256,6 +272,7 @@ fn metadata_causes(object: &Value, namespace: &str) -> Option<FieldError> {
         })
         .map(|(field, value)| (field.clone(), value.clone()))
         .collect();
+
     if extra.is_empty() {
         return None;
     }
@@ -263,7 +280,7 @@ fn metadata_causes(object: &Value, namespace: &str) -> Option<FieldError> {
     Some(FieldError::invalid(&Path::new("metadata"), &Value::Object(extra), detail))
 }
 
-/// As upstream prints its internal struct in an error.
+/// Formats `nonResourceAttributes` as upstream prints its internal struct in an error.
 fn shown_path(path: &Value) -> Shown {
     Shown::from(&Value::from([("Path", path.str_at(&["path"])), ("Verb", path.str_at(&["verb"]))]))
 }

@@ -1,4 +1,4 @@
-//! Reviews, with texts as a real kube-apiserver v1.37.2 answered them.
+//! Tests reviews against the messages of kube-apiserver v1.37.2.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::ports::{Attributes, CreateOnly, UserInfo};
 use crate::testing::{TestClock, block_on};
 use crate::testing::{rbac, user};
 
-/// The fields of a body.
+/// The field paths and values of a request's body.
 type Fields<'a> = Vec<(&'a str, &'a str)>;
 
 const TABLE: &str = "\
@@ -52,6 +52,7 @@ fn malformed_access_reviews() {
     let exactly = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
     let resource = ("spec.resourceAttributes.verb", "get");
     let path = [("spec.nonResourceAttributes.path", "/"), ("spec.nonResourceAttributes.verb", "get")];
+
     let cases: Vec<(&dyn CreateOnly, Fields<'_>, String)> = vec![
         (&subject, vec![], format!("[spec: Invalid value: null: {exactly}, spec.user: Invalid value: \"\": at least one of user or group must be specified]")),
         (&subject, vec![("spec.user", "u")], format!("spec: Invalid value: null: {exactly}")),
@@ -62,6 +63,7 @@ fn malformed_access_reviews() {
         (&local, vec![("metadata.name", "z"), ("spec.user", "u"), ("spec.resourceAttributes.namespace", "other")], "[metadata: Invalid value: {\"name\":\"z\"}: must be empty except for namespace, spec.resourceAttributes.namespace: Invalid value: \"other\": must match metadata.namespace]".to_owned()),
         (&local, vec![("spec.user", "u"), path[0], path[1]], "spec.nonResourceAttributes: Invalid value: {\"Path\":\"/\",\"Verb\":\"get\"}: disallowed on this kind of request".to_owned()),
     ];
+
     for (review, body, expected) in cases {
         let status = create(review, "default", object(&body)).expect_err(&expected);
         assert_eq!(status.message, format!(".authorization.k8s.io \"\" is invalid: {expected}"));
@@ -74,6 +76,7 @@ fn access_reviews_decide() {
     let subject = SubjectAccessReviews(chain());
     let own = SelfSubjectAccessReviews(chain());
     let local = LocalSubjectAccessReviews(chain());
+
     let by = "RBAC: allowed by ClusterRoleBinding \"b\" of ClusterRole \"reader\" to User \"ann\"";
     let secret = [("spec.resourceAttributes.resource", "secrets"), ("spec.resourceAttributes.verb", "get")];
     let named = [secret[0], secret[1], ("spec.resourceAttributes.name", "a")];
@@ -108,9 +111,10 @@ fn access_reviews_decide() {
             by,
         ),
     ];
+
     for (review, body, allowed, reason) in cases {
-        let answer = create(review, "default", object(&body)).expect("a decision");
-        let status = answer.get("status").expect("a status");
+        let response = create(review, "default", object(&body)).expect("a decision");
+        let status = response.get("status").expect("a status");
         assert_eq!(
             (status.get("allowed"), status.str_at(&["reason"])),
             (Some(&Value::Bool(allowed)), reason),
@@ -125,10 +129,11 @@ fn rules_reviews_list() {
     let rules = SelfSubjectRulesReviews(chain());
     let status = create(&rules, "", object(&[])).expect_err("no namespace");
     assert_eq!((status.code, status.message.as_str()), (400, "no namespace on request"));
-    let answer = create(&rules, "", object(&[("spec.namespace", "default")])).expect("rules");
-    let count = |field: &str| answer.at(&["status", field]).and_then(Value::as_array).map(<[Value]>::len);
+
+    let response = create(&rules, "", object(&[("spec.namespace", "default")])).expect("rules");
+    let count = |field: &str| response.at(&["status", field]).and_then(Value::as_array).map(<[Value]>::len);
     assert_eq!((count("resourceRules"), count("nonResourceRules")), (Some(1), Some(1)));
-    assert_eq!(answer.at(&["status", "incomplete"]), Some(&Value::Bool(false)));
+    assert_eq!(response.at(&["status", "incomplete"]), Some(&Value::Bool(false)));
 }
 
 struct Tokens;
@@ -157,30 +162,34 @@ impl TokenAuthenticator for Tokens {
 fn token_reviews() {
     let authn = Authn::new(None, Arc::new(Tokens), vec!["api".to_owned()], true);
     let reviews = TokenReviews::new(Arc::new(authn));
-    let ask = |token: &str| create(&reviews, "", object(&[("spec.token", token)]));
+    let review = |token: &str| create(&reviews, "", object(&[("spec.token", token)]));
+
     for (token, code, expected) in [
         ("", 400, "token is required for TokenReview in authentication"),
         ("confused", 500, "Internal error occurred: error validating audiences"),
     ] {
-        let status = ask(token).expect_err(expected);
+        let status = review(token).expect_err(expected);
         assert_eq!((status.code, status.message.as_str()), (code, expected));
     }
+
     for (token, expected) in [
         ("bad", "invalid bearer token"),
         ("old", "[invalid bearer token, service account token has expired]"),
     ] {
-        let answer = ask(token).expect("an answer");
-        assert_eq!(answer.at(&["status", "authenticated"]), None);
-        assert_eq!(answer.str_at(&["status", "error"]), expected);
-        assert_eq!(answer.at(&["status", "user"]), Some(&Value::object()));
+        let response = review(token).expect("an answer");
+        assert_eq!(response.at(&["status", "authenticated"]), None);
+        assert_eq!(response.str_at(&["status", "error"]), expected);
+        assert_eq!(response.at(&["status", "user"]), Some(&Value::object()));
     }
-    let answer = ask("good").expect("an answer");
+
+    let response = review("good").expect("an answer");
     let mut expected = Value::from([("authenticated", true)]);
     expected.set(&["user", "username"], "ann");
     expected.set(&["user", "uid"], "7");
     expected.set(&["user", "groups"], vec![Value::from("system:authenticated")]);
     expected.set(&["audiences"], vec![Value::from("api")]);
-    assert_eq!(answer.get("status"), Some(&expected));
+    assert_eq!(response.get("status"), Some(&expected));
+
     let status = create(&reviews, "ns", object(&[("spec.token", "good")])).expect_err("namespaced");
     assert_eq!(status.message, "namespace is not allowed on this type: ns");
 }
@@ -188,8 +197,11 @@ fn token_reviews() {
 #[test]
 fn self_subject_reviews() {
     let clock: Arc<dyn Clock> = TestClock::at("2026-01-02T03:04:05Z");
-    let answer = create(&SelfSubjectReviews::new(clock), "", Value::object()).expect("an answer");
-    assert_eq!(answer.str_at(&["metadata", "creationTimestamp"]), "2026-01-02T03:04:05Z");
-    assert_eq!(answer.str_at(&["status", "userInfo", "username"]), "ann");
-    assert_eq!(answer.at(&["status", "userInfo", "extra", "k"]), Some(&Value::from(vec![Value::from("v")])));
+    let response = create(&SelfSubjectReviews::new(clock), "", Value::object()).expect("an answer");
+    assert_eq!(response.str_at(&["metadata", "creationTimestamp"]), "2026-01-02T03:04:05Z");
+    assert_eq!(response.str_at(&["status", "userInfo", "username"]), "ann");
+    assert_eq!(
+        response.at(&["status", "userInfo", "extra", "k"]),
+        Some(&Value::from(vec![Value::from("v")]))
+    );
 }

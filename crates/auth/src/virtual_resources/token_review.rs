@@ -10,13 +10,13 @@ use coffer_types::{Status, Value};
 use crate::authn::Authn;
 use crate::ports::{Attributes, CreateOnly, UserInfo};
 
-/// Tells whose a token is.
+/// Handles TokenReview, which returns the user that a token belongs to.
 pub struct TokenReviews {
     authn: Arc<Authn>,
 }
 
 impl TokenReviews {
-    /// Over the server's own authenticators.
+    /// Creates a handler that uses the server's own authenticators.
     pub fn new(authn: Arc<Authn>) -> Self {
         Self { authn }
     }
@@ -36,10 +36,12 @@ impl CreateOnly for TokenReviews {
                 attributes.namespace
             )));
         }
+
         let token = object.str_at(&["spec", "token"]).to_owned();
         if token.is_empty() {
             return Err(Status::bad_request("token is required for TokenReview in authentication"));
         }
+
         let named = object.at(&["spec", "audiences"]).and_then(Value::as_array).unwrap_or_default();
         let named: Vec<String> = named.iter().filter_map(Value::as_str).map(str::to_owned).collect();
         let audiences = if named.is_empty() { self.authn.api_audiences().to_vec() } else { named };
@@ -48,9 +50,8 @@ impl CreateOnly for TokenReviews {
         let mut status = Value::from([("user", Value::object())]);
         match self.authn.review(&token, &audiences).await {
             Ok(found) => {
-                if !audiences.is_empty()
-                    && !found.audiences.iter().any(|audience| audiences.contains(audience))
-                {
+                let shares_an_audience = found.audiences.iter().any(|audience| audiences.contains(audience));
+                if !audiences.is_empty() && !shares_an_audience {
                     return Err(Status::internal("error validating audiences"));
                 }
                 status.set(&["authenticated"], true);
@@ -64,13 +65,13 @@ impl CreateOnly for TokenReviews {
     }
 }
 
-/// Tells who asks.
+/// Handles SelfSubjectReview, which returns the caller's identity.
 pub struct SelfSubjectReviews {
     clock: Arc<dyn Clock>,
 }
 
 impl SelfSubjectReviews {
-    /// The clock stamps the answer.
+    /// Creates a handler that takes the response's `creationTimestamp` from `clock`.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock }
     }
@@ -79,15 +80,15 @@ impl SelfSubjectReviews {
 #[async_trait]
 impl CreateOnly for SelfSubjectReviews {
     async fn create(&self, attributes: &Attributes, _object: Value, _dry_run: bool) -> Result<Value, Status> {
-        let mut answer = Value::object();
-        answer.set_type("authentication.k8s.io/v1", "SelfSubjectReview");
-        answer.set(&["metadata", "creationTimestamp"], rfc3339(self.clock.now()));
-        answer.set(&["status", "userInfo"], user_value(&attributes.user));
-        Ok(answer)
+        let mut response = Value::object();
+        response.set_type("authentication.k8s.io/v1", "SelfSubjectReview");
+        response.set(&["metadata", "creationTimestamp"], rfc3339(self.clock.now()));
+        response.set(&["status", "userInfo"], user_value(&attributes.user));
+        Ok(response)
     }
 }
 
-/// `authentication.k8s.io/v1` UserInfo.
+/// Converts a user to the UserInfo of `authentication.k8s.io/v1`.
 fn user_value(user: &UserInfo) -> Value {
     let mut value = Value::object();
     value.set_str(&["username"], &user.name);

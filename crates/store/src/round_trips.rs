@@ -1,8 +1,8 @@
-//! Questions about the present: those that come together share one round trip to the store.
+//! Batches concurrent queries for current revisions, so that they share one round trip to the store.
 //!
-//! A question is never answered by a round trip that began before the question came: while
-//! one is under way, all who come wait for the next. So an answer is never older than the question, and a
-//! thousand readers cost the store two round trips.
+//! A query is never served by a round trip that started before it. While one is under way, new queries wait
+//! for the next. A result is thus never older than its query, and a thousand concurrent readers cost the
+//! store two round trips.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,25 +25,26 @@ pub(crate) struct RoundTrips {
 struct Inner {
     kv: Arc<dyn Kv>,
     waiting: Mutex<Waiting>,
+    /// The number of round trips so far.
     made: AtomicU64,
 }
 
 #[derive(Default)]
 struct Waiting {
     /// Whether a round trip is under way, or about to begin.
-    asking: bool,
-    questions: Vec<Question>,
+    in_flight: bool,
+    queries: Vec<Query>,
 }
 
-struct Question {
+struct Query {
     key: Bytes,
-    answer: oneshot::Sender<Result<Present, KvError>>,
+    reply: oneshot::Sender<Result<KeyRevisions, KvError>>,
 }
 
-/// What the store says of a key.
+/// The revisions that the store reports for one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Present {
-    /// When the key was last changed; 0 when it does not exist.
+struct KeyRevisions {
+    /// The revision of the key's last change, or 0 if it does not exist.
     changed: Revision,
     /// The store's revision.
     current: Revision,
@@ -54,91 +55,96 @@ impl RoundTrips {
         Self { inner: Arc::new(Inner { kv, waiting: Mutex::default(), made: AtomicU64::new(0) }), probe }
     }
 
-    /// A revision that is not below what was acknowledged to anyone before this call.
+    /// Returns a revision that includes every write that was acknowledged before this call.
     pub(crate) async fn current(&self) -> Result<Revision, KvError> {
-        let present = self.ask(self.probe.clone()).await?;
-        if present.current <= 0 {
+        let revisions = self.query(self.probe.clone()).await?;
+        if revisions.current <= 0 {
             return Err(KvError::Other("the current resource version must be greater than 0".to_owned()));
         }
-        Ok(present.current)
+        Ok(revisions.current)
     }
 
-    /// When a key was last changed, every change included that was acknowledged before this call; 0 when
-    /// it does not exist.
+    /// Returns the revision of a key's last change, or 0 if the key does not exist. Every write that was
+    /// acknowledged before this call is taken into account.
     pub(crate) async fn last_change(&self, key: Bytes) -> Result<Revision, KvError> {
-        Ok(self.ask(key).await?.changed)
+        Ok(self.query(key).await?.changed)
     }
 
-    /// How many round trips were made.
+    /// The number of round trips so far.
     pub(crate) fn made(&self) -> u64 {
         self.inner.made.load(Ordering::Relaxed)
     }
 
-    async fn ask(&self, key: Bytes) -> Result<Present, KvError> {
-        let (answer, receiver) = oneshot::channel();
-        let begin = {
+    async fn query(&self, key: Bytes) -> Result<KeyRevisions, KvError> {
+        let (reply, receiver) = oneshot::channel();
+        let must_start_task = {
             let mut waiting = self.inner.waiting.lock();
-            waiting.questions.push(Question { key, answer });
-            !std::mem::replace(&mut waiting.asking, true)
+            waiting.queries.push(Query { key, reply });
+            !std::mem::replace(&mut waiting.in_flight, true)
         };
-        if begin {
-            // A task of its own, because the request that asks may be given up while others wait.
-            tokio::spawn(ask_while_wanted(Arc::clone(&self.inner)));
+        if must_start_task {
+            // The round trip runs in its own task, because this caller may be cancelled while others wait for
+            // it.
+            tokio::spawn(serve_queries(Arc::clone(&self.inner)));
         }
         receiver.await.unwrap_or_else(|_| Err(KvError::Unavailable("the store is closed".to_owned())))
     }
 }
 
-async fn ask_while_wanted(inner: Arc<Inner>) {
+/// Serves the waiting queries in batches until there are none.
+async fn serve_queries(inner: Arc<Inner>) {
     loop {
-        let questions = {
+        let queries = {
             let mut waiting = inner.waiting.lock();
-            if waiting.questions.is_empty() {
-                waiting.asking = false;
+            if waiting.queries.is_empty() {
+                waiting.in_flight = false;
                 return;
             }
-            std::mem::take(&mut waiting.questions)
+            std::mem::take(&mut waiting.queries)
         };
-        let mut keys: Vec<Bytes> = questions.iter().map(|question| question.key.clone()).collect();
+
+        let mut keys: Vec<Bytes> = queries.iter().map(|query| query.key.clone()).collect();
         keys.sort_unstable();
         keys.dedup();
-        let trips = keys.chunks(MAX_TXN_OPS).map(|keys| contained(trip(&*inner.kv, keys)));
+        let trips = keys.chunks(MAX_TXN_OPS).map(|keys| contained(fetch_revisions(&*inner.kv, keys)));
         inner.made.fetch_add(trips.len() as u64, Ordering::Relaxed);
-        let answers = join_all(trips).await;
-        for Question { key, answer } in questions {
-            let found = keys.binary_search(&key).unwrap_or_default();
-            let found = match answers.get(found / MAX_TXN_OPS) {
-                Some(Ok(present)) => present.get(found % MAX_TXN_OPS).copied().ok_or_else(incomplete),
+        let results = join_all(trips).await;
+
+        for Query { key, reply } in queries {
+            let index = keys.binary_search(&key).unwrap_or_default();
+            let found = match results.get(index / MAX_TXN_OPS) {
+                Some(Ok(revisions)) => revisions.get(index % MAX_TXN_OPS).copied().ok_or_else(incomplete),
                 Some(Err(error)) => Err(error.clone()),
                 None => Err(incomplete()),
             };
-            // Whoever has given up does not need the answer.
-            let _ = answer.send(found);
+            // The caller may have stopped waiting.
+            let _ = reply.send(found);
         }
     }
 }
 
-/// Asks for the present of some keys, at one revision.
-async fn trip(kv: &dyn Kv, keys: &[Bytes]) -> Result<Vec<Present>, KvError> {
+/// Reads the revisions of `keys` with one request, and so at one revision of the store.
+async fn fetch_revisions(kv: &dyn Kv, keys: &[Bytes]) -> Result<Vec<KeyRevisions>, KvError> {
     if let [key] = keys {
-        let response = kv.range(question(key)).await?;
-        return Ok(vec![present(&response, response.revision)]);
+        let response = kv.range(key_only_request(key)).await?;
+        return Ok(vec![revisions(&response, response.revision)]);
     }
-    let success = keys.iter().map(|key| Op::Range(question(key))).collect();
+
+    let success = keys.iter().map(|key| Op::Range(key_only_request(key))).collect();
     let response = kv.txn(Txn { success, ..Txn::default() }).await?;
-    let answers = response.responses.iter().map(|answer| match answer {
-        OpResponse::Range(range) => Ok(present(range, response.revision)),
+    let results = response.responses.iter().map(|result| match result {
+        OpResponse::Range(range) => Ok(revisions(range, response.revision)),
         OpResponse::Put | OpResponse::Deleted(_) => Err(incomplete()),
     });
-    answers.collect()
+    results.collect()
 }
 
-fn question(key: &Bytes) -> RangeRequest {
+fn key_only_request(key: &Bytes) -> RangeRequest {
     RangeRequest { start: key.clone(), limit: 1, keys_only: true, ..RangeRequest::default() }
 }
 
-fn present(range: &RangeResponse, current: Revision) -> Present {
-    Present { changed: range.items.first().map_or(0, |kv| kv.mod_revision), current }
+fn revisions(range: &RangeResponse, current: Revision) -> KeyRevisions {
+    KeyRevisions { changed: range.items.first().map_or(0, |kv| kv.mod_revision), current }
 }
 
 fn incomplete() -> KvError {
@@ -157,10 +163,10 @@ mod tests {
     use super::*;
     use crate::kv::{KeyValue, LeaseId, TxnResponse, WatchRequest, WatchStream};
 
-    /// A store whose answers are made when it is asked, and held back until the test lets them go: the
-    /// oldest that a store may give.
+    /// A store that computes each response at once, but holds it back until the test releases it. Its
+    /// responses are thus as old as a correct store's can be.
     #[derive(Default)]
-    struct Slow(Mutex<Held>);
+    struct GatedStore(Mutex<Held>);
 
     #[derive(Default)]
     struct Held {
@@ -170,11 +176,11 @@ mod tests {
         trips: usize,
         most_at_once: usize,
         most_keys: usize,
-        /// The next answer that is let go is a panic.
+        /// Whether the next request that is released panics.
         panics: bool,
     }
 
-    impl Slow {
+    impl GatedStore {
         fn write(&self, key: &Bytes) {
             let mut held = self.0.lock();
             held.revision += 1;
@@ -182,8 +188,8 @@ mod tests {
             held.changed.insert(key.clone(), revision);
         }
 
-        /// Lets the oldest answer go; whether there was one.
-        fn let_go(&self) -> bool {
+        /// Releases the oldest held response, and returns whether there was one.
+        fn release(&self) -> bool {
             let gate = self.0.lock().gates.pop_front();
             gate.is_some_and(|gate| gate.send(()).is_ok())
         }
@@ -220,7 +226,7 @@ mod tests {
     }
 
     #[async_trait]
-    impl Kv for Slow {
+    impl Kv for GatedStore {
         async fn range(&self, request: RangeRequest) -> Result<RangeResponse, KvError> {
             Ok(self.answer(vec![request]).await.0.remove(0))
         }
@@ -273,7 +279,7 @@ mod tests {
         Bytes::from(format!("/registry/pods/ns/{number:04}"))
     }
 
-    /// Lets every task run until it waits for something else than its turn.
+    /// Yields often enough for every task to run until it blocks.
     async fn settle() {
         for _ in 0..8 {
             tokio::task::yield_now().await;
@@ -281,19 +287,19 @@ mod tests {
     }
 
     struct World {
-        store: Arc<Slow>,
+        store: Arc<GatedStore>,
         trips: Arc<RoundTrips>,
     }
 
     impl World {
         fn new() -> Self {
-            let store = Arc::new(Slow::default());
+            let store = Arc::new(GatedStore::default());
             store.write(&key(9999));
             let trips = Arc::new(RoundTrips::new(store.clone(), Bytes::from_static(b"/registry/health")));
             Self { store, trips }
         }
 
-        /// A read of a key; fails when its answer is older than the read.
+        /// Starts a query for a key, which fails if its result is older than the query.
         fn read(&self, number: usize) -> JoinHandle<()> {
             let known = self.store.0.lock().changed.get(&key(number)).copied().unwrap_or(0);
             let trips = self.trips.clone();
@@ -303,7 +309,7 @@ mod tests {
             })
         }
 
-        /// A read of the revision.
+        /// Starts a query for the current revision, with the same check.
         fn read_current(&self) -> JoinHandle<()> {
             let known = self.store.0.lock().revision;
             let trips = self.trips.clone();
@@ -315,7 +321,7 @@ mod tests {
 
         async fn finish(&self, reads: Vec<JoinHandle<()>>) {
             settle().await;
-            while self.store.let_go() {
+            while self.store.release() {
                 settle().await;
             }
             for read in reads {
@@ -329,7 +335,7 @@ mod tests {
         Write(usize),
         Read(usize),
         ReadCurrent,
-        LetGo,
+        Release,
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -337,13 +343,13 @@ mod tests {
             (0_usize..4).prop_map(Step::Write),
             (0_usize..4).prop_map(Step::Read),
             Just(Step::ReadCurrent),
-            Just(Step::LetGo),
+            Just(Step::Release),
         ]
     }
 
     proptest! {
-        /// Whatever the order of writes, reads and answers: no answer is older than its question, and
-        /// there is one round trip at a time.
+        /// In any order of writes, reads and responses, no result is older than its query, and only one round
+        /// trip is under way at a time.
         #[test]
         fn no_answer_is_older_than_its_question(steps in prop::collection::vec(step(), 0..60)) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
@@ -355,7 +361,7 @@ mod tests {
                         Step::Write(number) => world.store.write(&key(number)),
                         Step::Read(number) => reads.push(world.read(number)),
                         Step::ReadCurrent => reads.push(world.read_current()),
-                        Step::LetGo => { world.store.let_go(); }
+                        Step::Release => { world.store.release(); }
                     }
                     settle().await;
                 }
@@ -372,7 +378,7 @@ mod tests {
         let world = World::new();
         let mut reads = vec![world.read(0)];
         settle().await;
-        // The answer to the first is made by now: it must not serve those who come after this.
+        // The first response has been computed by now, so it must not serve the queries after this write.
         world.store.write(&key(1));
         for number in 0..1000 {
             reads.push(if number % 3 == 0 { world.read_current() } else { world.read(number % 20) });
@@ -393,7 +399,8 @@ mod tests {
         assert_eq!((held.trips, held.most_keys, held.most_at_once), (1 + 3, MAX_TXN_OPS, 3));
     }
 
-    /// Those whose round trip it was are told, and so are those who came meanwhile: by the next one.
+    /// The callers of the failed round trip get an error, and those that arrived meanwhile are served by the
+    /// next.
     #[tokio::test]
     async fn an_engine_that_panics_leaves_no_reader_waiting() {
         let world = World::new();
@@ -407,13 +414,13 @@ mod tests {
             let meanwhile = ask(0);
             settle().await;
             world.store.0.lock().panics = true;
-            assert!(world.store.let_go());
+            assert!(world.store.release());
             for asked in first {
-                let told = asked.await.expect("no panic here");
-                assert!(matches!(told, Err(KvError::Unavailable(_)) | Ok(0)), "{told:?}");
+                let result = asked.await.expect("no panic here");
+                assert!(matches!(result, Err(KvError::Unavailable(_)) | Ok(0)), "{result:?}");
             }
             settle().await;
-            while world.store.let_go() {
+            while world.store.release() {
                 settle().await;
             }
             assert!(meanwhile.is_finished(), "it waits for ever");

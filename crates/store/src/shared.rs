@@ -1,4 +1,5 @@
-//! What all resources of one store share: the store itself, the clock, and what is asked of it for all.
+//! The state that all resources in one store share: the engine, the clock, and the batched requests to the
+//! engine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tokio::sync::Notify;
 use crate::kv::{Kv, Revision, contained};
 use crate::round_trips::RoundTrips;
 
-/// How often progress is asked for while a read waits for it.
+/// The interval between progress requests while a read waits for its cache to catch up.
 pub const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// Shared by all resources of a store.
@@ -37,18 +38,19 @@ impl Shared {
         }
     }
 
-    /// Nothing below this revision is served from memory, as the store does not serve it either.
+    /// The revision to which the store has been compacted. The cache serves no earlier one, so that it agrees
+    /// with the store.
     pub(crate) fn compacted(&self) -> Revision {
         self.compacted.load(Ordering::Relaxed)
     }
 
-    /// The store's history before `revision` has been compacted.
+    /// Records that the store's history before `revision` has been compacted.
     pub(crate) fn note_compacted(&self, revision: Revision) {
         self.compacted.fetch_max(revision, Ordering::Relaxed);
     }
 }
 
-/// Asks the store for progress as long as anyone waits for it.
+/// Requests watch progress reports from the store for as long as any read waits for one.
 pub(crate) struct ProgressRequests {
     inner: Arc<ProgressInner>,
 }
@@ -57,46 +59,47 @@ struct ProgressInner {
     kv: Arc<dyn Kv>,
     clock: Arc<dyn Clock>,
     waiting: Mutex<ProgressWaiting>,
-    /// Someone new waits: ask at once.
-    ask: Notify,
+    /// Wakes the requesting task when a new read starts to wait.
+    new_waiter: Notify,
 }
 
 #[derive(Default)]
 struct ProgressWaiting {
-    /// How many wait for each watch, by the first key that it watches.
+    /// The number of waiting reads for each watch, by the first key of its range.
     by_start: BTreeMap<Bytes, usize>,
-    asking: bool,
+    task_running: bool,
 }
 
-/// Progress is asked for while this lives.
-pub(crate) struct Asking {
+/// Keeps progress requests going for one watch until it is dropped.
+pub(crate) struct ProgressGuard {
     progress: Arc<ProgressInner>,
     start: Bytes,
 }
 
 impl ProgressRequests {
     fn new(kv: Arc<dyn Kv>, clock: Arc<dyn Clock>) -> Self {
-        let inner = ProgressInner { kv, clock, waiting: Mutex::default(), ask: Notify::new() };
+        let inner = ProgressInner { kv, clock, waiting: Mutex::default(), new_waiter: Notify::new() };
         Self { inner: Arc::new(inner) }
     }
 
-    /// Asks the watch that begins at `start` now and then every [`PROGRESS_PERIOD`]. The others are left alone:
-    /// each report has its cache look at its revision and wake whoever waits.
-    pub(crate) fn ask(&self, start: Bytes) -> Asking {
-        let begin = {
+    /// Requests progress for the watch that starts at the key `start`, now and then every
+    /// [`PROGRESS_PERIOD`]. Other watches are left alone, because each report makes a cache take its locks
+    /// and wake its readers.
+    pub(crate) fn request(&self, start: Bytes) -> ProgressGuard {
+        let must_start_task = {
             let mut waiting = self.inner.waiting.lock();
             *waiting.by_start.entry(start.clone()).or_default() += 1;
-            !std::mem::replace(&mut waiting.asking, true)
+            !std::mem::replace(&mut waiting.task_running, true)
         };
-        self.inner.ask.notify_one();
-        if begin {
+        self.inner.new_waiter.notify_one();
+        if must_start_task {
             tokio::spawn(request_while_wanted(self.inner.clone()));
         }
-        Asking { progress: self.inner.clone(), start }
+        ProgressGuard { progress: self.inner.clone(), start }
     }
 }
 
-impl Drop for Asking {
+impl Drop for ProgressGuard {
     fn drop(&mut self) {
         let mut waiting = self.progress.waiting.lock();
         if let Some(count) = waiting.by_start.get_mut(&self.start) {
@@ -111,13 +114,13 @@ impl Drop for Asking {
 async fn request_while_wanted(progress: Arc<ProgressInner>) {
     loop {
         tokio::select! {
-            () = progress.ask.notified() => {}
+            () = progress.new_waiter.notified() => {}
             () = progress.clock.sleep(PROGRESS_PERIOD) => {}
         }
         let starts: Vec<Bytes> = {
             let mut waiting = progress.waiting.lock();
             if waiting.by_start.is_empty() {
-                waiting.asking = false;
+                waiting.task_running = false;
                 return;
             }
             waiting.by_start.keys().cloned().collect()

@@ -1,7 +1,7 @@
-//! Whether a cache holds what the store holds: the same keys, last changed at the same revisions.
+//! Checks that a cache matches the store: the same keys, last changed at the same revisions.
 //!
-//! It does not when the store was put back to a backup under a running server, or has lost an event. Upstream
-//! compares digests and goes on serving from a cache that differs; here that cache is filled anew.
+//! They differ if the store was restored from a backup under a running server, or has lost an event. Upstream
+//! compares digests and continues to serve from a cache that differs; here that cache is rebuilt.
 
 use std::time::Duration;
 
@@ -12,36 +12,38 @@ use crate::statistics::Consistency;
 /// How often each cache is checked, as upstream.
 pub const CHECK_PERIOD: Duration = Duration::from_secs(5 * 60);
 
-/// Keys that are read at once.
+/// The number of keys that one request of a check reads.
 const PAGE: i64 = 10_000;
 
-/// Why a cache was discarded.
+/// The reason that is reported when a cache is discarded.
 pub(super) const DIFFERS: &str = "it differs from the store, which may have been restored from a backup";
 
-/// How far a cache was.
+/// Identifies the content of a cache at one moment, so that a later rebuild is not discarded by mistake.
 #[derive(Clone, Copy)]
 pub(crate) struct Position {
-    /// How often it had been filled.
-    filling: u64,
+    /// How many times the cache had been filled.
+    fill_count: u64,
     pub(crate) revision: Revision,
 }
 
 impl Cache {
     pub(crate) fn position(&self) -> Position {
         let state = self.state.read();
-        Position { filling: state.fillings, revision: state.revision }
+        Position { fill_count: state.fill_count, revision: state.revision }
     }
 
-    /// Checks a cache that follows the store.
+    /// Compares the cache with the store, discards it if they differ, and counts the result.
     pub(crate) async fn check(&self) -> Consistency {
-        // The revision of a quiet resource may be compacted. Where it cannot be brought on, comparing tells.
+        // The revision of an idle resource may have been compacted, so the cache catches up first. If that
+        // fails, the comparison reports the error.
         if self.shared.kv.supports_progress()
             && let Ok(current) = self.shared.round_trips.current().await
         {
             let _ = self.wait_fresh(current).await;
         }
+
         let position = self.position();
-        let found = match self.is_as_stored().await {
+        let result = match self.matches_store().await {
             Ok(true) => Consistency::Success,
             Ok(false) => {
                 self.discard(position);
@@ -52,12 +54,13 @@ impl Cache {
                 Consistency::Error
             }
         };
-        self.objects.counts.consistency_checks[found as usize].add(1);
-        found
+        self.objects.counts.consistency_checks[result as usize].add(1);
+        result
     }
 
-    /// Reads keys only, a page at a time: nothing is decrypted.
-    pub(super) async fn is_as_stored(&self) -> Result<bool, KvError> {
+    /// Whether the store has the same keys and revisions as the cache. It reads only keys, a page at a time,
+    /// and decrypts nothing.
+    pub(super) async fn matches_store(&self) -> Result<bool, KvError> {
         let (objects, revision) = {
             let state = self.state.read();
             if !state.ready {
@@ -65,16 +68,18 @@ impl Cache {
             }
             (state.objects.clone(), state.revision)
         };
-        let root = self.objects.keys.root().len();
-        let mut request = RangeRequest { revision, keys_only: true, limit: PAGE, ..self.everything() };
+
+        let root_len = self.objects.keys.root().len();
+        let mut request = RangeRequest { revision, keys_only: true, limit: PAGE, ..self.all_keys() };
         let mut cursor = objects.seek(b"");
         loop {
             let page = match contained(self.shared.kv.range(request.clone())).await {
                 Err(KvError::FutureRevision) => return Ok(false),
                 page => page?,
             };
+
             let same = page.items.iter().all(|kv| {
-                objects.next(&mut cursor).zip(kv.key.get(root..)).is_some_and(|(slot, tail)| {
+                objects.next(&mut cursor).zip(kv.key.get(root_len..)).is_some_and(|(slot, tail)| {
                     slot.compare(tail).is_eq() && slot.revision() == kv.mod_revision
                 })
             });
@@ -85,17 +90,17 @@ impl Cache {
         }
     }
 
-    /// Nothing more is served of what the cache held at `position`, and it is filled anew unless it has been since.
+    /// Stops serving the cache and triggers a rebuild, unless it has already been rebuilt since `position`.
     pub(crate) fn discard(&self, position: Position) {
         let mut state = self.state.write();
-        if state.fillings == position.filling && state.ready {
+        if state.fill_count == position.fill_count && state.ready {
             state.ready = false;
             state.unready_since = self.clock().monotonic();
             self.reached.send_modify(|reached| reached.ready = false);
         }
     }
 
-    /// Ends when the cache has been discarded.
+    /// Waits until the cache is no longer ready, which is how the filling task learns of [`Self::discard`].
     pub(super) async fn discarded(&self) {
         // The sender lives as long as the cache.
         let _ = self.reached.subscribe().wait_for(|reached| !reached.ready).await;

@@ -1,7 +1,7 @@
-//! The task that fills a cache: lists, then follows.
+//! The task that fills a cache: it lists all objects, and then watches for changes.
 //!
-//! A watch that breaks is taken up again where it ended. Everything is listed anew only when the store no
-//! longer has the changes in between, or is no longer the one that was followed.
+//! A broken watch is resumed where it ended. The objects are listed again only if the store has compacted the
+//! missed changes, or no longer matches the cache.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -12,87 +12,90 @@ use futures::{FutureExt as _, StreamExt as _};
 
 use super::consistency::DIFFERS;
 use super::snapshot::Slot;
-use super::{Arrived, Cache};
+use super::{Cache, IncomingChange};
 use crate::kv::{
     KeyValue, KvError, KvEvent, RangeRequest, RangeResponse, Revision, WatchMessage, WatchRequest, key_after,
 };
 use crate::registry::objects::Objects;
 use crate::statistics::Operation;
 
-/// Objects of the first page while listing.
+/// The number of objects in the first page of the list that fills a cache.
 pub const FIRST_PAGE: i64 = 100;
-/// Objects of a page at most, upstream's fixed size.
+/// The maximum number of objects in a page, which is upstream's fixed page size.
 pub const PAGE: i64 = 10_000;
-/// Bytes that the pages after the first are made for: a cache of small objects is filled in few round
-/// trips, and one of large objects without holding thousands of them twice.
+/// The target size in bytes of each page after the first. A cache of small objects thus fills in few round
+/// trips, and one of large objects does not hold thousands of them in memory twice.
 pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
-/// How much larger than the one before a page may be.
+/// The maximum factor by which a page's limit grows over the previous one.
 const GROWTH: i64 = 4;
 /// How long to wait after a failure.
-const RETRY: Duration = Duration::from_secs(1);
-/// Objects that are decrypted before other tasks get their turn.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The number of objects that are decrypted before the task yields to others.
 const YIELD_EVERY: usize = 256;
 
+/// Keeps the cache filled until it is closed.
 pub(super) async fn run(cache: Arc<Cache>) {
     let stop = cache.stop.clone();
     let filling = async {
-        // A panic of the engine or of a codec must not leave a cache behind that looks ready and stands still.
-        while AssertUnwindSafe(fill_for_ever(&cache)).catch_unwind().await.is_err() {
+        // A panic in the engine or a codec must not leave a cache that appears ready but is never updated.
+        while AssertUnwindSafe(fill_until_stopped(&cache)).catch_unwind().await.is_err() {
             tracing::error!(resource = cache.objects.resource.name, "filling the watch cache has panicked");
-            cache.failed("filling it has panicked".to_owned());
-            cache.clock().sleep(RETRY).await;
+            cache.record_failure("filling it has panicked".to_owned());
+            cache.clock().sleep(RETRY_DELAY).await;
         }
     };
+
     tokio::select! {
         () = filling => {}
         () = stop.cancelled() => {}
     }
-    cache.unready("apiserver cacher is stopped".to_owned());
+    cache.set_unready("apiserver cacher is stopped".to_owned());
 }
 
-async fn fill_for_ever(cache: &Cache) {
+async fn fill_until_stopped(cache: &Cache) {
     loop {
         let began = cache.clock().monotonic();
         match list(cache).await {
             Ok((slots, revision)) => {
                 cache.refill(slots, revision, cache.clock().monotonic().saturating_sub(began));
                 let error = tokio::select! {
-                    error = follow(cache, revision) => error,
+                    error = watch_and_resume(cache, revision) => error,
                     () = cache.discarded() => KvError::Other(DIFFERS.to_owned()),
                 };
-                // A cache that was closed is not ready either.
+                // Closing a cache also makes it unready, which is no reason to rebuild it.
                 if cache.stop.is_cancelled() {
                     return;
                 }
                 tracing::warn!(resource = cache.objects.resource.name, %error, "rebuilding the watch cache");
-                cache.failed(error.to_string());
+                cache.record_failure(error.to_string());
             }
             Err(error) => {
                 tracing::warn!(resource = cache.objects.resource.name, %error, "the watch cache cannot be filled");
-                cache.failed(error.to_string());
-                cache.clock().sleep(RETRY).await;
+                cache.record_failure(error.to_string());
+                cache.clock().sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Everything at one revision, in order.
+/// Lists all objects at one revision, sorted by key.
 async fn list(cache: &Cache) -> Result<(Vec<Slot>, Revision), KvError> {
-    let mut request = RangeRequest { limit: FIRST_PAGE, ..cache.everything() };
+    let mut request = RangeRequest { limit: FIRST_PAGE, ..cache.all_keys() };
     let mut slots = Vec::new();
-    let mut page = range(cache, &request).await?;
+    let mut page = fetch_page(cache, &request).await?;
     request.revision = page.revision;
+
     loop {
-        // The store looks for the next page while this one is decrypted.
+        // The next page is fetched while this one is decrypted.
         let next = match page.items.last() {
             Some(last) if page.more => {
                 request.start = key_after(&last.key);
                 request.limit = next_limit(request.limit, &page.items);
-                Some(range(cache, &request))
+                Some(fetch_page(cache, &request))
             }
             _ => None,
         };
-        let (next, ()) = join(OptionFuture::from(next), open(cache, &page.items, &mut slots)).await;
+        let (next, ()) = join(OptionFuture::from(next), decrypt_page(cache, &page.items, &mut slots)).await;
         match next {
             Some(next) => page = next?,
             None => return Ok((slots, request.revision)),
@@ -100,12 +103,12 @@ async fn list(cache: &Cache) -> Result<(Vec<Slot>, Revision), KvError> {
     }
 }
 
-async fn range(cache: &Cache, request: &RangeRequest) -> Result<RangeResponse, KvError> {
+async fn fetch_page(cache: &Cache, request: &RangeRequest) -> Result<RangeResponse, KvError> {
     let page = cache.shared.kv.range(request.clone());
     cache.objects.counts.request(cache.clock(), Operation::List, page).await
 }
 
-async fn open(cache: &Cache, page: &[KeyValue], slots: &mut Vec<Slot>) {
+async fn decrypt_page(cache: &Cache, page: &[KeyValue], slots: &mut Vec<Slot>) {
     for kv in page {
         slots.push(match cache.objects.open_or_keep(kv) {
             Ok(stored) => Slot::Good(stored),
@@ -117,16 +120,18 @@ async fn open(cache: &Cache, page: &[KeyValue], slots: &mut Vec<Slot>) {
     }
 }
 
-/// Follows the changes after `revision` until that is not possible any more.
-async fn follow(cache: &Cache, mut revision: Revision) -> KvError {
-    let mut error = follow_once(cache, &mut revision).await;
+/// Applies the changes after `revision`, resuming broken watches, until the cache must be rebuilt. Returns
+/// the reason.
+async fn watch_and_resume(cache: &Cache, mut revision: Revision) -> KvError {
+    let mut error = watch_once(cache, &mut revision).await;
     while !matches!(error, KvError::Compacted(_) | KvError::FutureRevision) {
-        // What is cached stays readable meanwhile: it is as fresh as it was.
+        // The cache stays readable meanwhile, at the revision that it has reached.
         tracing::debug!(resource = cache.objects.resource.name, %error, "resuming the watch of the store");
-        cache.clock().sleep(RETRY).await;
-        // A store that comes back from a backup takes a watch of a revision that it has not reached, and is silent.
-        error = match cache.is_as_stored().await {
-            Ok(true) => follow_once(cache, &mut revision).await,
+        cache.clock().sleep(RETRY_DELAY).await;
+        // A store that was restored from a backup accepts a watch from a revision that it has not reached,
+        // and then sends nothing. Comparing the keys detects that.
+        error = match cache.matches_store().await {
+            Ok(true) => watch_once(cache, &mut revision).await,
             Ok(false) => return KvError::Other(DIFFERS.to_owned()),
             Err(error) => error,
         };
@@ -134,13 +139,14 @@ async fn follow(cache: &Cache, mut revision: Revision) -> KvError {
     error
 }
 
-async fn follow_once(cache: &Cache, revision: &mut Revision) -> KvError {
-    let RangeRequest { start, end, .. } = cache.everything();
+/// Applies the events of one watch and advances `revision`. Returns the error that ended the watch.
+async fn watch_once(cache: &Cache, revision: &mut Revision) -> KvError {
+    let RangeRequest { start, end, .. } = cache.all_keys();
     let request = WatchRequest {
         start,
         end,
         from: *revision + 1,
-        // The cache knows what was there before.
+        // The cache already holds the previous values.
         previous: false,
         progress: true,
     };
@@ -148,16 +154,17 @@ async fn follow_once(cache: &Cache, revision: &mut Revision) -> KvError {
         Ok(stream) => stream,
         Err(error) => return error,
     };
+
     while let Some(message) = stream.next().await {
         match message {
             Ok(WatchMessage::Created(_)) => {}
             Ok(WatchMessage::Events(events)) => {
-                let arrived: Vec<_> =
-                    events.iter().filter_map(|event| arrive(&cache.objects, event)).collect();
-                if let Some(last) = arrived.last() {
+                let incoming: Vec<_> =
+                    events.iter().filter_map(|event| decrypt_event(&cache.objects, event)).collect();
+                if let Some(last) = incoming.last() {
                     *revision = (*revision).max(last.revision);
                 }
-                cache.apply(arrived);
+                cache.apply(incoming);
             }
             Ok(WatchMessage::Progress(reached)) => {
                 *revision = (*revision).max(reached);
@@ -169,17 +176,17 @@ async fn follow_once(cache: &Cache, revision: &mut Revision) -> KvError {
     KvError::Unavailable("the watch has ended".to_owned())
 }
 
-fn arrive(objects: &Objects, event: &KvEvent) -> Option<Arrived> {
+fn decrypt_event(objects: &Objects, event: &KvEvent) -> Option<IncomingChange> {
     let tail: Box<[u8]> = event.kv.key.strip_prefix(objects.keys.root().as_bytes())?.into();
     let slot = (!event.deleted).then(|| match objects.open_or_keep(&event.kv) {
         Ok(stored) => Slot::Good(stored),
         Err(unreadable) => Slot::Corrupt(unreadable),
     });
-    Some(Arrived { tail, revision: event.kv.mod_revision, slot })
+    Some(IncomingChange { tail, revision: event.kv.mod_revision, slot })
 }
 
-/// How many objects like these a page may hold; never many more than the page before, because those that
-/// follow may be larger.
+/// Returns the limit for the next page, from the average size of the objects in `page`. The limit grows
+/// slowly, because later objects may be larger.
 fn next_limit(limit: i64, page: &[KeyValue]) -> i64 {
     let bytes: usize = page.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
     let average = bytes.div_ceil(page.len().max(1)).max(1);

@@ -1,8 +1,9 @@
-//! Lists from the cache: as of now, or as of a revision that the history still reaches.
+//! Serves lists from the cache, at its current revision or at an earlier one that its history covers.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use coffer_types::Status;
@@ -14,34 +15,36 @@ use crate::registry::error::UnreadableList;
 use crate::registry::{Predicate, Stored};
 use crate::statistics::Listed;
 
-/// The objects at one revision.
+/// The cached objects as they were at one revision.
 pub(crate) struct View {
     objects: Snapshot,
-    /// Objects that were different (or absent) at the revision.
+    /// The earlier state of each object that has changed since `revision`, or `None` if it did not exist
+    /// then.
     before: BTreeMap<Box<[u8]>, Option<Slot>>,
     pub(crate) revision: Revision,
 }
 
-/// Which part of a view.
+/// Selects the objects of one page from a [`View`].
 pub(crate) struct Part<'a> {
-    /// "" or `<namespace>/`.
+    /// The prefix of the listed tails: empty for all objects, or `<namespace>/`.
     pub(crate) prefix: &'a [u8],
-    /// The first tail; not below `prefix`.
+    /// The tail at which the page starts. It must not sort before `prefix`.
     pub(crate) start: &'a [u8],
-    /// At most so many; 0 means all.
+    /// The maximum number of objects, or 0 for no limit.
     pub(crate) limit: usize,
     pub(crate) predicate: &'a dyn Predicate,
 }
 
-/// A part's objects.
+/// The objects that a [`Part`] selects.
 pub(crate) struct Page {
     pub(crate) items: Vec<Arc<Stored>>,
-    /// The last object's tail and how many objects come after the page, if any do.
+    /// If the limit cut the list short, the last object's tail and the number of remaining objects. That
+    /// number is valid only for a list without selectors.
     pub(crate) rest: Option<(Vec<u8>, usize)>,
 }
 
 impl Cache {
-    /// The present state; 429 when there is none.
+    /// Returns the current objects, or a 429 if the cache is not ready.
     pub(crate) fn view(&self) -> Result<View, Status> {
         let state = self.state.read();
         if !state.ready {
@@ -50,7 +53,7 @@ impl Cache {
         Ok(View { objects: state.objects.clone(), before: BTreeMap::new(), revision: state.revision })
     }
 
-    /// The state at `revision`, if the cache can tell.
+    /// Returns the objects at `revision`, or `None` if the cache cannot reconstruct them.
     pub(crate) fn view_at(&self, revision: Revision) -> Option<View> {
         let state = self.state.read();
         if !state.ready || state.revision < revision || revision < self.shared.compacted() {
@@ -60,7 +63,7 @@ impl Cache {
         Some(View { objects: state.objects.clone(), before, revision })
     }
 
-    /// The readable objects of a part; fails when one of those that were looked at is not readable.
+    /// Returns one page of `view`. Fails if it encounters an object that cannot be read.
     pub(crate) fn page(&self, view: &View, part: &Part<'_>) -> Result<Page, Status> {
         let everything = part.predicate.is_everything();
         let expected = if everything { view.count(part) } else { 0 };
@@ -69,24 +72,29 @@ impl Cache {
         let mut unreadable = UnreadableList::default();
         let mut more = false;
         let mut fetched = 0;
+
         view.for_each(part, |slot| {
             fetched += 1;
             if part.limit != 0 && part.limit <= items.len() {
                 more = true;
-                return false;
+                return ControlFlow::Break(());
             }
             let stored = match slot {
                 Slot::Good(stored) => stored.clone(),
                 Slot::Corrupt(found) => match self.reopen(found) {
                     Some(stored) => stored,
-                    None => return !unreadable.push(found.key(), found.error.clone()),
+                    None => {
+                        let is_full = unreadable.push(found.key(), found.error.clone());
+                        return if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+                    }
                 },
             };
             if everything || part.predicate.matches(&stored) {
                 items.push(stored);
             }
-            true
+            ControlFlow::Continue(())
         });
+
         let listed = Listed { fetched, evaluated: 0, returned: items.len() };
         self.objects.counts.cache_lists.add(listed);
         unreadable.finish(&self.objects.resource)?;
@@ -107,7 +115,7 @@ impl View {
         }
     }
 
-    /// How many objects a part holds, whatever its limit and predicate.
+    /// Counts the objects in the key range of `part`, ignoring its limit and predicate.
     fn count(&self, part: &Part<'_>) -> usize {
         let mut count = self.objects.count(part.start, part.prefix);
         for (tail, before) in self.before_from(part) {
@@ -129,8 +137,9 @@ impl View {
             .take_while(|(tail, _)| tail.starts_with(part.prefix))
     }
 
-    /// Calls `visit` with each object in order until it says stop.
-    fn for_each(&self, part: &Part<'_>, mut visit: impl FnMut(&Slot) -> bool) {
+    /// Calls `visit` with each object in the key range of `part`, in order, until it breaks. This merges the
+    /// current objects with the earlier states in `before`.
+    fn for_each(&self, part: &Part<'_>, mut visit: impl FnMut(&Slot) -> ControlFlow<()>) {
         let mut before = self.before_from(part).peekable();
         for slot in self.objects.below(part.start, part.prefix) {
             let mut replaced = false;
@@ -140,20 +149,21 @@ impl View {
                     break;
                 }
                 if let Some(old) = old
-                    && !visit(old)
+                    && visit(old).is_break()
                 {
                     return;
                 }
                 replaced |= order == Ordering::Equal;
                 before.next();
             }
-            if !replaced && !visit(slot) {
+            if !replaced && visit(slot).is_break() {
                 return;
             }
         }
+
         for (_, old) in before {
             if let Some(old) = old
-                && !visit(old)
+                && visit(old).is_break()
             {
                 return;
             }

@@ -1,12 +1,11 @@
-//! The watch cache of one resource: every object's stored bytes once, sorted by key, with the
-//! last changes.
+//! The watch cache of one resource. It holds one copy of every object, sorted by key, and a history of recent
+//! changes. Objects are keyed by their *tail*: `<namespace>/<name>`, or `<name>` without a namespace.
 //!
-//! One task fills it (`fill.rs`); everyone else reads. A read takes a lock only
-//! to copy a pointer, and no lock is held while anything is awaited.
+//! One task (`fill.rs`) fills the cache, and requests read it. A read takes a lock only to copy a pointer,
+//! and no lock is held across an `await`.
 //!
-//! An object that cannot be read does not take the resource down, as it does
-//! upstream: it stays in the cache as what it is, reads that would include it fail
-//! naming it, and all others are served.
+//! Upstream, one unreadable object makes the whole resource unavailable. Here it stays in the cache, marked
+//! as corrupt. Reads that would include it fail and name it, and all others are served.
 
 mod consistency;
 mod fill;
@@ -46,35 +45,36 @@ use crate::shared::Shared;
 
 /// How long a read waits for the cache to reach a revision.
 pub const FRESHNESS_WAIT: Duration = Duration::from_secs(3);
-/// `retryAfterSeconds` of a read that waited in vain.
+/// The `retryAfterSeconds` of a read whose revision the cache did not reach in time.
 const TOO_LARGE_RETRY_AFTER: i32 = 1;
 
-/// The cache.
+/// The watch cache of one resource.
 pub(crate) struct Cache {
     pub(crate) objects: Arc<Objects>,
     pub(crate) shared: Arc<Shared>,
-    /// Held for pointer copies and single changes only.
+    /// Locked only briefly, to copy a pointer or to apply changes.
     pub(crate) state: RwLock<State>,
-    /// Held while changes are handed over. Taken before `state` where both are needed.
+    /// Locked while changes are dispatched. When both locks are needed, this one is taken before `state`.
     pub(crate) watchers: Mutex<Watchers>,
-    /// Tells waiting reads how far the cache is.
+    /// Notifies waiting reads of the cache's readiness and revision.
     reached: tokio::sync::watch::Sender<Reached>,
     /// How many objects cannot be read.
     unreadable: AtomicUsize,
     stop: CancellationToken,
 }
 
-/// What the cache holds.
+/// The objects and the history of a cache.
 pub(crate) struct State {
-    /// Whether the cache has been filled and followed since.
+    /// Whether the cache has been filled and is being kept up to date.
     pub(crate) ready: bool,
-    /// The revision that it had before it was last filled: above `revision` after the store was restored.
+    /// The cache's revision before it was last filled. It exceeds `revision` after the store was restored
+    /// from a backup.
     pub(crate) abandoned: Revision,
-    /// How often it has been filled.
-    fillings: u64,
-    /// Since when it is not ready (monotonic).
+    /// How many times the cache has been filled.
+    fill_count: u64,
+    /// The time on the monotonic clock at which the cache became unready.
     unready_since: Duration,
-    /// Why filling failed last.
+    /// The reason that the cache last became unready.
     last_error: Option<String>,
     pub(crate) objects: Snapshot,
     /// Every change up to this revision is in `objects`.
@@ -82,6 +82,7 @@ pub(crate) struct State {
     pub(crate) history: History,
 }
 
+/// The part of the state that reads can wait for.
 #[derive(Debug, Clone, Copy, Default)]
 struct Reached {
     ready: bool,
@@ -89,19 +90,19 @@ struct Reached {
 }
 
 impl State {
-    /// 429.
+    /// The 429 for a request that arrives while the cache is not ready.
     pub(crate) fn not_ready(&self, now: Duration) -> Status {
         not_ready(now.saturating_sub(self.unready_since), self.last_error.as_deref())
     }
 }
 
 impl Cache {
-    /// An empty cache and the task that fills it.
+    /// Creates an empty cache, and spawns the task that fills it.
     pub(crate) fn start(objects: Arc<Objects>, shared: Arc<Shared>) -> Arc<Self> {
         let cache = Arc::new(Self {
             state: RwLock::new(State {
                 ready: false,
-                fillings: 0,
+                fill_count: 0,
                 abandoned: 0,
                 unready_since: shared.clock.monotonic(),
                 last_error: None,
@@ -124,8 +125,8 @@ impl Cache {
         &*self.shared.clock
     }
 
-    /// All keys of the resource.
-    fn everything(&self) -> RangeRequest {
+    /// A request for all keys of the resource.
+    fn all_keys(&self) -> RangeRequest {
         let root = Bytes::copy_from_slice(self.objects.keys.root().as_bytes());
         RangeRequest { end: crate::kv::prefix_end(&root), start: root, ..RangeRequest::default() }
     }
@@ -133,7 +134,7 @@ impl Cache {
     /// Stops filling and ends all watches.
     pub(crate) fn close(&self) {
         self.stop.cancel();
-        self.unready("apiserver cacher is stopped".to_owned());
+        self.set_unready("apiserver cacher is stopped".to_owned());
     }
 
     pub(crate) fn ready(&self) -> bool {
@@ -145,7 +146,7 @@ impl Cache {
         self.unreadable.load(Ordering::Relaxed)
     }
 
-    /// Lets go of changes that nobody is expected to ask for any more.
+    /// Drops the changes that are older than [`HISTORY_WINDOW`], down to [`MIN_HISTORY`].
     pub(crate) fn trim(&self) {
         self.state.write().history.trim(self.clock().monotonic());
     }
@@ -155,7 +156,8 @@ impl Cache {
         self.watchers.lock().len()
     }
 
-    /// The object as the cache has it now, if the cache is ready and the object readable.
+    /// Returns the cached object without waiting, if the cache is ready and the object exists and is
+    /// readable.
     pub(crate) fn peek(&self, tail: &[u8]) -> Option<Arc<Stored>> {
         let objects = {
             let state = self.state.read();
@@ -164,13 +166,14 @@ impl Cache {
             }
             state.objects.clone()
         };
+
         match objects.get(tail)? {
             Slot::Good(stored) => Some(stored.clone()),
             Slot::Corrupt(unreadable) => self.reopen(unreadable),
         }
     }
 
-    /// Waits until the cache is filled, or gives the 429 that says that it is not.
+    /// Waits up to [`FRESHNESS_WAIT`] for the cache to be filled. The error is a 429.
     pub(crate) async fn wait_ready(&self) -> Result<(), Status> {
         if self.ready() {
             return Ok(());
@@ -180,17 +183,20 @@ impl Cache {
         if state.ready { Ok(()) } else { Err(state.not_ready(self.clock().monotonic())) }
     }
 
-    /// Waits until every change up to `revision` is in the cache, or gives the 504 that says that it is not.
+    /// Waits up to [`FRESHNESS_WAIT`] for the cache to have every change up to `revision`. The error is a
+    /// 504.
     pub(crate) async fn wait_fresh(&self, revision: Revision) -> Result<(), Status> {
         if revision <= self.state.read().revision {
             return Ok(());
         }
-        // Without it a quiet resource would never learn of revisions that others have used.
+
+        // The cache of an idle resource learns of revisions in other resources only from progress reports.
         let root = Bytes::copy_from_slice(self.objects.keys.root().as_bytes());
-        let _asking = self.shared.progress.ask(root);
+        let _progress_request = self.shared.progress.request(root);
         let began = self.clock().monotonic();
         self.wait_for(|reached| revision <= reached.revision).await;
         self.objects.counts.read_waits.observe_time(self.clock().monotonic().saturating_sub(began));
+
         let current = self.state.read().revision;
         if revision <= current {
             Ok(())
@@ -208,7 +214,8 @@ impl Cache {
         }
     }
 
-    /// Reads an object again that could not be read when it came: keys may have been added since.
+    /// Tries again to read an object that was unreadable when it arrived, because its key may have been added
+    /// since. On success, the cache is updated.
     pub(crate) fn reopen(&self, unreadable: &Unreadable) -> Option<Arc<Stored>> {
         let stored = self.objects.open(&unreadable.kv).ok()?.stored;
         let mut state = self.state.write();
@@ -222,53 +229,62 @@ impl Cache {
         Some(stored)
     }
 
-    /// Puts in everything that was listed at `revision` (which `took` so long), and ends all watches: what happened since
-    /// their last event is not known.
+    /// Replaces the content with the objects of a list at `revision`, which lasted `took`. All watches end,
+    /// because the changes since their last event are unknown.
     fn refill(&self, slots: Vec<Slot>, revision: Revision, took: Duration) {
-        let mut first = None;
-        let mut unreadable = 0;
-        for slot in &slots {
-            if let Slot::Corrupt(found) = slot {
-                unreadable += 1;
-                first.get_or_insert_with(|| (found.key(), found.error.cause()));
-            }
-        }
-        if let Some((key, error)) = first {
-            // One line, however many they are.
-            tracing::warn!(
-                group = self.objects.resource.group,
-                resource = self.objects.resource.name,
-                count = unreadable,
-                key,
-                error,
-                "stored objects cannot be read; lists that include them fail, and name them"
-            );
-        }
+        let unreadable = self.report_unreadable(&slots);
         self.objects.counts.initializations.observe_time(took);
         let objects = Snapshot::from_sorted(slots);
+
         let mut watchers = self.watchers.lock();
         watchers.end_all();
         watchers.dispatched = revision;
+
         let mut state = self.state.write();
         state.objects = objects;
         // A store that was restored from a backup may be at a lower revision than before.
         state.abandoned = std::mem::replace(&mut state.revision, revision);
         state.history.reset(revision);
         state.ready = true;
-        state.fillings += 1;
+        state.fill_count += 1;
         state.last_error = None;
         self.unreadable.store(unreadable, Ordering::Relaxed);
-        // Under the lock, as a cache is discarded: the two must be told in their order.
+        // `discard` also notifies under this lock, so waiters see the two events in their order.
         self.reached.send_replace(Reached { ready: true, revision });
     }
 
-    /// The cache cannot be filled or followed any more: reads get 429, watches end.
-    fn failed(&self, why: String) {
-        self.objects.counts.initialization_errors.add(1);
-        self.unready(why);
+    /// Counts the unreadable objects of a list, and logs one warning for all of them.
+    fn report_unreadable(&self, slots: &[Slot]) -> usize {
+        let mut first = None;
+        let mut count = 0;
+        for slot in slots {
+            if let Slot::Corrupt(found) = slot {
+                count += 1;
+                first.get_or_insert_with(|| (found.key(), found.error.cause()));
+            }
+        }
+
+        if let Some((key, error)) = first {
+            tracing::warn!(
+                group = self.objects.resource.group,
+                resource = self.objects.resource.name,
+                count,
+                key,
+                error,
+                "stored objects cannot be read; lists that include them fail, and name them"
+            );
+        }
+        count
     }
 
-    fn unready(&self, why: String) {
+    /// Counts a failure to fill or update the cache, and makes it unready.
+    fn record_failure(&self, reason: String) {
+        self.objects.counts.initialization_errors.add(1);
+        self.set_unready(reason);
+    }
+
+    /// Ends all watches, and makes reads fail with a 429 that gives `reason`.
+    fn set_unready(&self, reason: String) {
         let mut watchers = self.watchers.lock();
         // Locked first, so that a client whose watch has ended never finds the old content ready.
         let mut state = self.state.write();
@@ -277,25 +293,27 @@ impl Cache {
             state.ready = false;
             state.unready_since = self.clock().monotonic();
         }
-        state.last_error = Some(why);
+        state.last_error = Some(reason);
         let revision = state.revision;
         drop(state);
         drop(watchers);
         self.reached.send_replace(Reached { ready: false, revision });
     }
 
-    /// Takes in whole transactions, in order, and hands them over.
-    fn apply(&self, arrived: Vec<Arrived>) {
-        let (changes, revision) = self.take_in(arrived);
-        self.hand_over(&changes, revision);
+    /// Applies the changes of whole transactions, in order, and dispatches them to the watchers.
+    fn apply(&self, incoming: Vec<IncomingChange>) {
+        let (changes, revision) = self.store_changes(incoming);
+        self.dispatch(&changes, revision);
     }
 
-    fn take_in(&self, arrived: Vec<Arrived>) -> (Vec<Arc<Change>>, Revision) {
+    /// Updates the objects and the history. Returns the changes and the cache's new revision.
+    fn store_changes(&self, incoming: Vec<IncomingChange>) -> (Vec<Arc<Change>>, Revision) {
         let recorded = self.clock().monotonic();
-        self.objects.counts.received.add(arrived.len());
-        let mut changes = Vec::with_capacity(arrived.len());
+        self.objects.counts.received.add(incoming.len());
+        let mut changes = Vec::with_capacity(incoming.len());
         let mut state = self.state.write();
-        for Arrived { tail, revision, slot } in arrived {
+
+        for IncomingChange { tail, revision, slot } in incoming {
             state.revision = state.revision.max(revision);
             let previous = match &slot {
                 Some(slot) => state.objects.insert(&tail, slot.clone()),
@@ -309,8 +327,9 @@ impl Cache {
                     "a stored object cannot be read"
                 );
             }
+
             if previous.is_none() && slot.is_none() {
-                // The deletion of something that was never seen.
+                // This is the deletion of an object that the cache never had.
                 continue;
             }
             let sequence = state.history.next_sequence();
@@ -321,8 +340,9 @@ impl Cache {
         (changes, state.revision)
     }
 
-    /// A watch may have read the changes from the history by now; it recognises them.
-    fn hand_over(&self, changes: &[Arc<Change>], revision: Revision) {
+    /// Queues the changes for the watchers, and wakes waiting reads. A watch that has already read a change
+    /// from the history skips it by its sequence number.
+    fn dispatch(&self, changes: &[Arc<Change>], revision: Revision) {
         let mut watchers = self.watchers.lock();
         watchers.dispatch(changes);
         self.objects.counts.dispatched.add(changes.len());
@@ -331,14 +351,15 @@ impl Cache {
         self.reached.send_modify(|reached| reached.revision = revision);
     }
 
-    /// Nothing else has happened up to `revision`.
+    /// Advances the cache to `revision`, after the store has reported that there are no more changes up to
+    /// it.
     fn progress(&self, revision: Revision) {
         self.objects.counts.progress_reports.add(1);
         let mut state = self.state.write();
         state.revision = state.revision.max(revision);
         let revision = state.revision;
         drop(state);
-        self.hand_over(&[], revision);
+        self.dispatch(&[], revision);
     }
 
     fn count_unreadable(&self, previous: Option<&Slot>, current: Option<&Slot>) {
@@ -351,8 +372,8 @@ impl Cache {
     }
 }
 
-/// One change as it came from the store, decrypted.
-struct Arrived {
+/// A decrypted change from the store. Its `slot` is `None` for a deletion.
+struct IncomingChange {
     tail: Box<[u8]>,
     revision: Revision,
     slot: Option<Slot>,
@@ -373,9 +394,11 @@ mod tests {
     use crate::registry::sealing::InUse;
     use crate::registry::{Attributes, EventType, ObjectCodec, Predicate, Stored};
 
-    struct Plainly;
+    /// A transformer that does not encrypt, a codec that ignores the content, and a predicate that matches
+    /// everything.
+    struct Passthrough;
 
-    impl Transformer for Plainly {
+    impl Transformer for Passthrough {
         fn from_storage(&self, stored: &[u8], _: &[u8]) -> Result<Plain, TransformError> {
             Ok(Plain { bytes: SecretBytes::new(stored.to_vec()), stale: false })
         }
@@ -389,7 +412,7 @@ mod tests {
         }
     }
 
-    impl ObjectCodec for Plainly {
+    impl ObjectCodec for Passthrough {
         fn decode(&self, _: &[u8]) -> Result<Value, String> {
             Ok(Value::object())
         }
@@ -403,7 +426,7 @@ mod tests {
         }
     }
 
-    impl Predicate for Plainly {
+    impl Predicate for Passthrough {
         fn is_everything(&self) -> bool {
             true
         }
@@ -418,71 +441,76 @@ mod tests {
         let kv = Arc::new(Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("opens"));
         let keys = KeySpace::new("/registry", "", "pods", Origin::BuiltIn, true).expect("a key space");
         let resource = Resource { group: String::new(), name: "pods".to_owned() };
-        let in_use = InUse::new(Box::new(|_, _| Arc::new(Plainly)));
-        let objects = Objects::new(resource, keys, Arc::new(Plainly), in_use);
+        let in_use = InUse::new(Box::new(|_, _| Arc::new(Passthrough)));
+        let objects = Objects::new(resource, keys, Arc::new(Passthrough), in_use);
         let shared = Shared::new(kv, clock, Bytes::from_static(b"/registry/health"));
         let cache = Cache::start(Arc::new(objects), Arc::new(shared));
         cache.wait_ready().await.expect("filled");
         cache
     }
 
-    fn arrived(cache: &Cache, revision: Revision) -> Vec<Arrived> {
+    fn incoming(cache: &Cache, revision: Revision) -> Vec<IncomingChange> {
         let plain = SecretBytes::default();
         let stored = cache.objects.stored(b"/registry/pods/ns/a", plain, revision).expect("readable");
-        vec![Arrived { tail: b"ns/a".as_slice().into(), revision, slot: Some(Slot::Good(stored)) }]
+        vec![IncomingChange { tail: b"ns/a".as_slice().into(), revision, slot: Some(Slot::Good(stored)) }]
     }
 
-    fn seen(watch: &mut Watch) -> Option<(EventType, Revision)> {
+    fn poll_event(watch: &mut Watch) -> Option<(EventType, Revision)> {
         let event = futures::FutureExt::now_or_never(futures::StreamExt::next(watch))??;
         event.ok().map(|event| (event.event_type, event.revision))
     }
 
-    /// Between the moment that a change is in the history and the moment that it is handed over, a
-    /// watch may read the history: it must see the change once.
+    /// A watch may read a change from the history before that change is dispatched. It must still see it only
+    /// once.
     #[tokio::test]
     async fn a_change_is_seen_once_whichever_way_it_comes() {
         let cache = cache().await;
         let start = |after| Start {
             scope: Scope::All,
-            predicate: Arc::new(Plainly),
+            predicate: Arc::new(Passthrough),
             initial: false,
             initial_end: false,
             after,
             bookmarks: false,
             timeout: None,
         };
+
         let mut early = Watch::open(&cache, start(1)).expect("a watch");
-        assert_eq!(seen(&mut early), None);
-        let (changes, revision): (Vec<Arc<Change>>, _) = cache.take_in(arrived(&cache, 5));
+        assert_eq!(poll_event(&mut early), None);
+
+        let (changes, revision): (Vec<Arc<Change>>, _) = cache.store_changes(incoming(&cache, 5));
         let mut late = Watch::open(&cache, start(1)).expect("a watch");
-        assert_eq!(seen(&mut late), Some((EventType::Added, 5)));
-        assert_eq!(seen(&mut late), None);
-        assert_eq!(seen(&mut early), None);
-        cache.hand_over(&changes, revision);
-        assert_eq!(seen(&mut late), None);
-        assert_eq!(seen(&mut early), Some((EventType::Added, 5)));
-        cache.apply(arrived(&cache, 6));
+        assert_eq!(poll_event(&mut late), Some((EventType::Added, 5)));
+        assert_eq!(poll_event(&mut late), None);
+        assert_eq!(poll_event(&mut early), None);
+
+        cache.dispatch(&changes, revision);
+        assert_eq!(poll_event(&mut late), None);
+        assert_eq!(poll_event(&mut early), Some((EventType::Added, 5)));
+
+        cache.apply(incoming(&cache, 6));
         for watch in [&mut early, &mut late] {
-            assert_eq!(seen(watch), Some((EventType::Modified, 6)));
-            assert_eq!(seen(watch), None);
+            assert_eq!(poll_event(watch), Some((EventType::Modified, 6)));
+            assert_eq!(poll_event(watch), None);
         }
     }
 
     #[tokio::test]
     async fn a_bookmark_is_never_behind_a_change_that_was_sent() {
         let cache = cache().await;
-        cache.take_in(arrived(&cache, 5));
+        cache.store_changes(incoming(&cache, 5));
         let start = Start {
             scope: Scope::All,
-            predicate: Arc::new(Plainly),
+            predicate: Arc::new(Passthrough),
             initial: false,
             initial_end: false,
             after: 1,
             bookmarks: true,
             timeout: Some(BOOKMARK_BEFORE_END + std::time::Duration::from_millis(50)),
         };
+
         let mut watch = Watch::open(&cache, start).expect("a watch");
-        assert_eq!(seen(&mut watch), Some((EventType::Added, 5)));
+        assert_eq!(poll_event(&mut watch), Some((EventType::Added, 5)));
         let next = futures::StreamExt::next(&mut watch).await.expect("an event").expect("no error");
         assert_eq!((next.event_type, next.revision), (EventType::Bookmark, 5));
     }

@@ -1,8 +1,8 @@
-//! A sorted set of objects that many readers hold while it changes.
+//! A sorted set of objects with cheap snapshots, so that readers need no lock while it changes.
 //!
-//! Objects lie in leaves of at most [`LEAF`] entries, and the list of leaves is
-//! shared. Taking a snapshot copies one pointer; a change copies what a snapshot
-//! still holds (the list of leaves and one leaf) and nothing otherwise.
+//! Objects are stored in leaves of at most [`LEAF_CAPACITY`] entries, and the list of leaves is shared.
+//! Taking a snapshot copies one pointer. A change copies the list and one leaf if a snapshot still shares
+//! them, and otherwise nothing.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use crate::kv::Revision;
 use crate::registry::Stored;
 use crate::registry::objects::Unreadable;
 
-/// Entries of a leaf at most: with 10,000 objects the list of leaves has about 150 entries.
-const LEAF: usize = 128;
+/// The maximum number of objects in a leaf. With 10,000 objects there are about 150 leaves.
+const LEAF_CAPACITY: usize = 128;
 
 /// One object of the cache.
 #[derive(Clone)]
 pub(crate) enum Slot {
-    /// A readable one.
+    /// An object that was decrypted and decoded.
     Good(Arc<Stored>),
-    /// One that could not be decrypted or decoded.
+    /// An object that could not be decrypted or decoded.
     Corrupt(Arc<Unreadable>),
 }
 
 impl Slot {
-    /// Compares `<namespace>/<name>` with a tail.
+    /// Compares this object's tail with `tail`, without allocating.
     pub(crate) fn compare(&self, tail: &[u8]) -> Ordering {
         match self {
             Self::Good(stored) => compare_tail(&stored.namespace, &stored.name, tail),
@@ -33,7 +33,7 @@ impl Slot {
         }
     }
 
-    /// `<namespace>/<name>` or `<name>`.
+    /// The object's tail: `<namespace>/<name>` or `<name>`.
     pub(crate) fn tail(&self) -> Vec<u8> {
         match self {
             Self::Good(stored) => crate::key::tail_of(&stored.namespace, &stored.name),
@@ -41,7 +41,7 @@ impl Slot {
         }
     }
 
-    /// Bytes of the object; of one that cannot be read, as they are stored.
+    /// The object's size in bytes. For an unreadable object, it is the size of the stored value.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Good(stored) => stored.bytes.len(),
@@ -64,10 +64,10 @@ pub(crate) struct Snapshot {
     leaves: Arc<Vec<Leaf>>,
 }
 
-/// Neighbours; there is at least one.
+/// A non-empty run of adjacent objects.
 #[derive(Clone)]
 struct Leaf {
-    /// The tail of the first, beside the others': a search among leaves looks at no object.
+    /// A copy of the first object's tail, so that a search among the leaves touches no object.
     first: Arc<[u8]>,
     slots: Arc<Vec<Slot>>,
 }
@@ -81,10 +81,10 @@ impl Leaf {
 }
 
 impl Snapshot {
-    /// From objects in order.
+    /// Builds a snapshot from objects that are sorted by tail.
     pub(crate) fn from_sorted(slots: Vec<Slot>) -> Self {
         // Three quarters full, so that the first insertions do not split every leaf.
-        let leaves = slots.chunks(LEAF / 4 * 3).map(|leaf| Leaf::new(leaf.to_vec())).collect();
+        let leaves = slots.chunks(LEAF_CAPACITY / 4 * 3).map(|leaf| Leaf::new(leaf.to_vec())).collect();
         Self { leaves: Arc::new(leaves) }
     }
 
@@ -95,14 +95,15 @@ impl Snapshot {
         Some(&slots[index])
     }
 
-    /// Puts an object in, and gives the one that was there.
+    /// Inserts or replaces an object, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, tail: &[u8], slot: Slot) -> Option<Slot> {
-        let at = self.leaf_of(tail);
+        let leaf_index = self.leaf_of(tail);
         let leaves = Arc::make_mut(&mut self.leaves);
-        let Some(leaf) = leaves.get_mut(at) else {
+        let Some(leaf) = leaves.get_mut(leaf_index) else {
             leaves.push(Leaf::new(vec![slot]));
             return None;
         };
+
         let slots = Arc::make_mut(&mut leaf.slots);
         match slots.binary_search_by(|present| present.compare(tail)) {
             Ok(index) => Some(std::mem::replace(&mut slots[index], slot)),
@@ -111,26 +112,28 @@ impl Snapshot {
                 if index == 0 {
                     leaf.first = tail.into();
                 }
-                if LEAF < slots.len() {
-                    let right = slots.split_off(LEAF / 2);
-                    leaves.insert(at + 1, Leaf::new(right));
+                if LEAF_CAPACITY < slots.len() {
+                    let right = slots.split_off(LEAF_CAPACITY / 2);
+                    leaves.insert(leaf_index + 1, Leaf::new(right));
                 }
                 None
             }
         }
     }
 
-    /// Takes an object out.
+    /// Removes and returns the object with this tail.
     pub(crate) fn remove(&mut self, tail: &[u8]) -> Option<Slot> {
-        let at = self.leaf_of(tail);
-        let index = self.leaves.get(at)?.slots.binary_search_by(|slot| slot.compare(tail)).ok()?;
+        let leaf_index = self.leaf_of(tail);
+        let index = self.leaves.get(leaf_index)?.slots.binary_search_by(|slot| slot.compare(tail)).ok()?;
+
         let leaves = Arc::make_mut(&mut self.leaves);
-        let leaf = &mut leaves[at];
+        let leaf = &mut leaves[leaf_index];
         let slots = Arc::make_mut(&mut leaf.slots);
         let removed = slots.remove(index);
+
         match slots.first() {
             None => {
-                leaves.remove(at);
+                leaves.remove(leaf_index);
             }
             Some(first) if index == 0 => leaf.first = first.tail().into(),
             Some(_) => {}
@@ -143,7 +146,7 @@ impl Snapshot {
         self.leaves.iter().map(|leaf| leaf.slots.len()).sum()
     }
 
-    /// How many objects lie below `prefix` from `start` on.
+    /// Counts the objects whose tail starts with `prefix`, beginning at `start`.
     pub(crate) fn count(&self, start: &[u8], prefix: &[u8]) -> usize {
         let from = self.seek(start);
         let to = self.end_of(prefix);
@@ -154,14 +157,16 @@ impl Snapshot {
         within + to.index - from.index
     }
 
-    /// The objects below `prefix` from `start` on. None of them is looked at: most have not been for long, and each
-    /// would be waited for.
+    /// Iterates over the objects whose tail starts with `prefix`, beginning at `start`. It compares cursors
+    /// instead of tails, because reading each object would usually miss the CPU's cache.
     pub(crate) fn below(&self, start: &[u8], prefix: &[u8]) -> impl Iterator<Item = &Slot> {
-        let (mut cursor, end) = (self.seek(start), self.end_of(prefix));
+        let mut cursor = self.seek(start);
+        let end = self.end_of(prefix);
         std::iter::from_fn(move || if cursor < end { self.next(&mut cursor) } else { None })
     }
 
-    /// The first place after all that lies below `prefix` ("" or `<namespace>/`).
+    /// Returns the position after the last object whose tail starts with `prefix`, which is empty or
+    /// `<namespace>/`.
     fn end_of(&self, prefix: &[u8]) -> Cursor {
         match prefix {
             [] => Cursor { leaf: self.leaves.len(), index: 0 },
@@ -169,7 +174,7 @@ impl Snapshot {
         }
     }
 
-    /// The first place whose tail is not below `start`.
+    /// Returns the position of the first object whose tail does not sort before `start`.
     pub(crate) fn seek(&self, start: &[u8]) -> Cursor {
         let leaf = self.leaf_of(start);
         let index = self
@@ -180,19 +185,19 @@ impl Snapshot {
         self.normalize(cursor)
     }
 
-    /// The object at `cursor`; moves on.
+    /// Returns the object at `cursor`, and advances the cursor.
     pub(crate) fn next(&self, cursor: &mut Cursor) -> Option<&Slot> {
         let slot = self.leaves.get(cursor.leaf)?.slots.get(cursor.index)?;
         *cursor = self.normalize(Cursor { leaf: cursor.leaf, index: cursor.index + 1 });
         Some(slot)
     }
 
-    /// The leaf that holds `tail` or would.
+    /// Returns the index of the leaf that holds `tail`, or in which it would be inserted.
     fn leaf_of(&self, tail: &[u8]) -> usize {
         self.leaves.partition_point(|leaf| *leaf.first <= *tail).saturating_sub(1)
     }
 
-    /// Past the end of a leaf is the beginning of the next.
+    /// Moves a cursor that is past the end of its leaf to the start of the next leaf.
     fn normalize(&self, cursor: Cursor) -> Cursor {
         match self.leaves.get(cursor.leaf) {
             Some(leaf) if leaf.slots.len() <= cursor.index => Cursor { leaf: cursor.leaf + 1, index: 0 },
@@ -201,7 +206,7 @@ impl Snapshot {
     }
 }
 
-/// A place in a snapshot.
+/// A position in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cursor {
     leaf: usize,
@@ -251,6 +256,7 @@ mod tests {
             let mut snapshot =
                 Snapshot::from_sorted(model.iter().map(|(tail, revision)| slot(tail, *revision)).collect());
             let mut old: Vec<(Snapshot, BTreeMap<String, Revision>)> = Vec::new();
+
             for (index, (number, insert)) in steps.into_iter().enumerate() {
                 let tail = name(number);
                 let revision = Revision::try_from(index).expect("small");
@@ -265,6 +271,7 @@ mod tests {
                     old.push((snapshot.clone(), model.clone()));
                 }
             }
+
             old.push((snapshot, model));
             for (snapshot, model) in old {
                 prop_assert_eq!(snapshot.len(), model.len());
@@ -275,7 +282,7 @@ mod tests {
                         .filter(|(tail, _)| tail.starts_with(prefix) && start.as_str() <= tail.as_str())
                         .map(|(tail, revision)| (tail.clone(), *revision))
                         .collect();
-                    // A listing starts inside of what it lists.
+                    // A list always starts within its own prefix.
                     if start.starts_with(prefix) {
                         prop_assert_eq!(contents(&snapshot, &start, prefix), expected.clone());
                         prop_assert_eq!(snapshot.count(start.as_bytes(), prefix.as_bytes()), expected.len());

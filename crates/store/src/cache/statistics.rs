@@ -1,4 +1,4 @@
-//! A resource's numbers at this moment.
+//! Collects the current statistics of one resource.
 
 use super::Cache;
 use super::snapshot::Slot;
@@ -11,6 +11,7 @@ impl Cache {
             let state = self.state.read();
             (state.objects.clone(), state.revision, state.history.capacity())
         };
+
         Statistics {
             group: self.objects.resource.group.clone(),
             resource: self.objects.resource.name.clone(),

@@ -1,9 +1,8 @@
-//! Who watches what, and the hand-over of changes to them.
+//! The registry of a cache's watchers, and the dispatch of changes to them.
 //!
-//! Handing over never waits: a watcher that does not keep up falls back to
-//! reading the history at its own pace, and is ended only when the history no
-//! longer reaches back to where it is. So its memory is bounded, and it slows
-//! nobody.
+//! Dispatching never blocks. A watcher that does not keep up falls back to reading the history at its own
+//! pace, and is ended only when the history no longer has its next change. Its memory is thus bounded, and it
+//! does not slow other watchers.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -14,14 +13,14 @@ use parking_lot::Mutex;
 use super::history::{Change, MAX_QUEUED, MAX_QUEUED_BYTES};
 use crate::kv::Revision;
 
-/// Which keys a watcher wants; finer selection is its own business.
+/// The keys whose changes are dispatched to a watcher. The watcher applies label and field selectors itself.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Scope {
-    /// All.
+    /// Every object of the resource.
     All,
-    /// Those below `<namespace>/`.
+    /// The objects whose tail starts with this `<namespace>/`.
     Namespace(Box<[u8]>),
-    /// One: `<namespace>/<name>` or `<name>`.
+    /// The one object with this tail.
     Object(Box<[u8]>),
 }
 
@@ -35,27 +34,27 @@ impl Scope {
     }
 }
 
-/// One watcher as the cache sees it.
+/// The part of a watcher that it shares with the cache.
 #[derive(Default)]
 pub(crate) struct Handle {
     pub(crate) queue: Mutex<Queue>,
 }
 
-/// What waits for a watcher.
+/// The changes that have been dispatched to a watcher and that it has not taken yet.
 #[derive(Default)]
 pub(crate) struct Queue {
     pub(crate) changes: VecDeque<Arc<Change>>,
-    /// Of their objects.
+    /// The total size of the objects in `changes`.
     pub(crate) bytes: usize,
     pub(crate) mode: Mode,
-    /// Wakes the watcher; kept from one time to the next, because it is nearly always the same.
+    /// The watcher's waker. It is kept after use, because the next one is nearly always the same.
     waker: Option<Waker>,
-    /// The watcher waits, and has not been woken yet.
+    /// Whether the watcher is waiting and has not been woken yet.
     asleep: bool,
 }
 
 impl Queue {
-    /// The watcher has found nothing and waits.
+    /// Registers `waker` for the next change, after the watcher has found the queue empty.
     pub(crate) fn fall_asleep(&mut self, waker: &Waker) {
         match &mut self.waker {
             Some(known) => known.clone_from(waker),
@@ -76,16 +75,17 @@ impl Queue {
 /// Where a watcher gets its changes from.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// From the history, after what is queued.
+    /// The watcher empties its queue, and then catches up from the history.
     #[default]
     Behind,
-    /// From the queue.
+    /// The watcher has caught up, and new changes are added to its queue.
     Live,
-    /// From nowhere any more.
+    /// The watch has ended, and receives no more changes.
     Ended,
 }
 
 impl Handle {
+    /// Queues a change for a live watcher. If the queue is full, the watcher falls behind instead.
     fn push(&self, change: &Arc<Change>) {
         let mut queue = self.queue.lock();
         if queue.mode == Mode::Live {
@@ -111,7 +111,7 @@ impl Handle {
 pub(crate) struct Watchers {
     scopes: HashMap<Scope, HashMap<u64, Arc<Handle>>>,
     next_id: u64,
-    /// Everything up to this revision has been handed over.
+    /// Every change up to this revision has been dispatched.
     pub(crate) dispatched: Revision,
 }
 
@@ -133,7 +133,7 @@ impl Watchers {
         }
     }
 
-    /// Hands changes over to all who want them.
+    /// Offers each change to the watchers whose scope contains its object.
     pub(crate) fn dispatch(&mut self, changes: &[Arc<Change>]) {
         for change in changes {
             let namespace = change.tail.iter().position(|byte| *byte == b'/');
@@ -148,7 +148,7 @@ impl Watchers {
         }
     }
 
-    /// Ends all watches: the cache is filled anew, or closed.
+    /// Ends all watches, because the cache is being rebuilt or closed.
     pub(crate) fn end_all(&mut self) {
         for handle in self.scopes.drain().flat_map(|(_, handles)| handles.into_values()) {
             handle.end();

@@ -1,12 +1,13 @@
-//! What redb writes through, so that a failed commit can be taken back.
+//! The storage backends under redb, which make it possible to roll back a failed commit.
 //!
-//! redb copies on write: a commit puts new pages where nothing is, and becomes the state by a new
-//! head at the start of the file. Without that head the old state is untouched. So when a write or
-//! sync fails, putting the last good head back and syncing it undoes the commit for certain, even
-//! though nobody can say which of the other bytes reached the disk.
+//! redb copies on write: a commit writes its pages to free space, and takes effect through a new *head* at
+//! the start of the file. Until then the old state is intact. So when a write or sync fails, restoring the
+//! last good head and syncing it undoes the commit for certain, whichever of the other bytes reached the
+//! disk.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,7 +15,7 @@ use redb::StorageBackend;
 
 use super::disk::Disk;
 
-/// redb's head fits into its first page.
+/// The size of redb's first page, which contains its head.
 const HEAD: usize = 4096;
 
 /// A disk and the head that it held when it was last synced.
@@ -25,9 +26,9 @@ pub(crate) struct Journal {
 }
 
 struct Head {
-    /// As of the last successful sync.
+    /// The head at the last successful sync.
     synced: Vec<u8>,
-    /// As of the last write.
+    /// The head after the last attempted write.
     written: Vec<u8>,
 }
 
@@ -38,19 +39,18 @@ impl std::fmt::Debug for Head {
 }
 
 impl Journal {
-    /// Remembers the present head.
+    /// Wraps `disk`, and records its current head as the last good one.
     pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let mut synced = vec![0; HEAD.min(usize::try_from(disk.len()?).unwrap_or(HEAD))];
         disk.read(0, &mut synced)?;
         Ok(Self { disk, head: Mutex::new(Head { written: synced.clone(), synced }) })
     }
 
-    /// The length of the disk.
     pub(crate) fn len(&self) -> io::Result<u64> {
         self.disk.len()
     }
 
-    /// Makes sure that what was written since the last successful sync is not the state.
+    /// Restores the last synced head, so that no write since that sync can take effect.
     pub(crate) fn roll_back(&self) -> io::Result<()> {
         let mut head = self.head.lock();
         if head.written != head.synced {
@@ -61,8 +61,8 @@ impl Journal {
         Ok(())
     }
 
-    /// The state of the last successful sync, with changes kept in memory: for reading on while
-    /// the disk refuses to be written.
+    /// Returns a backend with the state of the last successful sync, which keeps its own writes in memory. It
+    /// lets reads continue while the disk cannot be written.
     pub(crate) fn overlay(&self) -> io::Result<Overlay> {
         let overlay = Overlay {
             disk: Arc::clone(&self.disk),
@@ -77,11 +77,12 @@ impl Journal {
     }
 }
 
-/// redb's way to the disk.
+/// The backend for normal operation. It passes every call to the disk, and tracks the head in the
+/// [`Journal`].
 #[derive(Debug)]
-pub(crate) struct Through(pub(crate) Arc<Journal>);
+pub(crate) struct JournaledBackend(pub(crate) Arc<Journal>);
 
-impl StorageBackend for Through {
+impl StorageBackend for JournaledBackend {
     fn len(&self) -> io::Result<u64> {
         self.0.disk.len()
     }
@@ -105,7 +106,7 @@ impl StorageBackend for Through {
         if let Ok(from) = usize::try_from(offset)
             && from < HEAD
         {
-            // Noted before it is tried: a write that fails may have happened.
+            // The head is recorded first, because a write that fails may still have reached the disk.
             let mut head = self.0.head.lock();
             let to = HEAD.min(from + data.len());
             if head.written.len() < to {
@@ -117,16 +118,17 @@ impl StorageBackend for Through {
     }
 }
 
-/// A disk that is read only underneath.
+/// A backend that reads from the disk but keeps its writes in memory.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     disk: Arc<dyn Disk>,
     changes: Mutex<Changes>,
 }
 
+/// The length and the written pages of an [`Overlay`].
 struct Changes {
     len: u64,
-    /// The disk is used up to here; beyond it is zero until it is written.
+    /// The length up to which unwritten pages are read from the disk. Beyond it they are zero.
     disk_len: u64,
     pages: BTreeMap<u64, Vec<u8>>,
 }
@@ -139,40 +141,52 @@ impl std::fmt::Debug for Changes {
 
 const PAGE: u64 = 4096;
 
+/// The part of a read or write that falls within one page.
+struct Chunk {
+    page: u64,
+    /// The bytes within the page.
+    in_page: Range<usize>,
+    /// The same bytes within the caller's buffer.
+    in_buffer: Range<usize>,
+}
+
 impl Changes {
-    /// A page as it is now.
+    /// Returns the current content of a page: the written copy, or else what the disk holds.
     fn page(&self, disk: &dyn Disk, page: u64) -> io::Result<Vec<u8>> {
         if let Some(bytes) = self.pages.get(&page) {
             return Ok(bytes.clone());
         }
+
         let mut bytes = vec![0; HEAD];
-        let there = self.disk_len.saturating_sub(page * PAGE).min(PAGE);
+        let on_disk = self.disk_len.saturating_sub(page * PAGE).min(PAGE);
         // At most a page, so it fits.
-        let there = usize::try_from(there).unwrap_or(HEAD);
-        disk.read(page * PAGE, &mut bytes[..there])?;
+        let on_disk = usize::try_from(on_disk).unwrap_or(HEAD);
+        disk.read(page * PAGE, &mut bytes[..on_disk])?;
         Ok(bytes)
     }
 
-    /// Splits a run of bytes at page borders: the page, where in it, and how much.
-    fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize, usize)> {
+    /// Splits the `len` bytes at `offset` into one chunk for each page.
+    fn chunks(offset: u64, len: usize) -> impl Iterator<Item = Chunk> {
         let mut done = 0;
         std::iter::from_fn(move || {
             if done == len {
                 return None;
             }
+
             let at = offset + done as u64;
             let within = usize::try_from(at % PAGE).unwrap_or(0);
-            let piece = (HEAD - within).min(len - done);
-            let from = done;
-            done += piece;
-            Some((at / PAGE, within, from, piece))
+            let size = (HEAD - within).min(len - done);
+            let chunk =
+                Chunk { page: at / PAGE, in_page: within..within + size, in_buffer: done..done + size };
+            done += size;
+            Some(chunk)
         })
     }
 
     fn write(&mut self, disk: &dyn Disk, offset: u64, data: &[u8]) -> io::Result<()> {
-        for (page, within, from, piece) in Self::pieces(offset, data.len()) {
+        for Chunk { page, in_page, in_buffer } in Self::chunks(offset, data.len()) {
             let mut bytes = self.page(disk, page)?;
-            bytes[within..within + piece].copy_from_slice(&data[from..from + piece]);
+            bytes[in_page].copy_from_slice(&data[in_buffer]);
             self.pages.insert(page, bytes);
         }
         self.len = self.len.max(offset + data.len() as u64);
@@ -190,9 +204,9 @@ impl StorageBackend for Overlay {
         if changes.len < offset.saturating_add(out.len() as u64) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        for (page, within, from, piece) in Changes::pieces(offset, out.len()) {
+        for Chunk { page, in_page, in_buffer } in Changes::chunks(offset, out.len()) {
             let bytes = changes.page(&*self.disk, page)?;
-            out[from..from + piece].copy_from_slice(&bytes[within..within + piece]);
+            out[in_buffer].copy_from_slice(&bytes[in_page]);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use redb::{Database, ReadTransaction, ReadableTable};
 use serde::{Deserialize, Serialize};
 
 use super::index::RowKey;
-use super::open::{create, refused};
+use super::open::{create, open_error};
 use super::read::Fault;
 use super::rows::{LEASES, META, ROWS};
 use super::writer::Writer;
@@ -37,7 +37,7 @@ impl Embedded {
     pub async fn defragment(&self) -> Result<Defragmented, KvError> {
         let revision = self.shared.state.read().visible;
         match self.compact(revision).await {
-            Ok(()) | Err(KvError::Compacted(_)) => self.ask(Command::Defragment).await,
+            Ok(()) | Err(KvError::Compacted(_)) => self.submit(Command::Defragment).await,
             Err(error) => Err(error),
         }
     }
@@ -49,9 +49,11 @@ impl Writer {
         let shared = &self.shared;
         let failed = |error: &dyn std::fmt::Display| KvError::Other(error.to_string());
         let size = || shared.journal.load().len().map_err(|error| failed(&error));
+
         let bytes_before = size()?;
         let (revision, old) =
-            shared.snapshot(|state, begin| Ok((state.compacted, begin()?))).map_err(Fault::of_read)?;
+            shared.snapshot(|state, begin| Ok((state.compacted, begin()?))).map_err(Fault::into_kv_error)?;
+
         // Only this thread takes the lock while the engine runs.
         let directory = shared.directory.lock();
         let directory = directory.as_ref().ok_or_else(|| failed(&"the store has no data directory"))?;
@@ -59,15 +61,17 @@ impl Writer {
         let replaced = directory.replace_data(|file| {
             let (journal, mut database) = create(file, shared.cache_bytes, &path)?;
             let dead = self.dead.iter().copied().collect();
-            copy(old, &mut database, &dead).map_err(|error| refused(&path, error))?;
+            copy(old, &mut database, &dead).map_err(|error| open_error(&path, error))?;
             Ok((journal, database))
         });
         let (journal, database) = replaced.map_err(|error| failed(&error))?;
+
         let previous = shared.database.write().replace(database);
         shared.journal.store(journal);
         // A read that fails because the old file closes is repeated on the new one.
-        shared.opened.fetch_add(1, Ordering::AcqRel);
+        shared.generation.fetch_add(1, Ordering::AcqRel);
         drop(previous);
+
         self.dead.clear();
         self.reserve.note_smaller();
         directory.sync().map_err(|error| failed(&error))?;
@@ -75,6 +79,8 @@ impl Writer {
     }
 }
 
+/// Copies every table into the `new` database, except for the `dead` rows, which a compaction has made
+/// obsolete.
 fn copy(old: ReadTransaction, new: &mut Database, dead: &HashSet<RowKey>) -> Result<(), redb::Error> {
     let write = new.begin_write()?;
     {
@@ -85,19 +91,22 @@ fn copy(old: ReadTransaction, new: &mut Database, dead: &HashSet<RowKey>) -> Res
                 rows.insert(key.value(), bytes.value())?;
             }
         }
+
         let mut leases = write.open_table(LEASES)?;
         for lease in old.open_table(LEASES)?.iter()? {
             let (id, seconds) = lease?;
             leases.insert(id.value(), seconds.value())?;
         }
+
         let mut meta = write.open_table(META)?;
         for entry in old.open_table(META)?.iter()? {
             let (name, number) = entry?;
             meta.insert(name.value(), number.value())?;
         }
     }
+
     write.commit()?;
-    // The file grows in large steps.
+    // redb grows a file in large steps, so the new one has unused space to release.
     new.compact()?;
     Ok(())
 }

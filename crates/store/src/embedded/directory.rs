@@ -1,4 +1,4 @@
-//! The data directory: its modes, its lock, and the file in it.
+//! The data directory of the embedded store: its permissions, its lock and its files.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -10,13 +10,13 @@ use super::error::OpenError;
 use crate::kv::Revision;
 use crate::platform::{DirBuilderExt, FileExt, OpenOptionsExt};
 
-/// The file that holds everything, in the store's directory.
+/// The name of the database file in the data directory.
 pub const DATA_FILE: &str = "store.db";
 
-/// A store that is being made; it gets its name when it is complete.
+/// A database file under construction. It is renamed to [`DATA_FILE`] when it is complete.
 const NEW_FILE: &str = "store.db.new";
 
-/// Space that deletions get on a full disk.
+/// The file that reserves space for deletions on a full disk.
 const RESERVE_FILE: &str = "store.reserve";
 
 /// The last acknowledged revision. After a crash, the database cannot tell a damaged last commit from an
@@ -24,23 +24,24 @@ const RESERVE_FILE: &str = "store.reserve";
 /// behind an intact database but never be ahead of it.
 const REVISION_FILE: &str = "store.revision";
 
-/// The file that is locked, and says by whom.
+/// The lock file, which contains the ID of the process that holds the lock.
 const LOCK_FILE: &str = "lock";
 
-/// Nobody else may look into the directory or the files.
+/// Only the owner may access the directory and its files.
 const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-/// A data directory that is ours until it is dropped.
+/// A data directory, which this process has locked until the value is dropped.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
+    /// The open [`REVISION_FILE`].
     acknowledged: File,
     _lock: Lock,
 }
 
-/// Keeps other processes out of a directory until it is dropped. The system lets go of it when the
-/// process ends, even by a kill.
+/// Keeps other processes out of a directory until it is dropped. The operating system releases the lock when
+/// the process ends, even if it is killed.
 #[derive(Debug)]
 pub struct Lock {
     file: File,
@@ -54,20 +55,22 @@ impl Drop for Lock {
 }
 
 impl Lock {
-    /// Locks a directory that is there.
+    /// Takes the exclusive lock of an existing directory.
     ///
     /// # Errors
-    /// [`OpenError::Locked`] with its holder, or why the lock's file cannot be used.
+    /// [`OpenError::Locked`] if another process holds the lock, or the reason that the lock file cannot be
+    /// used.
     pub fn take(directory: &Path) -> Result<Self, OpenError> {
         let path = directory.join(LOCK_FILE);
         let mut file = private_file(&path, false).map_err(|source| OpenError::io(&path, source))?;
         file.try_lock().map_err(|error| not_locked(directory, &file, error))?;
-        // Only for the other process's error text, so failing to write it is no error.
+        // The process ID serves only another process's error message, so a failure to write it is ignored.
         let _ignored = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
         Ok(Self { file })
     }
 
-    /// Keeps servers out without writing anything. `None` for a copy that has no lock file.
+    /// Takes a shared lock, which keeps servers out without writing anything. Returns `None` if there is no
+    /// lock file, as in a copied directory.
     pub(crate) fn share(directory: &Path) -> Result<Option<Self>, OpenError> {
         let path = directory.join(LOCK_FILE);
         let file = match File::open(&path) {
@@ -106,16 +109,17 @@ fn acknowledged(directory: &Path) -> Option<Revision> {
 }
 
 impl Directory {
-    /// Makes the directory if need be, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
         DirBuilder::new()
             .recursive(true)
             .mode(DIRECTORY_MODE)
             .create(path)
             .map_err(|source| OpenError::io(path, source))?;
-        // It may have been made by somebody with another umask.
+        // An existing directory may have been created with wider permissions.
         #[cfg(unix)]
-        narrow(path, DIRECTORY_MODE)?;
+        restrict_permissions(path, DIRECTORY_MODE)?;
+
         let lock = Lock::take(path)?;
         let marker = path.join(REVISION_FILE);
         let acknowledged = private_file(&marker, false).map_err(|source| OpenError::io(&marker, source))?;
@@ -125,13 +129,13 @@ impl Directory {
     }
 
     /// Records that `revision` is on stable storage.
-    pub(crate) fn note_acknowledged(&self, revision: Revision) {
+    pub(crate) fn record_acknowledged(&self, revision: Revision) {
         // A failure, as on a full disk, only leaves an older revision there.
         let _ = self.acknowledged.write_all_at(&revision.to_be_bytes(), 0);
     }
 
-    /// Forgets the acknowledged revision, before a restore.
-    pub(crate) fn forget_acknowledged(&self) -> io::Result<()> {
+    /// Clears the acknowledged revision, because a restored store may be older.
+    pub(crate) fn clear_acknowledged(&self) -> io::Result<()> {
         self.acknowledged.set_len(0)?;
         self.acknowledged.sync_all()
     }
@@ -163,38 +167,41 @@ impl Directory {
         synced.map_err(|source| OpenError::io(&self.path, source))
     }
 
-    /// The path of the data file.
     pub(crate) fn data_path(&self) -> PathBuf {
         self.path.join(DATA_FILE)
     }
 
-    /// The file that holds the reserve.
+    /// Opens or creates the file that reserves space for deletions.
     pub(crate) fn reserve_file(&self) -> Result<File, OpenError> {
         let path = self.path.join(RESERVE_FILE);
         private_file(&path, false).map_err(|source| OpenError::io(&path, source))
     }
 
-    /// The data file; made with `initialise` if there is none, so that it is complete or absent.
+    /// Opens the data file. If there is none, `initialise` fills a temporary file that then takes its name,
+    /// so that the data file is never incomplete.
     pub(crate) fn data_file(
         &self,
         initialise: impl FnOnce(File) -> Result<(), OpenError>,
     ) -> Result<File, OpenError> {
         let path = self.data_path();
         if !path.try_exists().map_err(|source| OpenError::io(&path, source))? {
-            // Both are written only after the data file.
-            if self.path.join(RESERVE_FILE).exists() || acknowledged(&self.path).is_some() {
+            // Both files are written only after the data file exists.
+            let was_used = self.path.join(RESERVE_FILE).exists() || acknowledged(&self.path).is_some();
+            if was_used {
                 return Err(OpenError::Missing { path });
             }
             self.replace_data(initialise)?;
             self.sync()?;
         }
+
         let file = private_file(&path, false).map_err(|source| OpenError::io(&path, source))?;
         #[cfg(unix)]
-        narrow(&path, FILE_MODE)?;
+        restrict_permissions(&path, FILE_MODE)?;
         Ok(file)
     }
 }
 
+/// Opens or creates a file that only its owner may access.
 fn private_file(path: &Path, truncate: bool) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)
@@ -203,6 +210,7 @@ fn private_file(path: &Path, truncate: bool) -> io::Result<File> {
         .truncate(truncate)
         .mode(FILE_MODE)
         .open(path)?;
+
     // Maintenance by root must leave files that the server's user can open. Other users may not change owners.
     #[cfg(unix)]
     if let Ok(data) = fs::symlink_metadata(path.with_file_name(DATA_FILE))
@@ -213,9 +221,9 @@ fn private_file(path: &Path, truncate: bool) -> io::Result<File> {
     Ok(file)
 }
 
-/// Takes away what others may do, and leaves what the owner may do.
+/// Removes the permission bits that `mode` lacks, and adds none.
 #[cfg(unix)]
-fn narrow(path: &Path, mode: u32) -> Result<(), OpenError> {
+fn restrict_permissions(path: &Path, mode: u32) -> Result<(), OpenError> {
     let present = fs::metadata(path).map_err(|source| OpenError::io(path, source))?.permissions().mode();
     if present & 0o777 & !mode == 0 {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The disk as a port: a file in production, one that fails and forgets in tests.
+//! The [`Disk`] trait, which lets tests replace the file with a disk that fails or loses writes.
 
 use std::fmt::Debug;
 use std::fs::File;
@@ -8,10 +8,10 @@ use parking_lot::RwLock;
 
 use crate::platform::FileExt;
 
-/// One growing run of bytes on stable storage.
+/// A resizable sequence of bytes on stable storage.
 ///
-/// What was written is on stable storage once a later [`Disk::sync`] has succeeded. A crash before
-/// that keeps any part of it, in any order.
+/// A write is durable once a later [`Disk::sync`] has succeeded. A crash before that may keep any subset of
+/// the unsynced writes.
 pub trait Disk: Debug + Send + Sync + 'static {
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
@@ -21,13 +21,14 @@ pub trait Disk: Debug + Send + Sync + 'static {
         Ok(self.len()? == 0)
     }
 
-    /// Reads exactly the bytes asked for.
+    /// Fills `out` with the bytes at `offset`, or fails.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
 
-    /// Cuts or grows; new bytes are zero.
+    /// Truncates or extends the disk. New bytes are zero.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Cuts or grows to `len`, and takes the space for all of it now. On failure it is as long as before.
+    /// Truncates or extends the disk to `len`, and allocates the space at once. On failure the length is
+    /// unchanged.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
     /// Writes all of `data`.
@@ -37,23 +38,22 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A file.
+/// A [`Disk`] that is stored in a file.
 #[derive(Debug)]
 pub struct FileDisk(File);
 
 impl FileDisk {
-    /// A file that was opened for reading and writing.
+    /// Wraps a file that is open for reading and writing.
     pub fn new(file: File) -> Self {
         Self(file)
     }
-}
-
-impl FileDisk {
-    /// Writes what no file system stores in less space than it takes.
+    /// Allocates space by writing pseudo-random bytes, which a file system can neither compress nor
+    /// deduplicate.
     fn fill(&self, from: u64, to: u64) -> io::Result<()> {
         let mut noise = 0x9e37_79b9_7f4a_7c15_u64;
         let mut block = [0_u8; 4096];
         let mut at = from;
+
         while at < to {
             for word in block.chunks_exact_mut(8) {
                 noise ^= noise << 13;
@@ -65,7 +65,7 @@ impl FileDisk {
             self.0.write_all_at(&block[..len], at)?;
             at += len as u64;
         }
-        // Only now it is certain that there was space.
+        // Only a successful sync proves that there was enough space.
         self.0.sync_data()
     }
 }
@@ -88,18 +88,19 @@ impl Disk for FileDisk {
         if len <= before {
             return self.0.set_len(len);
         }
+
         #[cfg(not(target_os = "linux"))]
-        let taken = self.fill(before, len);
+        let allocated = self.fill(before, len);
         #[cfg(target_os = "linux")]
-        let taken =
+        let allocated =
             match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), before, len - before) {
                 Err(rustix::io::Errno::OPNOTSUPP) => self.fill(before, len),
                 done => done.map_err(io::Error::from),
             };
-        if taken.is_err() {
+        if allocated.is_err() {
             self.0.set_len(before)?;
         }
-        taken
+        allocated
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -111,7 +112,7 @@ impl Disk for FileDisk {
     }
 }
 
-/// Memory that is gone when it is dropped.
+/// A [`Disk`] in memory, whose content is lost when it is dropped.
 #[derive(Default)]
 pub struct MemoryDisk(RwLock<Vec<u8>>);
 
@@ -122,7 +123,7 @@ impl Debug for MemoryDisk {
     }
 }
 
-/// The index of a byte, if the machine can address it.
+/// Converts an offset to an index, or fails if it does not fit in `usize`.
 fn index(offset: u64) -> io::Result<usize> {
     usize::try_from(offset).map_err(|_| io::Error::from(io::ErrorKind::FileTooLarge))
 }

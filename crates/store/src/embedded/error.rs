@@ -1,4 +1,4 @@
-//! Why a store could not be opened, each with what was being opened.
+//! The errors of opening an embedded store. Each names the file or directory concerned.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,21 +15,21 @@ pub enum OpenError {
     Locked {
         /// The data directory.
         path: PathBuf,
-        /// The process that holds it, as far as it said so.
+        /// The ID of the process that holds the lock, if the lock file records it.
         holder: Option<u32>,
     },
-    /// Something of another kind is in the way.
+    /// The path, or one of its parents, is not a directory.
     #[error("{path} is not a directory; choose another data directory")]
     NotADirectory {
-        /// What was to be the data directory.
+        /// The requested data directory.
         path: PathBuf,
     },
-    /// The process may not write there.
+    /// The process lacks write permission, or the file system is read-only.
     #[error("cannot write to {path}: {source}; give this user write access or choose another data directory")]
     NotWritable {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The disk is full.
@@ -37,7 +37,7 @@ pub enum OpenError {
     NoSpace {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The file is not a store, or was damaged.
@@ -88,18 +88,18 @@ pub enum OpenError {
         /// The newest format known here.
         known: u64,
     },
-    /// Anything else that the system refused.
+    /// Any other I/O error.
     #[error("cannot open {path}: {source}")]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
 impl OpenError {
-    /// Names the class of an input or output error.
+    /// Classifies an I/O error on `path`.
     pub(crate) fn io(path: impl Into<PathBuf>, source: io::Error) -> Self {
         let path = path.into();
         match source.kind() {

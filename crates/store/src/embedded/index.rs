@@ -1,7 +1,7 @@
-//! Which revisions each key has: all of it in memory, rebuilt from the rows when the store opens.
+//! The in-memory index of each key's revisions, which is rebuilt from the rows when the store opens.
 //!
-//! An entry takes 40 bytes, and a key its own length and about 100 bytes. Values are not here: they
-//! are read from the database, whose cache is bounded.
+//! An entry takes 40 bytes, and a key its own length and about 100 bytes. Values are read from the database
+//! instead, whose cache is bounded.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,15 +10,15 @@ use bytes::Bytes;
 
 use crate::kv::{Compare, LeaseId, Revision};
 
-/// The revision and the place of a change within it.
+/// Identifies a row: the revision of a change, and the change's position within that revision.
 pub(crate) type RowKey = (Revision, u32);
 
-/// What one revision made of a key.
+/// The state of a key after one change, without its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// The revision, and the place within it.
+    /// The row that stores the change.
     pub(crate) row: RowKey,
-    /// Counts from the creation; 0 for a deletion.
+    /// The number of writes since the key was created, starting at 1. It is 0 for a deletion.
     pub(crate) version: i64,
     /// Revision of the creation; 0 for a deletion.
     pub(crate) created: Revision,
@@ -50,7 +50,7 @@ impl KeyIndex {
         }
     }
 
-    /// The key as of a revision, unless it was deleted.
+    /// Returns the key's state at `revision`, or `None` if it did not exist then.
     pub(crate) fn at(&self, key: &[u8], revision: Revision) -> Option<Entry> {
         live(self.keys.get(key)?, revision)
     }
@@ -68,10 +68,11 @@ impl KeyIndex {
             [0] => Bound::Unbounded,
             end => Bound::Excluded(end),
         };
-        // A range that ends before it begins is empty, and a panic in `BTreeMap::range`.
+        // A range that ends before it starts is empty, but would make `BTreeMap::range` panic.
         let backwards = matches!(upper, Bound::Excluded(end) if end <= start);
         let lower = if backwards { Bound::Excluded(end) } else { Bound::Included(start) };
         let upper = if backwards { Bound::Included(end) } else { upper };
+
         self.keys
             .range::<[u8], _>((lower, upper))
             .filter_map(move |(key, history)| Some((key, live(history, revision)?)))
@@ -94,7 +95,7 @@ impl KeyIndex {
         self.keys.iter().filter_map(move |(key, history)| Some((key, live(history, revision)?)))
     }
 
-    /// Takes back what came after a revision.
+    /// Removes the key's entries that are newer than `after`, to undo a failed commit.
     pub(crate) fn truncate(&mut self, key: &[u8], after: Revision) {
         if let Some(history) = self.keys.get_mut(key) {
             history.truncate(history.partition_point(|entry| entry.row.0 <= after));
@@ -104,18 +105,18 @@ impl KeyIndex {
         }
     }
 
-    /// Forgets what no read at `revision` or later can see, and gives the rows that are no longer needed.
+    /// Removes the entries that no read at `revision` or later can see, and returns their rows, sorted.
     ///
-    /// Kept are the newest entry at or before `revision` of each key that existed then, and a
+    /// It keeps the newest entry at or before `revision` of each key that existed then. It also keeps a
     /// deletion at exactly `revision`, because a watch may still start there.
     pub(crate) fn compact(&mut self, revision: Revision) -> Vec<RowKey> {
         let mut dead = Vec::new();
         self.keys.retain(|_, history| {
             let newer = history.partition_point(|entry| entry.row.0 <= revision);
             let Some(newest) = newer.checked_sub(1) else { return true };
-            let kept =
-                if history[newest].deleted() && history[newest].row.0 < revision { newer } else { newest };
-            dead.extend(history.drain(..kept).map(|entry| entry.row));
+            let was_deleted_earlier = history[newest].deleted() && history[newest].row.0 < revision;
+            let first_kept = if was_deleted_earlier { newer } else { newest };
+            dead.extend(history.drain(..first_kept).map(|entry| entry.row));
             history.shrink_to_fit();
             !history.is_empty()
         });

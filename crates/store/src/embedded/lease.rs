@@ -1,6 +1,6 @@
-//! Leases: how long each lasts and when it ends, on the injected clock.
+//! Tracks when leases expire, on the injected clock.
 //!
-//! As with etcd, the ends are not on disk: after a restart each lease gets its whole time again.
+//! As in etcd, expiry times are not stored, so a restart gives each lease its full TTL again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use crate::kv::{KvError, LeaseId};
 /// The longest lease, as etcd limits it (about 285 years).
 pub(crate) const MAX_TTL_SECONDS: u64 = 9_000_000_000;
 
-/// How long to wait before ended leases are tried again after the disk refused.
-const RETRY: Duration = Duration::from_secs(1);
+/// How long to wait before retrying the removal of expired leases after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A lease.
+/// The TTL and the expiry of one lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lease {
-    /// How long it lasts.
+    /// The lifetime that the lease was granted, and that each renewal restores.
     pub(crate) ttl: Duration,
-    /// When it ends, in the clock's monotonic time.
+    /// The expiry on the monotonic clock.
     pub(crate) end: Duration,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Lease {
 #[derive(Default)]
 pub(crate) struct Leases {
     all: Mutex<HashMap<LeaseId, Lease>>,
-    /// There is a new one, which may end before those known so far.
+    /// Wakes the expiry task when a lease is added, because it may be the next to expire.
     added: Notify,
 }
 
@@ -49,11 +49,11 @@ impl Leases {
         self.all.lock().remove(&id)
     }
 
-    /// Starts a lease's time anew.
+    /// Restarts a lease's TTL, and returns it.
     pub(crate) fn renew(&self, id: LeaseId, now: Duration) -> Result<Duration, KvError> {
         let mut all = self.all.lock();
         match all.get_mut(&id) {
-            // One that has ended does not come back, though its keys may not be deleted yet.
+            // An expired lease cannot be renewed, even if its keys have not been deleted yet.
             Some(lease) if now < lease.end => {
                 lease.end = now + lease.ttl;
                 Ok(lease.ttl)
@@ -62,7 +62,7 @@ impl Leases {
         }
     }
 
-    /// Those that have ended.
+    /// Returns the IDs of the expired leases, sorted.
     pub(crate) fn ended(&self, now: Duration) -> Vec<LeaseId> {
         let mut ended: Vec<_> =
             self.all.lock().iter().filter(|(_, lease)| lease.end <= now).map(|(id, _)| *id).collect();
@@ -75,7 +75,7 @@ impl Leases {
     }
 }
 
-/// Ends leases on time, until the store is closed.
+/// Tells the writer whenever a lease has expired, until the store is closed.
 pub(crate) async fn expire(shared: Arc<Shared>, queue: tokio::sync::mpsc::WeakSender<Command>) {
     loop {
         let added = shared.leases.added.notified();
@@ -88,16 +88,18 @@ pub(crate) async fn expire(shared: Arc<Shared>, queue: tokio::sync::mpsc::WeakSe
             },
             Some(_) => {
                 let Some(queue) = queue.upgrade() else { return };
-                let (reply, answer) = tokio::sync::oneshot::channel();
+                let (reply, response) = tokio::sync::oneshot::channel();
                 if queue.send(Command::Expire(reply)).await.is_err() {
                     return;
                 }
+                // A sender that is held while waiting would keep the writer's queue open.
                 drop(queue);
-                match answer.await {
+
+                match response.await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
                         tracing::warn!(%error, "expired leases could not be removed yet");
-                        shared.clock.sleep(RETRY).await;
+                        shared.clock.sleep(RETRY_DELAY).await;
                     }
                     Err(_) => return,
                 }

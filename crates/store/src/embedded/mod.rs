@@ -1,18 +1,16 @@
 //! The embedded engine: etcd's data model in one file, for one process.
 //!
-//! * One writer thread takes whatever has queued up, runs it in order, and commits it as one
-//!   transaction of the database with one sync; then it acknowledges each ([`writer`]).
-//! * An index of all keys and their revisions is in memory ([`index`]); values are read from the
-//!   database through its cache, whose size is an option. So memory grows with the number of keys
-//!   and revisions (about 200 bytes for a key with two), and not with the size of the values.
-//! * Readers and watches see a revision once it is on stable storage, and not before.
-//! * When a write or sync fails, the commit is taken back ([`backend`]), its writers get an error,
-//!   and reading goes on; if the disk refuses even that, reading goes on without the disk being
-//!   written, until it can be.
+//! * One writer thread takes the queued requests, runs them in order, and commits them as one database
+//!   transaction with one sync. Then it acknowledges each ([`writer`]).
+//! * An index of all keys and their revisions is in memory ([`index`]). Values are read from the database
+//!   through its cache, whose size is an option. Memory thus grows with the number of keys and revisions
+//!   (about 200 bytes for a key with two), and not with the size of the values.
+//! * Readers and watches see a revision only once it is on stable storage.
+//! * When a write or sync fails, the commit is rolled back ([`backend`]), its callers get an error, and
+//!   reads continue. If the rollback fails too, the store is read-only until the disk works again.
+//! * On a full disk, writes are rejected but deletions still work ([`reserve`]).
 //!
-//! * On a full disk writes are refused and deletions go on ([`reserve`]).
-//!
-//! Absent on purpose: quotas, users, and anything about more than one member.
+//! The engine deliberately has no quotas, users or replication.
 
 mod backend;
 mod defrag;
@@ -63,27 +61,29 @@ use crate::kv::{
 };
 use crate::limits::{MAX_REQUEST_BYTES, REQUEST_OVERHEAD, check_range, check_txn};
 
-/// Writers wait when so many requests have queued up.
-const QUEUE: usize = 4096;
+/// The capacity of the writer's queue. Callers wait while it is full.
+const QUEUE_CAPACITY: usize = 4096;
 
-/// Reads of at most this many keys are done at once; larger ones on a thread that may block.
+/// A read of at most this many keys runs on the caller's task. A larger one runs on a blocking thread.
 const READ_INLINE: i64 = 16;
 
-/// How to run the engine.
+/// The settings of an embedded store.
 #[derive(Clone)]
 pub struct EmbeddedOptions {
-    /// For leases and progress reports.
+    /// The clock for leases and progress reports.
     pub clock: Arc<dyn Clock>,
     /// How much of the file may be cached in memory.
     pub cache_bytes: usize,
-    /// How often an idle watch reports its progress, if it asked for that; zero means only on request.
+    /// The interval between the progress reports of an idle watch that accepts them. With zero, a watch
+    /// reports only on request.
     pub progress_interval: Duration,
-    /// How much space is kept for deletions on a full disk, in a file beside the store.
+    /// The size of the file that reserves space for deletions on a full disk.
     pub reserve_bytes: u64,
 }
 
 impl EmbeddedOptions {
-    /// A cache that keeps small stores in memory, and kube-apiserver's progress interval.
+    /// Returns the defaults: a cache that keeps a small store in memory, and kube-apiserver's progress
+    /// interval.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
@@ -94,7 +94,7 @@ impl EmbeddedOptions {
     }
 }
 
-/// The engine. Dropping it finishes what is queued and closes the file.
+/// The embedded storage engine. Dropping it finishes the queued writes and closes the file.
 pub struct Embedded {
     shared: Arc<Shared>,
     /// `None` once the engine is being dropped.
@@ -109,7 +109,7 @@ impl std::fmt::Debug for Embedded {
     }
 }
 
-/// What readers see.
+/// The index, and the range of revisions that can be read from it.
 pub(crate) struct State {
     index: KeyIndex,
     /// The last revision that is on stable storage. The index may hold later ones for the writer.
@@ -118,17 +118,17 @@ pub(crate) struct State {
     compacted: Revision,
 }
 
-/// What writer, readers and watches share.
+/// The state that the writer, readers and watches share.
 ///
-/// Locks are taken in the order in which they stand here.
+/// Locks are taken in the order of these fields.
 pub(crate) struct Shared {
-    /// Written only to close or reopen the database; `None` when it is closed.
+    /// Write-locked only to close, replace or shrink the database. It is `None` while the database is closed.
     database: RwLock<Option<Database>>,
-    /// How often the database was opened again.
-    opened: AtomicU64,
-    /// Watches.
+    /// Increases each time the database is reopened or replaced.
+    generation: AtomicU64,
+    /// The open watches.
     hub: Hub,
-    /// Written by the writer thread only, for moments.
+    /// Only the writer thread changes the state, and it holds the lock briefly.
     state: RwLock<State>,
     leases: Leases,
     /// Replaced by a defragmentation.
@@ -136,40 +136,42 @@ pub(crate) struct Shared {
     cache_bytes: usize,
     clock: Arc<dyn Clock>,
     progress_interval: Duration,
-    /// For readers that find the database broken. Weak, so that it does not keep the writer alive.
-    healer: mpsc::WeakSender<Command>,
+    /// Lets a reader that finds the database broken have it reopened. It is weak so that it does not keep the
+    /// writer alive.
+    writer_queue: mpsc::WeakSender<Command>,
     /// Whether the disk is full.
     full: Arc<AtomicBool>,
-    /// Let go of after the database.
+    /// The locked data directory, if there is one. It is released after the database is closed.
     directory: Mutex<Option<directory::Directory>>,
 }
 
 type Reply<T> = oneshot::Sender<Result<T, KvError>>;
 
-/// What the writer is asked to do.
+/// A request to the writer thread, with the channel for its result.
 pub(crate) enum Command {
     /// Runs a transaction.
     Txn(Txn, Reply<TxnResponse>),
-    /// Makes a lease of so many seconds.
+    /// Creates a lease with this TTL in seconds.
     Grant(u64, Reply<LeaseId>),
-    /// Ends a lease.
+    /// Revokes a lease, and deletes its keys.
     Revoke(LeaseId, Reply<()>),
-    /// Ends the leases whose time has come.
+    /// Revokes the leases that have expired.
     Expire(Reply<()>),
-    /// Forgets history.
+    /// Compacts the history before this revision.
     Compact(Revision, Reply<()>),
-    /// Looks whether a full disk has space again.
-    Look(Reply<()>),
-    /// Reopens the database if it still is the one that a reader could not read.
-    Heal(u64, oneshot::Sender<()>),
+    /// Checks whether a full disk has space again.
+    CheckSpace(Reply<()>),
+    /// Reopens the database after a failed read, if it is still at the generation that the reader saw.
+    Reopen(u64, oneshot::Sender<()>),
     /// Rewrites the file without the compacted rows.
     Defragment(Reply<Defragmented>),
-    /// Ends the writer.
+    /// Stops the writer thread.
     Close,
 }
 
-/// Reads on a thread that may block; if the database proves broken, has it reopened and reads again.
-async fn heal<T: Send + 'static>(
+/// Runs `read` on a blocking thread. After a disk fault, has the writer reopen the database and tries once
+/// more.
+async fn read_with_recovery<T: Send + 'static>(
     shared: &Arc<Shared>,
     read: impl Fn() -> Result<T, Fault> + Clone + Send + 'static,
 ) -> Result<T, Fault> {
@@ -178,17 +180,18 @@ async fn heal<T: Send + 'static>(
             .await
             .unwrap_or_else(|failed| Err(Fault::Disk(format!("reading failed: {failed}"))))
     };
-    let opened = shared.opened.load(Ordering::Acquire);
+
+    let generation = shared.generation.load(Ordering::Acquire);
     match run(read.clone()).await {
         Err(Fault::Disk(reason) | Fault::Full(reason)) => {
-            let Some(queue) = shared.healer.upgrade() else { return Err(Fault::Disk(reason)) };
-            let (reply, answer) = oneshot::channel();
-            if queue.send(Command::Heal(opened, reply)).await.is_err() {
+            let Some(queue) = shared.writer_queue.upgrade() else { return Err(Fault::Disk(reason)) };
+            let (reply, response) = oneshot::channel();
+            if queue.send(Command::Reopen(generation, reply)).await.is_err() {
                 return Err(Fault::Disk(reason));
             }
             drop(queue);
-            // Whether it worked shows when reading again.
-            let _tried = answer.await;
+            // The second read shows whether reopening worked.
+            let _tried = response.await;
             run(read).await
         }
         done => done,
@@ -196,7 +199,7 @@ async fn heal<T: Send + 'static>(
 }
 
 impl Fault {
-    fn of_read(self) -> KvError {
+    fn into_kv_error(self) -> KvError {
         match self {
             Self::Kv(error) => error,
             Self::Disk(reason) | Self::Full(reason) => KvError::Unavailable(reason),
@@ -215,41 +218,46 @@ impl Embedded {
         drop(self.shared.database.write().take());
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, KvError> {
+    /// Sends a command to the writer, and waits for its result.
+    async fn submit<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, KvError> {
         let closed = || KvError::Unavailable("the store was closed".into());
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let queue = self.queue.as_ref().ok_or_else(closed)?;
         queue.send(command(reply)).await.map_err(|_| closed())?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 
+    /// Runs a read. A small one is first tried on the caller's task, which saves the switch to another
+    /// thread.
     async fn read<T: Send + 'static>(
         &self,
-        small: bool,
+        is_small: bool,
         read: impl Fn(&Shared) -> Result<T, Fault> + Clone + Send + 'static,
     ) -> Result<T, KvError> {
-        if small {
+        if is_small {
             match read(&self.shared) {
                 Err(Fault::Disk(_) | Fault::Full(_)) => {}
-                done => return done.map_err(Fault::of_read),
+                done => return done.map_err(Fault::into_kv_error),
             }
         }
         let shared = Arc::clone(&self.shared);
-        heal(&self.shared, move || read(&shared)).await.map_err(Fault::of_read)
+        read_with_recovery(&self.shared, move || read(&shared)).await.map_err(Fault::into_kv_error)
     }
 }
 
 impl Drop for Embedded {
     fn drop(&mut self) {
         self.expiry.abort();
+
         if let Some(queue) = self.queue.take() {
-            // Others may hold the queue for a moment, so its end does not tell the writer to end.
+            // Other tasks may hold a sender briefly, so dropping this one would not stop the writer.
             let mut close = Command::Close;
             while let Err(mpsc::error::TrySendError::Full(again)) = queue.try_send(close) {
                 close = again;
                 std::thread::yield_now();
             }
         }
+
         if let Some(writer) = self.writer.take()
             && writer.join().is_err()
         {
@@ -262,12 +270,12 @@ impl Drop for Embedded {
 }
 
 /// Whether a read touches few keys.
-fn small(request: &RangeRequest) -> bool {
+fn is_small_range(request: &RangeRequest) -> bool {
     request.end.is_empty() || (0 < request.limit && request.limit <= READ_INLINE && !request.count_only)
 }
 
-/// Whether a transaction that only reads takes no longer than one small read may.
-fn all_small(txn: &Txn) -> bool {
+/// Whether a transaction only reads single keys, and at most [`READ_INLINE`] of them.
+fn is_small_txn(txn: &Txn) -> bool {
     let count = i64::try_from(txn.success.len() + txn.failure.len()).unwrap_or(i64::MAX);
     count <= READ_INLINE
         && txn.success.iter().chain(&txn.failure).all(|op| match op {
@@ -280,19 +288,20 @@ fn all_small(txn: &Txn) -> bool {
 impl Kv for Embedded {
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, KvError> {
         check_range(&request)?;
-        self.read(small(&request), move |shared| shared.range(&request)).await
+        self.read(is_small_range(&request), move |shared| shared.range(&request)).await
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnResponse, KvError> {
         check_txn(&txn)?;
         if txn.changes_nothing() {
-            return self.read(all_small(&txn), move |shared| shared.read_only(&txn)).await;
+            return self.read(is_small_txn(&txn), move |shared| shared.read_only(&txn)).await;
         }
+
         let bytes = crate::etcd::wire::TxnRequest::from(&txn).encoded_len();
         if MAX_REQUEST_BYTES < bytes + REQUEST_OVERHEAD {
             return Err(KvError::TooLarge);
         }
-        self.ask(|reply| Command::Txn(txn, reply)).await
+        self.submit(|reply| Command::Txn(txn, reply)).await
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError> {
@@ -311,11 +320,11 @@ impl Kv for Embedded {
         if MAX_TTL_SECONDS < ttl.as_secs() {
             return Err(KvError::Other("etcdserver: too large lease TTL".into()));
         }
-        self.ask(|reply| Command::Grant(ttl.as_secs().max(1), reply)).await
+        self.submit(|reply| Command::Grant(ttl.as_secs().max(1), reply)).await
     }
 
     async fn lease_revoke(&self, lease: LeaseId) -> Result<(), KvError> {
-        self.ask(|reply| Command::Revoke(lease, reply)).await
+        self.submit(|reply| Command::Revoke(lease, reply)).await
     }
 
     async fn lease_keep_alive(&self, lease: LeaseId) -> Result<Duration, KvError> {
@@ -323,7 +332,7 @@ impl Kv for Embedded {
     }
 
     async fn compact(&self, revision: Revision) -> Result<(), KvError> {
-        self.ask(|reply| Command::Compact(revision, reply)).await
+        self.submit(|reply| Command::Compact(revision, reply)).await
     }
 
     async fn size(&self) -> Result<u64, KvError> {
@@ -342,8 +351,8 @@ impl Kv for Embedded {
         if !self.shared.full.load(Ordering::Acquire) {
             return None;
         }
-        // It may be over by now; whether the looking failed shows in the same place.
-        let _looked = self.ask(Command::Look).await;
+        // Space may have been freed. If the check fails, `full` stays set.
+        let _checked = self.submit(Command::CheckSpace).await;
         self.shared.full.load(Ordering::Acquire).then(|| format!("ALARM NOSPACE: {}", reserve::NO_SPACE))
     }
 }

@@ -29,7 +29,7 @@ impl StoreFile {
     /// Opens the store in `directory`. No server can start there until this is dropped.
     ///
     /// # Errors
-    /// [`OpenError::Locked`] while a server uses it, or when it is unreadable or damaged.
+    /// [`OpenError::Locked`] while a server uses the store, or another error if it is unreadable or damaged.
     pub fn open(directory: &Path) -> Result<Self, OpenError> {
         let lock = Lock::share(directory)?;
         let path = directory.join(DATA_FILE);
@@ -42,7 +42,7 @@ impl StoreFile {
     /// Opens a copy of a data file; `path` names it in errors.
     ///
     /// # Errors
-    /// When it is unreadable or damaged.
+    /// When the file is unreadable or damaged.
     pub fn from_file(file: File, path: &Path) -> Result<Self, OpenError> {
         let overlay = journal(file, path)?.overlay().map_err(|source| OpenError::io(path, source))?;
         let (database, loaded) = catch_unwind(AssertUnwindSafe(|| open_verified(overlay, CACHE_BYTES, path)))

@@ -1,4 +1,4 @@
-//! Opening: locks, checks the format, and rebuilds what is kept in memory.
+//! Opens an embedded store: locks its directory, checks its format, and rebuilds the in-memory state.
 
 use std::fs::File;
 use std::io;
@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend, StorageError};
 use tokio::sync::mpsc;
 
-use super::backend::{Journal, Through};
+use super::backend::{Journal, JournaledBackend};
 use super::directory::{Directory, check_acknowledged};
 use super::disk::{Disk, FileDisk, MemoryDisk};
 use super::error::OpenError;
@@ -25,7 +25,7 @@ use super::rows::{
 };
 use super::watch::Hub;
 use super::writer::{Start, Writer};
-use super::{Embedded, EmbeddedOptions, QUEUE, Shared, State};
+use super::{Embedded, EmbeddedOptions, QUEUE_CAPACITY, Shared, State};
 use crate::kv::{LeaseId, Revision};
 
 /// The revision of an empty store, as with etcd.
@@ -34,7 +34,7 @@ const FIRST_REVISION: Revision = 1;
 /// The compaction revision of a store that was never compacted, as with etcd.
 const NEVER_COMPACTED: Revision = -1;
 
-/// What the file holds, without the values.
+/// The state that is read from the data file when it is opened, which excludes the values.
 pub(super) struct Loaded {
     pub(super) index: KeyIndex,
     compacted: Revision,
@@ -43,7 +43,7 @@ pub(super) struct Loaded {
 }
 
 impl Embedded {
-    /// Opens the store in a directory, and makes both if need be. Needs a running tokio runtime.
+    /// Opens the store in `directory`, and creates both if they are missing. Needs a running Tokio runtime.
     pub async fn open(directory: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
         let path = directory.to_owned();
         let cache_bytes = options.cache_bytes;
@@ -52,21 +52,23 @@ impl Embedded {
             let data = directory.data_path();
             let file = directory.data_file(|file| create(file, cache_bytes, &data).map(drop))?;
             let journal = journal(file, &data)?;
-            let (database, loaded) = open_verified(Through(Arc::clone(&journal)), cache_bytes, &data)?;
+            let (database, loaded) =
+                open_verified(JournaledBackend(Arc::clone(&journal)), cache_bytes, &data)?;
             check_acknowledged(&path, loaded.start.revision)?;
             let reserve: Arc<dyn Disk> = Arc::new(FileDisk::new(directory.reserve_file()?));
             Ok(((journal, database, loaded), reserve, directory))
         });
-        let (opened, reserve, directory) = finished(opened.await, directory)?;
+
+        let (opened, reserve, directory) = panic_as_corrupt(opened.await, directory)?;
         Ok(Self::start(opened, Some(reserve), Some(directory), options))
     }
 
-    /// Opens the store on a disk of the caller's; it is empty, or holds a store. Needs a running tokio runtime.
+    /// Opens the store on `disk`, or creates one if the disk is empty. Needs a running Tokio runtime.
     pub async fn open_disk(disk: Arc<dyn Disk>, options: EmbeddedOptions) -> Result<Self, OpenError> {
         Self::open_disks(disk, None, options).await
     }
 
-    /// As [`Embedded::open_disk`], with a place beside it for the space that is kept for deletions.
+    /// Like [`Embedded::open_disk`], with a second disk that reserves space for deletions.
     pub async fn open_disks(
         disk: Arc<dyn Disk>,
         reserve: Option<Arc<dyn Disk>>,
@@ -75,14 +77,15 @@ impl Embedded {
         let path = Path::new("the given disk");
         let cache_bytes = options.cache_bytes;
         let opened = tokio::task::spawn_blocking(move || load_disk(disk, cache_bytes, path));
-        Ok(Self::start(finished(opened.await, path)?, reserve, None, options))
+        Ok(Self::start(panic_as_corrupt(opened.await, path)?, reserve, None, options))
     }
 
-    /// A new store in memory. Needs a running tokio runtime.
+    /// Creates an empty store in memory. Needs a running Tokio runtime.
     pub async fn in_memory(options: EmbeddedOptions) -> Result<Self, OpenError> {
         Self::open_disk(Arc::new(MemoryDisk::default()), options).await
     }
 
+    /// Starts the writer thread and the task that expires leases.
     fn start(
         (journal, database, loaded): Opened,
         reserve: Option<Arc<dyn Disk>>,
@@ -91,7 +94,8 @@ impl Embedded {
     ) -> Self {
         let full = Arc::new(AtomicBool::new(false));
         let reserve = Reserve::new(reserve, options.reserve_bytes, Arc::clone(&full));
-        let (queue, requests) = mpsc::channel(QUEUE);
+        let (queue, requests) = mpsc::channel(QUEUE_CAPACITY);
+
         let hub = Hub::default();
         hub.start_at(loaded.start.revision);
         let leases = Leases::default();
@@ -99,9 +103,10 @@ impl Embedded {
         for (id, ttl) in loaded.leases {
             leases.insert(id, Lease { ttl, end: now + ttl });
         }
+
         let shared = Arc::new(Shared {
             database: RwLock::new(Some(database)),
-            opened: AtomicU64::new(0),
+            generation: AtomicU64::new(0),
             hub,
             state: RwLock::new(State {
                 index: loaded.index,
@@ -113,10 +118,11 @@ impl Embedded {
             cache_bytes: options.cache_bytes,
             clock: options.clock,
             progress_interval: options.progress_interval,
-            healer: queue.downgrade(),
+            writer_queue: queue.downgrade(),
             full,
             directory: Mutex::new(directory),
         });
+
         let writer = Writer::new(Arc::clone(&shared), reserve, loaded.start);
         let writer = std::thread::Builder::new()
             .name("store-writer".into())
@@ -129,11 +135,12 @@ impl Embedded {
     }
 }
 
-fn finished<T>(
+/// Unwraps the result of the task that opened the store.
+fn panic_as_corrupt<T>(
     result: Result<Result<T, OpenError>, tokio::task::JoinError>,
     path: &Path,
 ) -> Result<T, OpenError> {
-    // A damaged file may make the database's code panic.
+    // A damaged file may make redb panic.
     result.unwrap_or_else(|_| Err(corrupt(path, "it could not be read through")))
 }
 
@@ -145,7 +152,7 @@ type Opened = (Arc<Journal>, Database, Loaded);
 
 fn load_disk(disk: Arc<dyn Disk>, cache_bytes: usize, path: &Path) -> Result<Opened, OpenError> {
     let journal = Arc::new(Journal::new(disk).map_err(|source| OpenError::io(path, source))?);
-    let database = open_database(Through(Arc::clone(&journal)), cache_bytes, path)?;
+    let database = open_database(JournaledBackend(Arc::clone(&journal)), cache_bytes, path)?;
     let loaded = load(&database, path)?;
     Ok((journal, database, loaded))
 }
@@ -161,7 +168,7 @@ pub(super) fn create(
     path: &Path,
 ) -> Result<(Arc<Journal>, Database), OpenError> {
     let journal = journal(file, path)?;
-    Ok((Arc::clone(&journal), open_database(Through(journal), cache_bytes, path)?))
+    Ok((Arc::clone(&journal), open_database(JournaledBackend(journal), cache_bytes, path)?))
 }
 
 /// Opens an existing store and verifies the checksum of every page, which ordinary reads do not.
@@ -173,32 +180,33 @@ pub(super) fn open_verified(
     if backend.len().map_err(|source| OpenError::io(path, source))? == 0 {
         return Err(corrupt(path, "it is empty"));
     }
-    let mut database = build(backend, cache_bytes).map_err(|error| refused(path, error.into()))?;
-    if !database.check_integrity().map_err(|error| refused(path, error.into()))? {
+    let mut database = build(backend, cache_bytes).map_err(|error| open_error(path, error.into()))?;
+    if !database.check_integrity().map_err(|error| open_error(path, error.into()))? {
         tracing::warn!(file = %path.display(), "the store's page accounting was repaired");
     }
     let loaded = load(&database, path)?;
     Ok((database, loaded))
 }
 
-/// Opens the database over any backend, and makes its tables if it is empty.
+/// Opens the database on `backend`, and creates its tables if it is empty.
 fn open_database(
     backend: impl StorageBackend,
     cache_bytes: usize,
     path: &Path,
 ) -> Result<Database, OpenError> {
-    let database = build(backend, cache_bytes).map_err(|error| refused(path, error.into()))?;
-    prepare(&database).map_err(|error| refused(path, error))?;
+    let database = build(backend, cache_bytes).map_err(|error| open_error(path, error.into()))?;
+    create_tables(&database).map_err(|error| open_error(path, error))?;
     Ok(database)
 }
 
-/// What the database's error means for whoever opens it. Only what proves damage is called damage.
-pub(super) fn refused(path: &Path, error: redb::Error) -> OpenError {
+/// Converts an error of redb that occurred while opening `path`. I/O errors count as corruption only if they
+/// prove it.
+pub(super) fn open_error(path: &Path, error: redb::Error) -> OpenError {
     match error {
         redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
             corrupt(path, "it is not a database of this program")
         }
-        // A file that ends too early was cut.
+        // The file was truncated.
         redb::Error::Io(source) if source.kind() == io::ErrorKind::UnexpectedEof => {
             corrupt(path, source.to_string())
         }
@@ -213,7 +221,7 @@ pub(super) fn refused(path: &Path, error: redb::Error) -> OpenError {
     }
 }
 
-/// Opens the database. Its code may panic on a damaged file, which is an error here.
+/// Opens the redb database on `backend`. A panic, which a damaged file can cause, becomes an error.
 pub(crate) fn build(backend: impl StorageBackend, cache_bytes: usize) -> Result<Database, DatabaseError> {
     let open = || {
         let mut builder = Builder::new();
@@ -225,8 +233,8 @@ pub(crate) fn build(backend: impl StorageBackend, cache_bytes: usize) -> Result<
     })
 }
 
-/// Makes the tables and the format mark of a new database.
-fn prepare(database: &Database) -> Result<(), redb::Error> {
+/// Creates the tables and the metadata, unless the database already has them.
+fn create_tables(database: &Database) -> Result<(), redb::Error> {
     {
         let read = database.begin_read()?;
         match read.open_table(META) {
@@ -235,6 +243,7 @@ fn prepare(database: &Database) -> Result<(), redb::Error> {
             Err(error) => return Err(error.into()),
         }
     }
+
     let write = database.begin_write()?;
     write.open_table(ROWS)?;
     write.open_table(LEASES)?;
@@ -250,9 +259,9 @@ fn prepare(database: &Database) -> Result<(), redb::Error> {
     Ok(())
 }
 
-/// Reads the format mark first, and then everything but the values.
+/// Checks the format version, and then loads everything but the values.
 fn load(database: &Database, path: &Path) -> Result<Loaded, OpenError> {
-    let format = number(database, META_FORMAT).map_err(|error| refused(path, error))?;
+    let format = read_meta(database, META_FORMAT).map_err(|error| open_error(path, error))?;
     if FORMAT < format {
         return Err(OpenError::NewerFormat {
             path: path.to_owned(),
@@ -260,18 +269,20 @@ fn load(database: &Database, path: &Path) -> Result<Loaded, OpenError> {
             known: FORMAT.unsigned_abs(),
         });
     }
-    load_all(database).map_err(|error| refused(path, error))
+    load_all(database).map_err(|error| open_error(path, error))
 }
 
-/// One of the single numbers.
-pub(crate) fn number(database: &Database, name: &str) -> Result<i64, redb::Error> {
+/// Reads the entry `name` of the metadata table.
+pub(crate) fn read_meta(database: &Database, name: &str) -> Result<i64, redb::Error> {
     let meta = database.begin_read()?.open_table(META)?;
     let found = meta.get(name)?.map(|number| number.value());
     found.ok_or_else(|| redb::Error::Corrupted(format!("the number {name:?} is missing")))
 }
 
 fn load_all(database: &Database) -> Result<Loaded, redb::Error> {
-    let (revision, compacted) = (number(database, META_REVISION)?, number(database, META_COMPACTED)?);
+    let revision = read_meta(database, META_REVISION)?;
+    let compacted = read_meta(database, META_COMPACTED)?;
+
     let mut index = KeyIndex::default();
     let read = database.begin_read()?;
     for row in read.open_table(ROWS)?.iter()? {
@@ -286,12 +297,14 @@ fn load_all(database: &Database) -> Result<Loaded, redb::Error> {
         let (key, entry) = decode_entry(row, bytes.value())?;
         index.push(&key, entry);
     }
+
     let dead = index.compact(compacted);
     let mut leases = Vec::new();
     for lease in read.open_table(LEASES)?.iter()? {
         let (id, ttl) = lease?;
         leases.push((id.value(), Duration::from_secs(ttl.value())));
     }
-    let (commits, last_lease) = (number(database, META_COMMIT)?, number(database, META_LEASE)?);
+    let commits = read_meta(database, META_COMMIT)?;
+    let last_lease = read_meta(database, META_LEASE)?;
     Ok(Loaded { index, compacted, leases, start: Start { revision, commits, last_lease, dead } })
 }

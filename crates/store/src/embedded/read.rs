@@ -1,4 +1,4 @@
-//! Reading: what is visible, at any revision that has not been compacted.
+//! Reads keys and history at any committed revision that has not been compacted.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use crate::kv::{
     KeyValue, KvError, KvEvent, Op, OpResponse, RangeRequest, RangeResponse, Revision, Txn, TxnResponse,
 };
 
-/// A piece of history ends after so many rows,
-const PIECE_ROWS: usize = 1000;
-/// or so many bytes.
-const PIECE_BYTES: usize = 4 << 20;
+/// A chunk of history ends at the first new revision after this many rows.
+const CHUNK_ROWS: usize = 1000;
+/// A chunk of history also ends at the first new revision after this many bytes.
+const CHUNK_BYTES: usize = 4 << 20;
 
-/// Why something could not be done.
+/// The reason that an operation of the engine failed, which determines whether the database must be reopened.
 #[derive(Debug, Clone)]
 pub(crate) enum Fault {
-    /// The request's fault, or its bad luck.
+    /// The request was rejected, and the database is intact.
     Kv(KvError),
-    /// The disk's.
+    /// The disk or the database failed.
     Disk(String),
     /// The disk is full.
     Full(String),
@@ -72,16 +72,17 @@ disk_faults!(
     redb::DatabaseError
 );
 
-/// A piece of history.
+/// A chunk of the history, which a watch reads to catch up.
 pub(crate) struct History {
-    /// In order of revision; no revision is torn.
+    /// The events in order of revision. A revision is never split between chunks.
     pub(crate) events: Vec<KvEvent>,
     /// The first revision that was not read.
     pub(crate) next: Revision,
 }
 
 impl State {
-    /// The revision that a request means, if it can be read.
+    /// Returns the revision at which to read, which is `current` unless `wanted` is positive. Fails if it is
+    /// in the future or has been compacted.
     pub(crate) fn readable(&self, wanted: Revision, current: Revision) -> Result<Revision, KvError> {
         if current < wanted {
             return Err(KvError::FutureRevision);
@@ -94,13 +95,13 @@ impl State {
     }
 }
 
-/// What a range holds, before the values are read.
+/// The keys that a range request selects, before their values are read.
 pub(crate) struct Resolved {
     /// The keys within the limit.
     pub(crate) keys: Vec<(Bytes, Entry)>,
-    /// How many there are without the limit.
+    /// The number of keys in the range, regardless of the limit.
     pub(crate) count: i64,
-    /// Whether the limit cut.
+    /// Whether the limit left keys out.
     pub(crate) more: bool,
 }
 
@@ -114,12 +115,15 @@ pub(crate) fn resolve(index: &KeyIndex, request: &RangeRequest, revision: Revisi
         };
         return Resolved { keys, count: i64::from(found.is_some()), more: false };
     }
+
     let limit = match usize::try_from(request.limit) {
         _ if request.count_only => 0,
         Ok(0) | Err(_) => usize::MAX,
         Ok(limit) => limit,
     };
-    let (mut keys, mut count) = (Vec::new(), 0_usize);
+
+    let mut keys = Vec::new();
+    let mut count = 0_usize;
     for (key, entry) in index.range(&request.start, &request.end, revision) {
         if count < limit {
             keys.push((key.clone(), entry));
@@ -133,7 +137,7 @@ pub(crate) fn resolve(index: &KeyIndex, request: &RangeRequest, revision: Revisi
     }
 }
 
-/// Reads the values of what was found.
+/// Builds the response to a range request, reading the values of the `found` keys unless `keys_only` is set.
 pub(crate) fn fill(
     found: Resolved,
     keys_only: bool,
@@ -158,32 +162,31 @@ pub(crate) fn fill(
 }
 
 impl Shared {
-    /// Reads under the two locks. The snapshot is taken while the index cannot change, so every row
-    /// that the index names is in it.
+    /// Calls `read` with the state and a function that begins a database transaction. The index cannot change
+    /// during the call, so that transaction has every committed row that the index names.
     pub(crate) fn snapshot<T>(
         &self,
-        look: impl FnOnce(&State, &dyn Fn() -> Result<ReadTransaction, Fault>) -> Result<T, Fault>,
+        read: impl FnOnce(&State, &dyn Fn() -> Result<ReadTransaction, Fault>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let slot = self.database.read();
         let database: &Database =
             slot.as_ref().ok_or_else(|| Fault::Disk("the data file cannot be read".into()))?;
         let state = self.state.read();
-        look(&state, &|| Ok(database.begin_read()?))
+        read(&state, &|| Ok(database.begin_read()?))
     }
 
-    /// Reads a range.
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Fault> {
         let (found, visible, snapshot) = self.snapshot(|state, begin| {
             let revision = state.readable(request.revision, state.visible)?;
             let found = resolve(&state.index, request, revision);
-            let needed = !request.keys_only && !found.keys.is_empty();
-            Ok((found, state.visible, if needed { Some(begin()?) } else { None }))
+            let needs_values = !request.keys_only && !found.keys.is_empty();
+            Ok((found, state.visible, if needs_values { Some(begin()?) } else { None }))
         })?;
         let rows = snapshot.map(|snapshot| snapshot.open_table(ROWS)).transpose()?;
         Ok(fill(found, request.keys_only, visible, rows.as_ref())?)
     }
 
-    /// Runs a transaction that changes nothing, whichever way it goes.
+    /// Runs a transaction in which both branches only read.
     pub(crate) fn read_only(&self, txn: &Txn) -> Result<TxnResponse, Fault> {
         let (succeeded, found, visible, snapshot) = self.snapshot(|state, begin| {
             let succeeded = txn.compare.iter().all(|compare| state.index.holds_at(compare, state.visible));
@@ -196,6 +199,7 @@ impl Shared {
             }
             Ok((succeeded, found, state.visible, begin()?))
         })?;
+
         let rows = snapshot.open_table(ROWS)?;
         let responses = found
             .into_iter()
@@ -204,7 +208,8 @@ impl Shared {
         Ok(TxnResponse { revision: visible, succeeded, responses })
     }
 
-    /// Reads a piece of the history of the keys that `wanted` picks.
+    /// Reads one chunk of the changes from revision `from`, for the keys that `wanted` accepts. With
+    /// `previous`, each event includes the key's previous value.
     pub(crate) fn history(
         self: &Arc<Self>,
         from: Revision,
@@ -217,40 +222,45 @@ impl Shared {
             }
             Ok((state.visible, begin()?))
         })?;
+
         let rows = snapshot.open_table(ROWS)?;
         let mut history = History { events: Vec::new(), next: visible + 1 };
-        let (mut seen, mut bytes) = (0, 0);
-        let mut before = Vec::new();
+        let mut bytes = 0;
+        let mut keys = Vec::new();
         let mut last = from;
-        for row in rows.range((from, 0)..(visible + 1, 0))? {
+        for (rows_read, row) in rows.range((from, 0)..(visible + 1, 0))?.enumerate() {
             let (row, value) = row?;
             let row = row.value();
-            if row.0 != last && (PIECE_ROWS <= seen || PIECE_BYTES <= bytes) {
+            let is_chunk_full = CHUNK_ROWS <= rows_read || CHUNK_BYTES <= bytes;
+            if row.0 != last && is_chunk_full {
                 history.next = row.0;
                 break;
             }
+
             last = row.0;
-            seen += 1;
             let row = decode(row, value.value())?;
             if !wanted(&row.kv.key) {
                 continue;
             }
+
             bytes += row.kv.key.len() + row.kv.value.len();
-            before.push(row.kv.key.clone());
+            keys.push(row.kv.key.clone());
             history.events.push(KvEvent { kv: row.kv, previous: None, deleted: row.deleted });
         }
+
         if previous {
             let state = self.state.read();
             if from < state.compacted {
-                // It has been compacted since, and what was there before is forgotten.
+                // A compaction since the first check has removed the previous values from the index.
                 return Err(KvError::Compacted(state.compacted).into());
             }
-            let found: Vec<_> = before
+            let found: Vec<_> = keys
                 .iter()
                 .zip(&history.events)
                 .map(|(key, event)| state.index.at(key, event.kv.mod_revision - 1))
                 .collect();
             drop(state);
+
             for (event, entry) in history.events.iter_mut().zip(found) {
                 if let Some(entry) = entry {
                     event.previous = Some(load(&rows, entry.row)?);

@@ -1,4 +1,4 @@
-//! What the writer does about a disk that fails.
+//! The writer's recovery from disk failures.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,54 +6,63 @@ use std::sync::atomic::Ordering;
 use redb::Database;
 
 use super::Command;
-use super::backend::Through;
-use super::open::{build, number};
+use super::backend::JournaledBackend;
+use super::open::{build, read_meta};
 use super::read::Fault;
 use super::reserve::NO_SPACE;
 use super::rows::META_COMMIT;
-use super::writer::{Answer, Batch, DISK_REST, Writer};
+use super::writer::{Batch, DISK_BACKOFF, DiskState, PendingReply, Writer};
 use crate::kv::{KvError, Revision};
 
 impl Writer {
-    /// Whether a batch may be tried; if not, why.
+    /// Checks that a write may be attempted, and reopens a database that is not writable. The error is the
+    /// reason for the last failure.
     pub(crate) fn ready(&mut self) -> Result<(), String> {
-        let resting = self.shared.clock.monotonic() < self.health.rest_until;
-        if resting || (!self.health.writable && !self.reopen()) {
-            if !resting {
-                self.rest();
-            }
+        if self.is_backing_off() {
+            return Err(self.health.reason.clone());
+        }
+        if self.health.disk != DiskState::Writable && !self.reopen() {
+            self.back_off();
             return Err(self.health.reason.clone());
         }
         Ok(())
     }
 
-    /// Leaves the disk alone for a while.
-    fn rest(&mut self) {
-        self.health.rest_until = self.shared.clock.monotonic() + DISK_REST;
+    fn is_backing_off(&self) -> bool {
+        self.shared.clock.monotonic() < self.health.retry_at
     }
 
-    /// Reopens the database for readers that could not read, unless that has happened since.
-    pub(crate) fn heal(&mut self, opened: u64) {
-        let resting = self.shared.clock.monotonic() < self.health.rest_until;
-        if opened == self.shared.opened.load(Ordering::Acquire) && !resting {
-            self.rest();
+    /// Rejects writes for [`DISK_BACKOFF`], without trying the disk.
+    fn back_off(&mut self) {
+        self.health.retry_at = self.shared.clock.monotonic() + DISK_BACKOFF;
+    }
+
+    /// Reopens the database after a read failed at `generation`, unless it has been reopened since.
+    pub(crate) fn reopen_for_reader(&mut self, generation: u64) {
+        let backing_off = self.is_backing_off();
+        if generation == self.shared.generation.load(Ordering::Acquire) && !backing_off {
+            self.back_off();
             self.reopen();
         }
     }
 
-    /// Takes back what is not committed for certain, and opens the database again. False if the disk
-    /// refuses that; then reading goes on, if it can, from what was committed, and nothing is written.
+    /// Rolls back all unsynced writes and reopens the database. Returns whether it is writable. If it is not,
+    /// reads continue from the last committed state where that is possible.
     fn reopen(&mut self) -> bool {
         let mut slot = self.shared.database.write();
-        // redb refuses everything after the first failure, so a new one is needed in any case.
+        // After its first failure, a redb database rejects every operation, so it must be replaced.
         drop(slot.take());
-        self.health.certain = false;
+
+        self.health.disk = DiskState::RollbackFailed;
         let journal = &self.shared.journal.load_full();
         let reopened = journal.roll_back().map_err(Fault::from).and_then(|()| {
-            self.health.certain = true;
-            Ok(build(Through(Arc::clone(journal)), self.shared.cache_bytes)?)
+            self.health.disk = DiskState::ReadOnly;
+            Ok(build(JournaledBackend(Arc::clone(journal)), self.shared.cache_bytes)?)
         });
-        self.health.writable = reopened.is_ok();
+        if reopened.is_ok() {
+            self.health.disk = DiskState::Writable;
+        }
+
         *slot = match reopened {
             Ok(database) => Some(database),
             Err(fault) => {
@@ -61,11 +70,11 @@ impl Writer {
                     ?fault,
                     "the disk cannot be written; the embedded store is read-only for now"
                 );
-                self.read_only()
+                self.open_in_memory_overlay()
             }
         };
-        self.shared.opened.fetch_add(1, Ordering::AcqRel);
-        self.health.writable
+        self.shared.generation.fetch_add(1, Ordering::AcqRel);
+        self.health.disk == DiskState::Writable
     }
 
     /// Makes the file smaller, so that a full disk has space again. Readers wait meanwhile.
@@ -83,7 +92,8 @@ impl Writer {
         }
     }
 
-    fn read_only(&self) -> Option<Database> {
+    /// Opens the last committed state without writing to the disk.
+    fn open_in_memory_overlay(&self) -> Option<Database> {
         let overlay = self.shared.journal.load().overlay().ok()?;
         build(overlay, self.shared.cache_bytes)
             .inspect_err(|error| tracing::error!(%error, "nor can it be read"))
@@ -92,60 +102,65 @@ impl Writer {
 
     /// The number of the last commit on the disk.
     fn commits_on_disk(&self) -> Option<i64> {
-        number(self.shared.database.read().as_ref()?, META_COMMIT).ok()
+        read_meta(self.shared.database.read().as_ref()?, META_COMMIT).ok()
     }
 
-    /// The batch is not on stable storage, or nobody knows.
-    /// Gives the commands that are to be run again, because a full disk has got some space for them.
+    /// Recovers from a batch whose commit failed, and replies to its callers. Returns the commands to run
+    /// again, which are those that free space, if the disk was full and the reserve has released some.
     pub(crate) fn fail(&mut self, batch: Batch, fault: Fault) -> Vec<Command> {
         let (reason, full) = match fault {
             Fault::Disk(reason) => (reason, false),
             Fault::Full(reason) => (format!("{NO_SPACE}: {reason}"), true),
             Fault::Kv(error) => (error.to_string(), false),
         };
-        tracing::error!(reason, requests = batch.answers.len(), "a commit of the embedded store failed");
-        // Before anything is tried on the disk: opening the database may take space too.
-        let relieved = full && self.reserve.run_out(self.shared.clock.monotonic());
-        if !relieved {
+        tracing::error!(reason, requests = batch.replies.len(), "a commit of the embedded store failed");
+
+        // Space is released first, because even reopening the database may need some.
+        let released_space = full && self.reserve.release_space(self.shared.clock.monotonic());
+        if !released_space {
             self.health.failures += 1;
         }
         self.health.reason.clone_from(&reason);
         if 1 < self.health.failures {
-            self.rest();
+            self.back_off();
         }
+
         self.reopen();
-        if self.health.certain && self.commits_on_disk() == Some(self.commits + 1) {
-            // The commit was complete, and what failed came after it.
+        let rolled_back = self.health.disk != DiskState::RollbackFailed;
+        if rolled_back && self.commits_on_disk() == Some(self.commits + 1) {
+            // The commit was synced, and only a later step failed.
             self.acknowledge(batch);
             return Vec::new();
         }
-        let error = if self.health.certain {
+
+        let error = if rolled_back {
             KvError::Refused(reason)
         } else {
             KvError::Unavailable(format!("the disk failed, and the write may show after a restart: {reason}"))
         };
-        self.take_back(&batch);
-        let mut again = Vec::new();
-        for answer in batch.answers {
-            match answer.again() {
-                Ok(command) if relieved && self.health.certain => again.push(command),
+        self.undo_in_memory(&batch);
+
+        let mut retries = Vec::new();
+        for reply in batch.replies {
+            match reply.into_retry() {
+                Ok(command) if released_space && rolled_back => retries.push(command),
                 Ok(command) => {
-                    if let Some(answer) = Answer::unanswered(command) {
-                        answer.send(Some(&error));
+                    if let Some(reply) = PendingReply::unexecuted(command) {
+                        reply.send(Some(&error));
                     }
                 }
-                Err(answer) => answer.send(Some(&error)),
+                Err(reply) => reply.send(Some(&error)),
             }
         }
-        again
+        retries
     }
 
-    /// Makes memory what it was before the batch.
-    fn take_back(&mut self, batch: &Batch) {
+    /// Restores the index and the leases to their state before the batch.
+    fn undo_in_memory(&mut self, batch: &Batch) {
         {
             let mut state = self.shared.state.write();
             let visible = state.visible;
-            for event in batch.changes.iter().flat_map(|(_, events)| events) {
+            for event in batch.changes.iter().flat_map(|change| &change.events) {
                 state.index.truncate(&event.kv.key, visible);
             }
             self.current = visible;
@@ -159,7 +174,7 @@ impl Writer {
         self.rebuild_attached();
     }
 
-    /// Finds out which keys each lease ends.
+    /// Rebuilds the map from each lease to its keys, from the index.
     pub(crate) fn rebuild_attached(&mut self) {
         self.attached.clear();
         let state = self.shared.state.read();

@@ -1,12 +1,12 @@
-//! Space that is kept so that a full disk can be emptied.
+//! Reserves disk space, so that objects can still be deleted when the disk is full.
 //!
-//! The database copies on write: a deletion takes new pages before it gives any back, and so does the
-//! forgetting of history. On a full disk neither would work, and nothing could ever be freed. So a
-//! second file holds some space. When the disk is full, writes are refused (etcd's alarm `NOSPACE`),
-//! and the file gives its space to deletions, piece by piece.
+//! The database copies on write, so a deletion or a compaction needs new pages before it frees any. On a full
+//! disk neither would work, and no space could ever be freed. A second file therefore reserves some. When the
+//! disk is full, writes are rejected, as under etcd's alarm `NOSPACE`, and that file shrinks step by step to
+//! make room for deletions.
 //!
-//! Writes are let in again when the file has all of its space back and there is some more. That may be
-//! due to others, or to the database: once history has been forgotten on a full disk, it is made smaller.
+//! Writes are accepted again once the file has regained its full size and some more space is free. That space
+//! may come from other programs, or from the database, which is shrunk after a compaction on a full disk.
 
 use std::io;
 use std::sync::Arc;
@@ -17,40 +17,42 @@ use super::disk::Disk;
 use crate::compactor::COMPACT_KEY;
 use crate::kv::{Op, Txn};
 
-/// What etcd says when its quota is used up.
+/// etcd's message for an exhausted quota.
 pub(crate) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
-/// The file grows and shrinks in so many pieces.
-const PIECES: u64 = 16;
+/// The reserve is allocated in this many chunks when space is scarce.
+const CHUNKS: u64 = 16;
 
-/// Space that must be free beside the reserve before writes are let in again, in pieces.
-const HEADROOM: u64 = 4;
+/// The number of chunks that must be free in addition to the reserve before writes are accepted again.
+const HEADROOM_CHUNKS: u64 = 4;
 
-/// How long writes are refused before it is looked again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// The interval between checks for free space on a full disk.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The reserve, and whether it is needed.
+/// The reserve file, and the record of whether the disk is full.
 pub(crate) struct Reserve {
-    /// `None` when there is none: then deletions fail on a full disk too.
+    /// The reserve file. Without one, deletions fail on a full disk too.
     disk: Option<Arc<dyn Disk>>,
     size: u64,
-    /// Read by the health check.
+    /// Whether the disk is full. The health check reads this flag too.
     full: Arc<AtomicBool>,
-    look_at: Duration,
-    /// History was forgotten since the disk was full: the database has pages to give back.
+    /// The earliest time on the monotonic clock for the next check for free space.
+    next_check: Duration,
+    /// Whether compacted rows were deleted while the disk was full, so that shrinking the database would free
+    /// space.
     freed: bool,
 }
 
 impl Reserve {
-    /// Over a disk of its own; takes its space at once, as far as there is any.
+    /// Creates the reserve, and allocates `size` bytes on `disk` or as many as are free.
     pub(crate) fn new(disk: Option<Arc<dyn Disk>>, size: u64, full: Arc<AtomicBool>) -> Self {
-        let reserve = Self { disk, size, full, look_at: Duration::ZERO, freed: false };
-        if let Err(error) = reserve.take(reserve.size) {
+        let reserve = Self { disk, size, full, next_check: Duration::ZERO, freed: false };
+        if let Err(error) = reserve.allocate(reserve.size) {
             tracing::warn!(
                 %error, bytes = reserve.size,
                 "cannot reserve space for deletions: free space on the store's disk"
             );
-            let _ = reserve.take_what_there_is();
+            let _ = reserve.allocate_available();
         }
         reserve
     }
@@ -59,75 +61,79 @@ impl Reserve {
         self.full.load(Ordering::Acquire)
     }
 
-    /// The disk is full: gives a part of the reserve back to it. False when nothing is left.
-    pub(crate) fn run_out(&mut self, now: Duration) -> bool {
+    /// Marks the disk as full, and releases a part of the reserve. Returns whether it released any.
+    pub(crate) fn release_space(&mut self, now: Duration) -> bool {
         if !self.full.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 "the disk of the store is full: writes are rejected; reads and deletes still work"
             );
         }
-        self.look_at = now + LOOK_AGAIN;
+        self.next_check = now + CHECK_INTERVAL;
+
         let Some(disk) = &self.disk else { return false };
         let held = disk.len().unwrap_or(0);
-        let piece = self.piece();
-        // Half of it, then half of the rest: one deletion more is always worth something.
-        let kept = if held <= 2 * piece { 0 } else { held / 2 };
+        let chunk_size = self.chunk_size();
+        // Each call releases half of what is left, so that later deletions get space too.
+        let kept = if held <= 2 * chunk_size { 0 } else { held / 2 };
         0 < held && disk.set_len(kept).is_ok()
     }
 
-    /// History was forgotten, and its pages are free.
+    /// Records that the last compacted rows have been deleted, which frees their pages.
     pub(crate) fn note_freed(&mut self) {
         self.freed = self.full();
     }
 
-    /// Whether the database should be made smaller; asks once.
+    /// Whether the database should be shrunk. The call clears the flag.
     pub(crate) fn take_freed(&mut self) -> bool {
         std::mem::take(&mut self.freed)
     }
 
-    /// The database has been made smaller: it is worth looking at once.
+    /// Records that the database has shrunk, so that the next check for free space is not delayed.
     pub(crate) fn note_smaller(&mut self) {
-        self.look_at = Duration::ZERO;
+        self.next_check = Duration::ZERO;
     }
 
-    /// Looks whether writes can be let in again.
-    pub(crate) fn look(&mut self, now: Duration) {
-        if !self.full() || now < self.look_at {
+    /// Accepts writes again if the whole reserve and the headroom can be allocated.
+    pub(crate) fn check_space(&mut self, now: Duration) {
+        if !self.full() || now < self.next_check {
             return;
         }
-        self.look_at = now + LOOK_AGAIN;
-        let whole = self.take(self.size + HEADROOM * self.piece()).and_then(|()| self.take(self.size));
-        if whole.is_err() {
-            // So that others do not use it up.
-            let _ = self.take_what_there_is();
+        self.next_check = now + CHECK_INTERVAL;
+
+        let regained = self
+            .allocate(self.size + HEADROOM_CHUNKS * self.chunk_size())
+            .and_then(|()| self.allocate(self.size));
+        if regained.is_err() {
+            // The reserve takes the free space before another program does.
+            let _ = self.allocate_available();
         } else {
             self.full.store(false, Ordering::Release);
             tracing::info!("the disk of the store has space again: writes are let in");
         }
     }
 
-    fn piece(&self) -> u64 {
-        self.size.div_ceil(PIECES).max(1)
+    fn chunk_size(&self) -> u64 {
+        self.size.div_ceil(CHUNKS).max(1)
     }
 
-    fn take(&self, bytes: u64) -> io::Result<()> {
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
         self.disk.as_ref().map_or(Ok(()), |disk| disk.allocate(bytes))
     }
 
-    fn take_what_there_is(&self) -> io::Result<()> {
+    fn allocate_available(&self) -> io::Result<()> {
         let Some(disk) = &self.disk else { return Ok(()) };
         let mut held = disk.len()?;
         while held < self.size {
-            held = (held + self.piece()).min(self.size);
+            held = (held + self.chunk_size()).min(self.size);
             disk.allocate(held)?;
         }
         Ok(())
     }
 }
 
-/// Whether a transaction may make the store larger. The compactor's mark may not: without it no
-/// history is ever forgotten.
-pub(crate) fn grows(txn: &Txn) -> bool {
+/// Whether a transaction writes a value, and so must be rejected on a full disk. The compactor's key is
+/// exempt, because no history could be compacted without it.
+pub(crate) fn may_grow_store(txn: &Txn) -> bool {
     let put = |op: &Op| matches!(op, Op::Put { key, .. } if key != COMPACT_KEY);
     txn.success.iter().chain(&txn.failure).any(put)
 }

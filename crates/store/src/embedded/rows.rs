@@ -1,8 +1,8 @@
-//! What is on the disk: the tables, their format, and the bytes of a row.
+//! The on-disk format: the database's tables and the encoding of a row.
 //!
-//! A row is one change of one key and never changes. Its bytes are: 1 for a write or 0 for a
-//! deletion, then revision of the creation, version and lease (big-endian, 8 bytes each), the
-//! length of the key (4 bytes), the key, and the value.
+//! A row records one change of one key, and is immutable. It consists of 1 for a write or 0 for a deletion;
+//! the creation revision, the version and the lease (big-endian, 8 bytes each); the length of the key (4
+//! bytes); the key; and the value.
 
 use bytes::Bytes;
 use redb::{ReadableTable, StorageError, TableDefinition};
@@ -11,31 +11,31 @@ use super::index::{Entry, RowKey};
 use crate::kv::{KeyValue, LeaseId, Revision};
 use crate::snapshot::Record;
 
-/// Every change since the last compaction.
+/// The current row of every key, and every change since the last compaction.
 pub(crate) const ROWS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("rows");
 
-/// The time that each lease lasts, in seconds.
+/// The TTL of each lease, in seconds.
 pub(crate) const LEASES: TableDefinition<'_, LeaseId, u64> = TableDefinition::new("leases");
 
-/// Single numbers.
+/// The store's metadata: the numbers that the `META_*` constants name.
 pub(crate) const META: TableDefinition<'_, &str, i64> = TableDefinition::new("meta");
 
 /// The format of the tables; see [`FORMAT`].
 pub(crate) const META_FORMAT: &str = "format";
-/// How many commits there were.
+/// The number of commits so far.
 pub(crate) const META_COMMIT: &str = "commit";
 /// The store's revision.
 pub(crate) const META_REVISION: &str = "revision";
 /// The revision of the last compaction.
 pub(crate) const META_COMPACTED: &str = "compacted";
-/// The last lease that was made.
+/// The ID of the most recently granted lease.
 pub(crate) const META_LEASE: &str = "lease";
 
 /// The format that this version writes, and the newest that it reads.
 pub(crate) const FORMAT: i64 = 1;
 
-/// Bytes before the key.
-const FIXED: usize = 29;
+/// The length of a row's header, which precedes the key.
+const HEADER_LEN: usize = 29;
 
 /// Fills `buffer` with a row.
 pub(crate) fn encode(buffer: &mut Vec<u8>, entry: &Entry, key: &[u8], value: &[u8]) {
@@ -50,9 +50,9 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, entry: &Entry, key: &[u8], value: &[u
     buffer.extend_from_slice(value);
 }
 
-/// A row as it was written.
+/// A decoded row.
 pub(crate) struct Row {
-    /// The key and its history; for a deletion without a value.
+    /// The key and its metadata, with an empty value for a deletion.
     pub(crate) kv: KeyValue,
     /// Whether it is a deletion.
     pub(crate) deleted: bool,
@@ -60,45 +60,48 @@ pub(crate) struct Row {
 
 /// Reads a row. Key and value share one copy.
 pub(crate) fn decode(row: RowKey, bytes: &[u8]) -> Result<Row, StorageError> {
-    let parts = fixed(bytes).and_then(|fixed| {
-        let value_at = FIXED.checked_add(fixed.key_len)?;
-        (value_at <= bytes.len()).then_some((fixed, value_at))
+    let parts = parse_header(bytes).and_then(|header| {
+        let value_at = HEADER_LEN.checked_add(header.key_len)?;
+        (value_at <= bytes.len()).then_some((header, value_at))
     });
-    let Some((fixed, value_at)) = parts else { return Err(damaged(row)) };
-    let shared = Bytes::copy_from_slice(&bytes[FIXED..]);
+    let Some((header, value_at)) = parts else { return Err(damaged(row)) };
+
+    let shared = Bytes::copy_from_slice(&bytes[HEADER_LEN..]);
     Ok(Row {
         kv: KeyValue {
-            key: shared.slice(..fixed.key_len),
-            value: shared.slice(value_at - FIXED..),
-            create_revision: fixed.created,
+            key: shared.slice(..header.key_len),
+            value: shared.slice(value_at - HEADER_LEN..),
+            create_revision: header.created,
             mod_revision: row.0,
-            version: fixed.version,
-            lease: fixed.lease,
+            version: header.version,
+            lease: header.lease,
         },
-        deleted: fixed.deleted,
+        deleted: header.deleted,
     })
 }
 
 /// Reads only what the index needs.
 pub(crate) fn decode_entry(row: RowKey, bytes: &[u8]) -> Result<(Bytes, Entry), StorageError> {
-    let parts = fixed(bytes).and_then(|fixed| {
-        let key = bytes.get(FIXED..FIXED.checked_add(fixed.key_len)?)?;
-        Some((fixed, key))
+    let parts = parse_header(bytes).and_then(|header| {
+        let key = bytes.get(HEADER_LEN..HEADER_LEN.checked_add(header.key_len)?)?;
+        Some((header, key))
     });
-    let Some((fixed, key)) = parts else { return Err(damaged(row)) };
-    let entry = Entry { row, version: fixed.version, created: fixed.created, lease: fixed.lease };
+    let Some((header, key)) = parts else { return Err(damaged(row)) };
+    let entry = Entry { row, version: header.version, created: header.created, lease: header.lease };
     Ok((Bytes::copy_from_slice(key), entry))
 }
 
 /// Reads a row without copying it.
 pub(crate) fn record(row: RowKey, bytes: &[u8]) -> Result<Record<'_>, StorageError> {
-    let Fixed { deleted, created, version, lease, key_len } = fixed(bytes).ok_or_else(|| damaged(row))?;
-    let (key, value) = bytes[FIXED..].split_at_checked(key_len).ok_or_else(|| damaged(row))?;
-    let (revision, sub) = (row.0, row.1.into());
+    let Header { deleted, created, version, lease, key_len } =
+        parse_header(bytes).ok_or_else(|| damaged(row))?;
+    let (key, value) = bytes[HEADER_LEN..].split_at_checked(key_len).ok_or_else(|| damaged(row))?;
+    let revision = row.0;
+    let sub = row.1.into();
     Ok(Record { revision, sub, deleted, key, value, create_revision: created, version, lease, page: 0 })
 }
 
-/// Reads the row of an entry.
+/// Reads and decodes the row that an index entry refers to.
 pub(crate) fn load(
     rows: &impl ReadableTable<RowKey, &'static [u8]>,
     row: RowKey,
@@ -107,7 +110,8 @@ pub(crate) fn load(
     Ok(decode(row, found.value())?.kv)
 }
 
-struct Fixed {
+/// The fields of a row that precede its key.
+struct Header {
     deleted: bool,
     created: Revision,
     version: i64,
@@ -115,20 +119,22 @@ struct Fixed {
     key_len: usize,
 }
 
-fn fixed(bytes: &[u8]) -> Option<Fixed> {
+fn parse_header(bytes: &[u8]) -> Option<Header> {
     let number = |at: usize| Some(i64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
     let deleted = match bytes.first()? {
         0 => true,
         1 => false,
         _ => return None,
     };
-    let (created, version) = (number(1)?, number(9)?);
-    // A deletion has neither, and everything else has both.
+    let created = number(1)?;
+    let version = number(9)?;
+    // Only a deletion has version 0.
     if deleted != (version == 0) || version < 0 {
         return None;
     }
+
     let key_len = u32::from_be_bytes(bytes.get(25..29)?.try_into().ok()?);
-    Some(Fixed { deleted, created, version, lease: number(17)?, key_len: usize::try_from(key_len).ok()? })
+    Some(Header { deleted, created, version, lease: number(17)?, key_len: usize::try_from(key_len).ok()? })
 }
 
 pub(crate) fn damaged(row: RowKey) -> StorageError {
@@ -150,7 +156,7 @@ mod tests {
             assert_eq!((row.kv.create_revision, row.kv.mod_revision, row.kv.lease), (created, 9, 5));
             assert_eq!(row.deleted, version == 0);
             assert_eq!(decode_entry((9, 2), &bytes).expect("whole"), (Bytes::from_static(b"/key"), entry));
-            for cut in 0..FIXED + 4 {
+            for cut in 0..HEADER_LEN + 4 {
                 assert!(decode((9, 2), &bytes[..cut]).is_err(), "cut at {cut}");
                 assert!(decode_entry((9, 2), &bytes[..cut]).is_err(), "cut at {cut}");
             }

@@ -24,7 +24,7 @@ use super::directory::Directory;
 use super::error::OpenError;
 use super::index::{KeyIndex, RowKey};
 use super::offline::CACHE_BYTES;
-use super::open::{create, refused};
+use super::open::{create, open_error};
 use super::read::Fault;
 use super::rows::{LEASES, META, META_COMPACTED, META_LEASE, META_REVISION, ROWS, damaged, record};
 use crate::kv::{KvError, LeaseId, Revision};
@@ -35,7 +35,7 @@ pub const SNAPSHOT_MAGIC: &[u8; 16] = b"coffer-snapshot\0";
 
 const FORMAT: i64 = 1;
 const CHUNK_BYTES: usize = 1 << 20;
-/// Far above the limit on requests, so a longer row is damage.
+/// The maximum length of a row. It is far above the limit on requests, so a longer row is damaged.
 const MAX_ROW_BYTES: usize = 64 << 20;
 
 impl Embedded {
@@ -50,6 +50,7 @@ impl Embedded {
         let export = self
             .read(false, |shared| shared.snapshot(|state, begin| Ok(Export::new(&begin()?, &state.index)?)))
             .await?;
+
         let state = (export, Arc::clone(&self.shared));
         Ok(Box::pin(stream::try_unfold(state, |(mut export, shared)| async move {
             let next = tokio::task::spawn_blocking(move || {
@@ -58,30 +59,35 @@ impl Embedded {
             });
             next.await
                 .map_err(|_| KvError::Other("reading the store stopped".into()))?
-                .map_err(Fault::of_read)
+                .map_err(Fault::into_kv_error)
         })))
     }
 }
 
 /// A snapshot that is being written.
 pub(super) struct Export {
+    /// The encoded header and leases, until the first chunk takes them.
     header: Vec<u8>,
-    /// Sent from the end, newest first: keys that change often are the ones that a compaction would take.
+    /// The rows still to send, oldest first. They are sent from the end, because keys that change often are
+    /// the most likely to lose their row to a compaction.
     rows: Vec<RowKey>,
-    /// `None` after the trailer.
+    /// The running checksum, or `None` once the trailer has been sent.
     hasher: Option<Sha256>,
 }
 
 impl Export {
     pub(super) fn new(read: &ReadTransaction, index: &KeyIndex) -> Result<Self, redb::Error> {
-        let (meta, leases) = (read.open_table(META)?, read.open_table(LEASES)?);
+        let meta = read.open_table(META)?;
+        let leases = read.open_table(LEASES)?;
         let number = |name: &str| -> Result<i64, redb::Error> {
             let found = meta.get(name)?.map(|number| number.value());
             found.ok_or_else(|| redb::Error::Corrupted(format!("the {name} is missing")))
         };
+
         let revision = number(META_REVISION)?;
         let mut rows: Vec<RowKey> = index.live(revision).map(|(_, entry)| entry.row).collect();
         rows.sort_unstable();
+
         let mut header = SNAPSHOT_MAGIC.to_vec();
         header.put_i64(FORMAT);
         header.put_i64(revision);
@@ -110,6 +116,7 @@ impl Export {
             chunk.put_u64(row.value().len() as u64);
             chunk.put_slice(row.value());
         }
+
         hasher.update(&chunk);
         if self.rows.is_empty() {
             chunk.put_slice(&hasher.finalize());
@@ -134,6 +141,7 @@ struct Header {
     rows: u64,
 }
 
+/// One lease, with its TTL in seconds, or one row, both encoded and decoded.
 enum Item<'a> {
     Lease(LeaseId, u64),
     Row(RowKey, &'a [u8], Record<'a>),
@@ -143,7 +151,7 @@ impl SnapshotFile {
     /// Reads the whole file to verify it.
     ///
     /// # Errors
-    /// When it is not a snapshot, is truncated or damaged, or has a newer format.
+    /// When the file is not a snapshot, is truncated or damaged, or has a newer format.
     pub fn open(file: File) -> io::Result<Self> {
         let header = scan::<io::Error>(&file, &mut |_| Ok(()))?;
         Ok(Self { file, header })
@@ -184,21 +192,24 @@ impl SnapshotFile {
         if path.try_exists().map_err(|source| OpenError::io(&path, source))? {
             return Err(OpenError::Exists { path });
         }
+
         let revision = self.revision().saturating_add(bump.into());
         directory.replace_data(|file| {
             let (_, database) = create(file, CACHE_BYTES, &path)?;
-            self.import(&database, revision).map_err(|error| refused(&path, error))?;
-            directory.forget_acknowledged().map_err(|source| OpenError::io(&path, source))
+            self.import(&database, revision).map_err(|error| open_error(&path, error))?;
+            directory.clear_acknowledged().map_err(|source| OpenError::io(&path, source))
         })?;
+
         directory.sync()?;
-        directory.note_acknowledged(revision);
+        directory.record_acknowledged(revision);
         Ok(revision)
     }
 
     fn import(&self, database: &Database, revision: Revision) -> Result<(), redb::Error> {
         let write = database.begin_write()?;
         {
-            let (mut rows, mut leases) = (write.open_table(ROWS)?, write.open_table(LEASES)?);
+            let mut rows = write.open_table(ROWS)?;
+            let mut leases = write.open_table(LEASES)?;
             scan::<redb::Error>(&self.file, &mut |item| match item {
                 Item::Lease(id, seconds) => Ok(leases.insert(id, seconds).map(drop)?),
                 Item::Row(key, bytes, _) => Ok(rows.insert(key, bytes).map(drop)?),
@@ -212,7 +223,8 @@ impl SnapshotFile {
     }
 }
 
-/// Reads a file from its start. The visited items are valid only if this succeeds.
+/// Reads a snapshot from its start, and calls `visit` for each lease and row. The checksum is verified last,
+/// so the visited items are valid only if this succeeds.
 fn scan<E: From<io::Error>>(
     mut file: &File,
     visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
@@ -222,16 +234,21 @@ fn scan<E: From<io::Error>>(
     if input.array()? != *SNAPSHOT_MAGIC {
         return Err(io::Error::other("it is not a Coffer snapshot").into());
     }
+
     let format: i64 = input.number()?;
     if format != FORMAT {
         let message = format!("it has snapshot format {format}, and this version reads format {FORMAT}");
         return Err(io::Error::other(message).into());
     }
-    let (revision, last_lease) = (input.number()?, input.number()?);
-    let (leases, rows): (u64, u64) = (input.number()?, input.number()?);
+
+    let revision = input.number()?;
+    let last_lease = input.number()?;
+    let leases: u64 = input.number()?;
+    let rows: u64 = input.number()?;
     for _ in 0..leases {
         visit(Item::Lease(input.number()?, input.number()?))?;
     }
+
     let mut row = Vec::new();
     for _ in 0..rows {
         let key: RowKey = (input.number()?, input.number()?);
@@ -243,6 +260,7 @@ fn scan<E: From<io::Error>>(
         input.fill(&mut row)?;
         visit(Item::Row(key, &row, record(key, &row).map_err(|_| malformed())?))?;
     }
+
     let computed = input.hasher.clone().finalize();
     if input.array::<32>()? != *computed || input.reader.read(&mut [0])? != 0 {
         return Err(io::Error::other("the snapshot is damaged: its checksum does not match").into());

@@ -1,8 +1,9 @@
-//! Watches: a bounded buffer each, filled by the writer and drained by whoever watches.
+//! The watches of the embedded store. Each has a bounded buffer, which the writer fills and the watcher
+//! drains.
 //!
-//! The writer never waits for a watch. A watch whose buffer is full falls behind: it gets nothing
-//! more from the writer, reads what it missed from the history when it is drained, and rejoins the
-//! writer once it has caught up. So memory is bounded by the buffers, whatever a watcher does.
+//! The writer never waits for a watch. A watch whose buffer is full falls behind: the writer skips it, and it
+//! reads the missed changes from the history until it has caught up. The buffers thus bound the memory,
+//! however slow a watcher is.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,50 +16,57 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::read::{Fault, History};
-use super::{Shared, heal};
+use super::{Shared, read_with_recovery};
 use crate::kv::{KvError, KvEvent, Revision, WatchMessage, WatchRequest, WatchStream};
 
-/// A buffer is full when it holds so many revisions,
+/// A buffer is full when it holds this many revisions.
 const BUFFER_REVISIONS: usize = 1024;
-/// or so many bytes of keys and values (which it shares with the other watches).
+/// A buffer is also full at this many bytes of keys and values, although watches share those bytes.
 const BUFFER_BYTES: usize = 4 << 20;
 
 /// The changes of one revision.
-pub(crate) type Change = (Revision, Vec<KvEvent>);
+pub(crate) struct Change {
+    pub(crate) revision: Revision,
+    pub(crate) events: Vec<KvEvent>,
+}
 
-/// All watches.
+/// The registry of all open watches, through which the writer publishes changes.
 #[derive(Default)]
 pub(crate) struct Hub {
-    /// Also held while a revision becomes visible, so that nothing happens between the two.
+    /// This lock is also held while a revision becomes visible, so that no watch starts between that and its
+    /// publication.
     watchers: Mutex<Watchers>,
-    /// Everything up to this revision is in the buffers, or known to be missing in them.
+    /// Every change up to this revision has been offered to every watch.
     published: AtomicI64,
 }
 
 #[derive(Default)]
 struct Watchers {
-    next: u64,
-    /// In order of registration.
+    next_id: u64,
+    /// The watchers by ID, which is the order of their registration.
     all: BTreeMap<u64, Arc<Watcher>>,
     closed: bool,
 }
 
+/// The key range, options and buffer of one watch.
 struct Watcher {
     start: Bytes,
     end: Bytes,
+    /// Whether events include the key's previous value.
     previous: bool,
+    /// Whether the watch receives progress reports.
     progress: bool,
     buffer: Mutex<Buffer>,
-    /// There is something new to look at.
+    /// Wakes the watch when its buffer has changed.
     wake: Notify,
 }
 
 struct Buffer {
     queue: VecDeque<Vec<KvEvent>>,
     bytes: usize,
-    /// Changes before this revision are not wanted.
+    /// The first revision that the watch wants.
     from: Revision,
-    /// Changes from this revision on are not in the queue and must be read from the history.
+    /// If the watch has fallen behind, the first revision that it must read from the history.
     behind: Option<Revision>,
     progress_due: bool,
     closed: bool,
@@ -83,6 +91,7 @@ impl Watcher {
         }
     }
 
+    /// Buffers the events of one revision that this watch wants, or marks the watch as behind.
     fn offer(&self, revision: Revision, events: &[KvEvent]) {
         let mut buffer = self.buffer.lock();
         if revision < buffer.from || buffer.behind.is_some() {
@@ -92,10 +101,12 @@ impl Watcher {
         if wanted.is_empty() {
             return;
         }
+
         // The watch may have begun after the writer found that nobody wants the previous values.
-        let incomplete =
+        let lacks_previous =
             self.previous && wanted.iter().any(|event| event.previous.is_none() && !event.created());
-        if incomplete || BUFFER_REVISIONS <= buffer.queue.len() || BUFFER_BYTES <= buffer.bytes {
+        let is_full = BUFFER_REVISIONS <= buffer.queue.len() || BUFFER_BYTES <= buffer.bytes;
+        if lacks_previous || is_full {
             buffer.behind = Some(revision);
         } else {
             buffer.bytes += wanted.iter().map(event_bytes).sum::<usize>();
@@ -112,17 +123,18 @@ fn event_bytes(event: &KvEvent) -> usize {
 }
 
 impl Hub {
-    /// Makes changes known: `visible` lets readers see them, then the watches get them.
-    pub(crate) fn publish(&self, changes: &[Change], visible: impl FnOnce()) {
+    /// Publishes committed changes: calls `make_visible`, which exposes them to reads, and then offers them
+    /// to every watch.
+    pub(crate) fn publish(&self, changes: &[Change], make_visible: impl FnOnce()) {
         let watchers = self.watchers.lock();
-        visible();
-        for (revision, events) in changes {
+        make_visible();
+        for Change { revision, events } in changes {
             for watcher in watchers.all.values() {
                 watcher.offer(*revision, events);
             }
         }
-        if let Some((revision, _)) = changes.last() {
-            self.published.store(*revision, Ordering::Release);
+        if let Some(last) = changes.last() {
+            self.published.store(last.revision, Ordering::Release);
         }
     }
 
@@ -131,7 +143,8 @@ impl Hub {
         self.published.store(revision, Ordering::Release);
     }
 
-    /// Has the watches that begin at `start` and report progress do so as soon as they are drained.
+    /// Makes each watch that starts at the key `start`, and accepts progress reports, send one once it has no
+    /// more events.
     pub(crate) fn request_progress(&self, start: &[u8]) {
         let watchers = self.watchers.lock();
         for watcher in watchers.all.values().filter(|watcher| watcher.progress && watcher.start == start) {
@@ -150,7 +163,7 @@ impl Hub {
         }
     }
 
-    /// Whether anybody wants to know what was there before a change.
+    /// Whether any watch needs the previous values of changed keys.
     pub(crate) fn wants_previous(&self) -> bool {
         self.watchers.lock().all.values().any(|watcher| watcher.previous)
     }
@@ -176,11 +189,13 @@ pub(crate) fn open(shared: &Arc<Shared>, request: WatchRequest) -> WatchStream {
         }),
         wake: Notify::new(),
     });
-    let number = watchers.next;
-    watchers.next += 1;
-    watchers.all.insert(number, Arc::clone(&watcher));
+
+    let id = watchers.next_id;
+    watchers.next_id += 1;
+    watchers.all.insert(id, Arc::clone(&watcher));
     drop(watchers);
-    let cursor = Cursor { shared: Arc::clone(shared), watcher, number, state: Stage::Created(published) };
+
+    let cursor = Cursor { shared: Arc::clone(shared), watcher, id, stage: Stage::Created(published) };
     let messages = futures::stream::unfold(cursor, |mut cursor| async move {
         let message = cursor.next().await?;
         Some((message, cursor))
@@ -189,27 +204,28 @@ pub(crate) fn open(shared: &Arc<Shared>, request: WatchRequest) -> WatchStream {
 }
 
 enum Stage {
-    /// The first message is still to come.
+    /// The watch has yet to send [`WatchMessage::Created`] with this revision.
     Created(Revision),
     Running,
     /// An error was reported.
     Ended,
 }
 
-/// One watcher's place. Dropping it ends the watch.
+/// The receiving end of a watch. Dropping it unregisters the watch.
 struct Cursor {
     shared: Arc<Shared>,
     watcher: Arc<Watcher>,
-    number: u64,
-    state: Stage,
+    id: u64,
+    stage: Stage,
 }
 
 impl Drop for Cursor {
     fn drop(&mut self) {
-        self.shared.hub.watchers.lock().all.remove(&self.number);
+        self.shared.hub.watchers.lock().all.remove(&self.id);
     }
 }
 
+/// The next action of a running watch.
 enum Step {
     Yield(WatchMessage),
     CatchUp(Revision),
@@ -219,28 +235,29 @@ enum Step {
 
 impl Cursor {
     async fn next(&mut self) -> Option<Result<WatchMessage, KvError>> {
-        match self.state {
+        match self.stage {
             Stage::Created(revision) => {
-                self.state = Stage::Running;
+                self.stage = Stage::Running;
                 return Some(Ok(WatchMessage::Created(revision)));
             }
             Stage::Running => {}
             Stage::Ended => return None,
         }
+
         let mut idle_since = None;
         loop {
             let interval = self.shared.progress_interval;
             match self.step() {
                 Step::Yield(message) => return Some(Ok(message)),
                 Step::Closed => {
-                    self.state = Stage::Ended;
+                    self.stage = Stage::Ended;
                     return Some(Err(KvError::Unavailable("the store was closed".into())));
                 }
                 Step::CatchUp(from) => match self.catch_up(from).await {
                     Ok(events) if events.is_empty() => {}
                     Ok(events) => return Some(Ok(WatchMessage::Events(events))),
                     Err(error) => {
-                        self.state = Stage::Ended;
+                        self.stage = Stage::Ended;
                         return Some(Err(error));
                     }
                 },
@@ -262,9 +279,9 @@ impl Cursor {
         }
     }
 
-    /// What to do now.
+    /// Takes the buffered events, or else determines why there are none.
     fn step(&self) -> Step {
-        // Read first: whatever was published until here is in the buffer that is looked at next.
+        // This is read before the buffer, so that a progress report never overtakes an event.
         let published = self.shared.hub.published.load(Ordering::Acquire);
         let mut buffer = self.watcher.buffer.lock();
         if !buffer.queue.is_empty() {
@@ -283,16 +300,20 @@ impl Cursor {
         Step::Wait
     }
 
-    /// Reads a piece of the history, and rejoins the writer if that was the last one.
+    /// Reads one chunk of the history. After the last chunk, the watch receives changes from the writer
+    /// again.
     async fn catch_up(&self, from: Revision) -> Result<Vec<KvEvent>, KvError> {
-        let (shared, watcher) = (Arc::clone(&self.shared), Arc::clone(&self.watcher));
-        let piece =
-            heal(&self.shared, move || shared.history(from, watcher.previous, |key| watcher.matches(key)));
-        let History { events, next } = match piece.await {
-            Ok(piece) => piece,
+        let shared = Arc::clone(&self.shared);
+        let watcher = Arc::clone(&self.watcher);
+        let chunk = read_with_recovery(&self.shared, move || {
+            shared.history(from, watcher.previous, |key| watcher.matches(key))
+        });
+        let History { events, next } = match chunk.await {
+            Ok(chunk) => chunk,
             Err(Fault::Kv(error)) => return Err(error),
             Err(Fault::Disk(reason) | Fault::Full(reason)) => return Err(KvError::Unavailable(reason)),
         };
+
         let _publishing = self.shared.hub.watchers.lock();
         let caught_up = self.shared.hub.published.load(Ordering::Acquire) < next;
         self.watcher.buffer.lock().behind = (!caught_up).then_some(next);

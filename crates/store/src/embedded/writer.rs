@@ -1,4 +1,4 @@
-//! The writer: one thread that commits whatever has queued up with one sync.
+//! The writer thread, which commits all queued requests as one batch with one sync.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -11,26 +11,26 @@ use tokio::sync::mpsc;
 use super::index::{Entry, RowKey};
 use super::lease::Lease;
 use super::read::{Fault, fill, resolve};
-use super::reserve::{NO_SPACE, Reserve, grows};
+use super::reserve::{NO_SPACE, Reserve, may_grow_store};
 use super::rows::{LEASES, META, META_COMMIT, META_COMPACTED, META_LEASE, META_REVISION, ROWS, encode, load};
 use super::watch::Change;
 use super::{Command, Reply, Shared};
 use crate::kv::{KeyValue, KvError, KvEvent, LeaseId, Op, OpResponse, Revision, Txn, TxnResponse};
 
-/// A batch ends after so many requests,
+/// The maximum number of requests in a batch.
 const BATCH_REQUESTS: usize = 1024;
-/// or so many bytes of values.
+/// A batch also ends once its keys and values reach this many bytes.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// How many rows of the forgotten history are deleted along with a batch.
+/// The maximum number of compacted rows that one batch deletes.
 const SWEEP_ROWS: usize = 500;
 
-/// After a second failure in a row the disk is left alone for so long.
-pub(crate) const DISK_REST: Duration = Duration::from_secs(1);
+/// How long writes are rejected without trying the disk after it has failed repeatedly.
+pub(crate) const DISK_BACKOFF: Duration = Duration::from_secs(1);
 
 type Rows<'txn> = Table<'txn, RowKey, &'static [u8]>;
 
-/// The writer's own state.
+/// The state that only the writer thread uses.
 pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
     /// The store's revision, including what is not committed yet.
@@ -38,16 +38,17 @@ pub(crate) struct Writer {
     /// The number of the last commit.
     pub(crate) commits: i64,
     last_lease: LeaseId,
-    /// Which keys each lease ends.
+    /// The keys that are attached to each lease, and are deleted with it.
     pub(crate) attached: HashMap<LeaseId, BTreeSet<Bytes>>,
-    /// Rows of the forgotten history.
+    /// The rows that a compaction has made obsolete and that have yet to be deleted.
     pub(crate) dead: VecDeque<RowKey>,
     pub(crate) health: Health,
     pub(crate) reserve: Reserve,
+    /// A reusable buffer for encoding rows.
     row: Vec<u8>,
 }
 
-/// Where the writer begins.
+/// The writer's initial state, as loaded from the data file.
 pub(crate) struct Start {
     pub(crate) revision: Revision,
     pub(crate) commits: i64,
@@ -56,28 +57,38 @@ pub(crate) struct Start {
     pub(crate) dead: Vec<RowKey>,
 }
 
-/// How the disk is.
+/// The writer's record of disk failures.
 pub(crate) struct Health {
-    /// What is open can be written. If not, reading may go on over memory.
-    pub(crate) writable: bool,
-    /// Nothing but what was acknowledged can be on the disk.
-    pub(crate) certain: bool,
-    /// Failed batches since the last good one.
+    pub(crate) disk: DiskState,
+    /// The number of failed batches since the last successful one.
     pub(crate) failures: u32,
-    /// Not to be tried before this time.
-    pub(crate) rest_until: Duration,
-    /// What the last failure was.
+    /// The time on the monotonic clock before which the disk is not tried again.
+    pub(crate) retry_at: Duration,
+    /// The message of the last failure.
     pub(crate) reason: String,
 }
 
-/// What a batch did, so that it can be acknowledged or taken back.
+/// The result of the last attempt to open the database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DiskState {
+    /// The database is open for writing.
+    Writable,
+    /// The failed commit was rolled back, but the database could not be reopened for writing.
+    ReadOnly,
+    /// The rollback failed too. The store is read-only, and the failed write may appear after a restart.
+    RollbackFailed,
+}
+
+/// The effects of a batch, which are needed to acknowledge it or to undo it.
 #[derive(Default)]
 pub(crate) struct Batch {
-    pub(crate) answers: Vec<Answer>,
+    pub(crate) replies: Vec<PendingReply>,
     pub(crate) changes: Vec<Change>,
     pub(crate) granted: Vec<LeaseId>,
     pub(crate) revoked: Vec<(LeaseId, Lease)>,
+    /// The revision that the batch compacts to, if it contains a compaction.
     compacted: Option<Revision>,
+    /// The number of obsolete rows that the batch deletes.
     swept: usize,
 }
 
@@ -92,25 +103,26 @@ impl Batch {
     }
 }
 
-/// An answer that is held back until the batch is on stable storage.
-pub(crate) enum Answer {
-    /// The transaction itself, if it may go on when the disk is full.
+/// A command's result, which is held back until its batch is on stable storage.
+pub(crate) enum PendingReply {
+    /// The last field is the transaction, if it may be retried on a full disk.
     Txn(Reply<TxnResponse>, Result<TxnResponse, KvError>, Option<Txn>),
     Lease(Reply<LeaseId>, Result<LeaseId, KvError>),
     Done(Reply<()>, Result<(), KvError>, Option<Freeing>),
 }
 
-/// What may go on when the disk is full, beside deletions.
+/// A command other than a transaction that frees space, and so may be retried on a full disk.
 pub(crate) enum Freeing {
     Revoke(LeaseId),
     Expire,
     Compact(Revision),
 }
 
-impl Answer {
+impl PendingReply {
+    /// Sends the result to the caller, or `failure` instead if the batch has failed.
     pub(crate) fn send(self, failure: Option<&KvError>) {
         fn send<T>(reply: Reply<T>, result: Result<T, KvError>, failure: Option<&KvError>) {
-            // Whoever asked may have gone away.
+            // The caller may have stopped waiting.
             let _gone = reply.send(failure.map_or(result, |error| Err(error.clone())));
         }
         match self {
@@ -120,8 +132,8 @@ impl Answer {
         }
     }
 
-    /// The command anew, if it may go on when the disk is full.
-    pub(crate) fn again(self) -> Result<Command, Self> {
+    /// Rebuilds the command if it may be retried on a full disk, and otherwise returns `self`.
+    pub(crate) fn into_retry(self) -> Result<Command, Self> {
         match self {
             Self::Txn(reply, _, Some(txn)) => Ok(Command::Txn(txn, reply)),
             Self::Done(reply, _, Some(Freeing::Revoke(lease))) => Ok(Command::Revoke(lease, reply)),
@@ -131,23 +143,24 @@ impl Answer {
         }
     }
 
-    /// The reply of a command that was not run.
-    pub(crate) fn unanswered(command: Command) -> Option<Self> {
+    /// Builds the reply to a command that was not run, or returns `None` for a command that is never part of
+    /// a batch.
+    pub(crate) fn unexecuted(command: Command) -> Option<Self> {
         match command {
             Command::Txn(txn, reply) => {
-                let again = (!grows(&txn)).then_some(txn);
-                Some(Self::Txn(reply, Err(unknown()), again))
+                let retry = (!may_grow_store(&txn)).then_some(txn);
+                Some(Self::Txn(reply, Err(disk_failure()), retry))
             }
-            Command::Grant(_, reply) => Some(Self::Lease(reply, Err(unknown()))),
+            Command::Grant(_, reply) => Some(Self::Lease(reply, Err(disk_failure()))),
             Command::Revoke(lease, reply) => {
-                Some(Self::Done(reply, Err(unknown()), Some(Freeing::Revoke(lease))))
+                Some(Self::Done(reply, Err(disk_failure()), Some(Freeing::Revoke(lease))))
             }
-            Command::Expire(reply) => Some(Self::Done(reply, Err(unknown()), Some(Freeing::Expire))),
+            Command::Expire(reply) => Some(Self::Done(reply, Err(disk_failure()), Some(Freeing::Expire))),
             Command::Compact(revision, reply) => {
-                Some(Self::Done(reply, Err(unknown()), Some(Freeing::Compact(revision))))
+                Some(Self::Done(reply, Err(disk_failure()), Some(Freeing::Compact(revision))))
             }
-            Command::Look(reply) => Some(Self::Done(reply, Err(unknown()), None)),
-            Command::Heal(..) | Command::Defragment(_) | Command::Close => None,
+            Command::CheckSpace(reply) => Some(Self::Done(reply, Err(disk_failure()), None)),
+            Command::Reopen(..) | Command::Defragment(_) | Command::Close => None,
         }
     }
 }
@@ -155,12 +168,12 @@ impl Answer {
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>, reserve: Reserve, start: Start) -> Self {
         let health = Health {
-            writable: true,
-            certain: true,
+            disk: DiskState::Writable,
             failures: 0,
-            rest_until: Duration::ZERO,
+            retry_at: Duration::ZERO,
             reason: String::new(),
         };
+
         let mut writer = Self {
             shared,
             current: start.revision,
@@ -176,10 +189,12 @@ impl Writer {
         writer
     }
 
-    /// Works until nobody can ask any more.
+    /// Processes batches until the store is closed.
     pub(crate) fn run(mut self, mut queue: mpsc::Receiver<Command>) {
         loop {
-            let sweeping = !self.dead.is_empty() && self.health.writable && self.health.failures == 0;
+            // While there are obsolete rows to delete, an empty queue starts a batch without commands.
+            let is_healthy = self.health.disk == DiskState::Writable && self.health.failures == 0;
+            let sweeping = !self.dead.is_empty() && is_healthy;
             let first = match queue.try_recv() {
                 Ok(command) => Some(command),
                 Err(mpsc::error::TryRecvError::Disconnected) => return,
@@ -189,80 +204,94 @@ impl Writer {
                     None => return,
                 },
             };
-            let (mut commands, mut closing, mut bytes) = (Vec::new(), false, 0);
-            let mut next = first;
-            while let Some(command) = next {
-                match command {
-                    Command::Close => {
-                        closing = true;
-                        break;
-                    }
-                    Command::Heal(opened, reply) => {
-                        self.heal(opened);
-                        let _gone = reply.send(());
-                    }
-                    Command::Defragment(reply) => {
-                        let _gone = reply.send(self.defragment());
-                    }
-                    command => {
-                        bytes += weight(&command);
-                        commands.push(command);
-                    }
-                }
-                next = if commands.len() < BATCH_REQUESTS && bytes < BATCH_BYTES {
-                    queue.try_recv().ok()
-                } else {
-                    None
-                };
-            }
+
+            let (commands, closing) = self.collect_batch(first, &mut queue);
             self.process(commands);
             if closing {
                 return;
             }
+
             if self.reserve.take_freed() {
                 self.shrink();
             }
         }
     }
 
+    /// Takes commands, starting with `first`, until the queue is empty or the batch is full. Those that
+    /// replace the database run at once. Also returns whether the batch ended at [`Command::Close`].
+    fn collect_batch(
+        &mut self,
+        first: Option<Command>,
+        queue: &mut mpsc::Receiver<Command>,
+    ) -> (Vec<Command>, bool) {
+        let mut commands = Vec::new();
+        let mut bytes = 0;
+        let mut next = first;
+        while let Some(command) = next {
+            match command {
+                Command::Close => return (commands, true),
+                Command::Reopen(generation, reply) => {
+                    self.reopen_for_reader(generation);
+                    let _gone = reply.send(());
+                }
+                Command::Defragment(reply) => {
+                    let _gone = reply.send(self.defragment());
+                }
+                command => {
+                    bytes += written_bytes(&command);
+                    commands.push(command);
+                }
+            }
+
+            let has_room = commands.len() < BATCH_REQUESTS && bytes < BATCH_BYTES;
+            next = if has_room { queue.try_recv().ok() } else { None };
+        }
+        (commands, false)
+    }
+
+    /// Commits one batch, and replies to its callers.
     fn process(&mut self, commands: Vec<Command>) {
         let commands = self.admit(commands);
         if commands.is_empty() && self.dead.is_empty() {
             return;
         }
+
         if let Err(reason) = self.ready() {
             let error = KvError::Refused(reason);
-            for answer in commands.into_iter().filter_map(Answer::unanswered) {
-                answer.send(Some(&error));
+            for reply in commands.into_iter().filter_map(PendingReply::unexecuted) {
+                reply.send(Some(&error));
             }
             return;
         }
+
         let mut batch = Batch::default();
         match self.commit(commands, &mut batch) {
             Ok(()) => self.acknowledge(batch),
             Err(fault) => {
-                // What a full disk has stopped and the reserve lets go on; each time there is less of it.
-                let again = self.fail(batch, fault);
-                if !again.is_empty() {
-                    self.process(again);
+                // On a full disk, the commands that free space are retried. The recursion ends because each
+                // retry uses up a part of the reserve.
+                let retry = self.fail(batch, fault);
+                if !retry.is_empty() {
+                    self.process(retry);
                 }
             }
         }
     }
 
-    /// On a full disk, refuses what would make the store larger.
+    /// Returns the commands to run. On a full disk, it rejects those that would make the store larger.
     fn admit(&mut self, commands: Vec<Command>) -> Vec<Command> {
-        self.reserve.look(self.shared.clock.monotonic());
+        self.reserve.check_space(self.shared.clock.monotonic());
         let full = self.reserve.full();
+
         let mut admitted = Vec::with_capacity(commands.len());
         for command in commands {
             match command {
-                Command::Look(reply) => Answer::Done(reply, Ok(()), None).send(None),
-                Command::Txn(txn, reply) if full && grows(&txn) => {
-                    Answer::Txn(reply, Err(KvError::Refused(NO_SPACE.to_owned())), None).send(None);
+                Command::CheckSpace(reply) => PendingReply::Done(reply, Ok(()), None).send(None),
+                Command::Txn(txn, reply) if full && may_grow_store(&txn) => {
+                    PendingReply::Txn(reply, Err(KvError::Refused(NO_SPACE.to_owned())), None).send(None);
                 }
                 Command::Grant(_, reply) if full => {
-                    Answer::Lease(reply, Err(KvError::Refused(NO_SPACE.to_owned()))).send(None);
+                    PendingReply::Lease(reply, Err(KvError::Refused(NO_SPACE.to_owned()))).send(None);
                 }
                 command => admitted.push(command),
             }
@@ -270,12 +299,12 @@ impl Writer {
         admitted
     }
 
-    /// Runs the commands and commits what they changed. On failure all of them are in `batch`.
+    /// Runs the commands and commits their changes. Even on failure, `batch` has a reply for each of them.
     fn commit(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<(), Fault> {
         let mut commands = commands.into_iter();
         let result = self.try_commit(&mut commands, batch);
-        // Those that were not reached share the fate of the batch.
-        batch.answers.extend(commands.filter_map(Answer::unanswered));
+        // The commands after a failed one fail with the batch.
+        batch.replies.extend(commands.filter_map(PendingReply::unexecuted));
         result
     }
 
@@ -290,10 +319,12 @@ impl Writer {
             for command in commands {
                 self.run_one(&write, &mut rows, command, batch)?;
             }
+
             for row in self.dead.iter().take(SWEEP_ROWS) {
                 rows.remove(row)?;
                 batch.swept += 1;
             }
+
             if batch.changed() {
                 let mut meta = write.open_table(META)?;
                 meta.insert(META_COMMIT, self.commits + 1)?;
@@ -304,6 +335,7 @@ impl Writer {
                 }
             }
         }
+
         if batch.changed() {
             write.commit()?
         } else {
@@ -329,48 +361,50 @@ impl Writer {
         command: Command,
         batch: &mut Batch,
     ) -> Result<(), Fault> {
-        // A failing disk must find the reply in the batch, so the answer is put there in any case.
-        macro_rules! answer {
-            ($kind:ident, $reply:expr, $result:expr $(, $again:expr)?) => {
+        // The reply is added to the batch even after a disk fault, so that the caller receives an error.
+        macro_rules! push_reply {
+            ($kind:ident, $reply:expr, $result:expr $(, $retry:expr)?) => {
                 match $result {
-                    Ok(value) => batch.answers.push(Answer::$kind($reply, Ok(value) $(, $again)?)),
-                    Err(Fault::Kv(error)) => batch.answers.push(Answer::$kind($reply, Err(error) $(, $again)?)),
+                    Ok(value) => batch.replies.push(PendingReply::$kind($reply, Ok(value) $(, $retry)?)),
+                    Err(Fault::Kv(error)) => batch.replies.push(PendingReply::$kind($reply, Err(error) $(, $retry)?)),
                     Err(fault) => {
-                        batch.answers.push(Answer::$kind($reply, Err(unknown()) $(, $again)?));
+                        batch.replies.push(PendingReply::$kind($reply, Err(disk_failure()) $(, $retry)?));
                         return Err(fault);
                     }
                 }
             };
         }
+
         match command {
             Command::Txn(txn, reply) => {
-                let again = (!grows(&txn)).then(|| txn.clone());
-                answer!(Txn, reply, self.txn(rows, txn, batch), again);
+                let retry = (!may_grow_store(&txn)).then(|| txn.clone());
+                push_reply!(Txn, reply, self.txn(rows, txn, batch), retry);
             }
-            Command::Grant(seconds, reply) => answer!(Lease, reply, self.grant(write, seconds, batch)),
+            Command::Grant(seconds, reply) => push_reply!(Lease, reply, self.grant(write, seconds, batch)),
             Command::Revoke(lease, reply) => {
-                let again = Some(Freeing::Revoke(lease));
-                answer!(Done, reply, self.revoke(write, rows, &[lease], batch), again);
+                let retry = Some(Freeing::Revoke(lease));
+                push_reply!(Done, reply, self.revoke(write, rows, &[lease], batch), retry);
             }
             Command::Expire(reply) => {
                 let ended = self.shared.leases.ended(self.shared.clock.monotonic());
-                answer!(Done, reply, self.expire(write, rows, &ended, batch), Some(Freeing::Expire));
+                push_reply!(Done, reply, self.expire(write, rows, &ended, batch), Some(Freeing::Expire));
             }
             Command::Compact(revision, reply) => {
-                answer!(Done, reply, self.compact(revision, batch), Some(Freeing::Compact(revision)));
+                push_reply!(Done, reply, self.compact(revision, batch), Some(Freeing::Compact(revision)));
             }
-            // They have been taken out before.
-            Command::Heal(..) | Command::Defragment(_) | Command::Look(_) | Command::Close => {}
+            // `collect_batch` and `admit` have already handled these.
+            Command::Reopen(..) | Command::Defragment(_) | Command::CheckSpace(_) | Command::Close => {}
         }
         Ok(())
     }
 
+    /// Runs a transaction as one revision.
     fn txn(&mut self, rows: &mut Rows<'_>, txn: Txn, batch: &mut Batch) -> Result<TxnResponse, Fault> {
         let (succeeded, steps) = {
             let state = self.shared.state.read();
             let succeeded = txn.compare.iter().all(|compare| state.index.holds_at(compare, Revision::MAX));
             let steps = if succeeded { txn.success } else { txn.failure };
-            // All that can go wrong is found before anything is changed.
+            // The steps are validated first, so that a rejected transaction changes nothing.
             for step in &steps {
                 match step {
                     Op::Put { lease, .. } if *lease != 0 && !self.shared.leases.contains(*lease) => {
@@ -384,27 +418,28 @@ impl Writer {
             }
             (succeeded, steps)
         };
-        let mut change: Change = (self.current + 1, Vec::new());
+
+        let mut change = self.next_change();
         let mut responses = Vec::with_capacity(steps.len());
-        let mut failed = Ok(());
-        for step in steps {
-            match self.step(rows, step, &mut change) {
-                Ok(response) => responses.push(response),
-                Err(fault) => {
-                    failed = Err(fault);
-                    break;
-                }
-            }
-        }
+        let result = steps
+            .into_iter()
+            .try_for_each(|step| self.step(rows, step, &mut change).map(|response| responses.push(response)));
+
+        // A partial change is recorded too, because undoing the batch must remove it from the index.
         self.record(change, batch);
-        failed?;
+        result?;
         Ok(TxnResponse { revision: self.current, succeeded, responses })
     }
 
-    /// Counts a change, if there was one.
+    /// Starts an empty change at the next revision.
+    fn next_change(&self) -> Change {
+        Change { revision: self.current + 1, events: Vec::new() }
+    }
+
+    /// Adds a change to the batch and advances the revision, unless the change is empty.
     fn record(&mut self, change: Change, batch: &mut Batch) {
-        if !change.1.is_empty() {
-            self.current = change.0;
+        if !change.events.is_empty() {
+            self.current = change.revision;
             batch.changes.push(change);
         }
     }
@@ -430,11 +465,11 @@ impl Writer {
             Op::Range(request) => {
                 let found = {
                     let state = self.shared.state.read();
-                    // Without a revision it sees the steps before it.
+                    // A read without a revision sees the earlier steps of its transaction.
                     let at = if request.revision <= 0 { Revision::MAX } else { request.revision };
                     resolve(&state.index, &request, at)
                 };
-                let revision = if change.1.is_empty() { self.current } else { change.0 };
+                let revision = if change.events.is_empty() { self.current } else { change.revision };
                 Ok(OpResponse::Range(fill(found, request.keys_only, revision, Some(&*rows))?))
             }
         }
@@ -450,24 +485,25 @@ impl Writer {
     ) -> Result<(), Fault> {
         let before = self.shared.state.read().index.at(&key, Revision::MAX);
         let previous = self.previous(rows, before)?;
+
         let entry = Entry {
             row: next_row(change),
             version: before.map_or(1, |entry| entry.version + 1),
-            created: before.map_or(change.0, |entry| entry.created),
+            created: before.map_or(change.revision, |entry| entry.created),
             lease,
         };
         let kv = KeyValue {
             key,
             value,
             create_revision: entry.created,
-            mod_revision: change.0,
+            mod_revision: change.revision,
             version: entry.version,
             lease,
         };
         self.store(rows, entry, before, KvEvent { kv, previous, deleted: false }, change)
     }
 
-    /// Deletes a key if it exists.
+    /// Deletes a key, and returns whether it existed.
     fn delete(&mut self, rows: &mut Rows<'_>, key: &Bytes, change: &mut Change) -> Result<bool, Fault> {
         let Some(before) = self.shared.state.read().index.at(key, Revision::MAX) else { return Ok(false) };
         let previous = self.previous(rows, Some(before))?;
@@ -476,7 +512,7 @@ impl Writer {
             key: key.clone(),
             value: Bytes::new(),
             create_revision: 0,
-            mod_revision: change.0,
+            mod_revision: change.revision,
             version: 0,
             lease: 0,
         };
@@ -484,7 +520,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// What was there before, if a watch wants to know.
+    /// Reads the value that a change replaces, if any watch needs it.
     fn previous(&self, rows: &Rows<'_>, before: Option<Entry>) -> Result<Option<KeyValue>, Fault> {
         match before {
             Some(entry) if self.shared.hub.wants_previous() => Ok(Some(load(rows, entry.row)?)),
@@ -492,6 +528,7 @@ impl Writer {
         }
     }
 
+    /// Writes the row of one event, and updates the index and the keys of the leases.
     fn store(
         &mut self,
         rows: &mut Rows<'_>,
@@ -502,8 +539,10 @@ impl Writer {
     ) -> Result<(), Fault> {
         encode(&mut self.row, &entry, &event.kv.key, &event.kv.value);
         rows.insert(entry.row, &*self.row)?;
+
         let key = &event.kv.key;
         self.shared.state.write().index.push(key, entry);
+
         if let Some(old) = before.map(|entry| entry.lease).filter(|old| *old != 0 && *old != entry.lease)
             && let Some(keys) = self.attached.get_mut(&old)
         {
@@ -515,7 +554,8 @@ impl Writer {
         if entry.lease != 0 {
             self.attached.entry(entry.lease).or_default().insert(key.clone());
         }
-        change.1.push(event);
+
+        change.events.push(event);
         Ok(())
     }
 
@@ -529,7 +569,7 @@ impl Writer {
         Ok(id)
     }
 
-    /// Ends leases, each in a revision of its own if it has keys.
+    /// Revokes leases and deletes their keys. Each lease that has keys uses one revision.
     fn revoke(
         &mut self,
         write: &WriteTransaction,
@@ -541,16 +581,12 @@ impl Writer {
             let lease = self.shared.leases.remove(*id).ok_or(KvError::LeaseNotFound)?;
             batch.revoked.push((*id, lease));
             write.open_table(LEASES)?.remove(id)?;
-            let mut change: Change = (self.current + 1, Vec::new());
-            let mut failed = Ok(());
-            for key in self.attached.get(id).cloned().unwrap_or_default() {
-                if let Err(fault) = self.delete(rows, &key, &mut change) {
-                    failed = Err(fault);
-                    break;
-                }
-            }
+
+            let mut change = self.next_change();
+            let keys = self.attached.get(id).cloned().unwrap_or_default();
+            let result = keys.iter().try_for_each(|key| self.delete(rows, key, &mut change).map(drop));
             self.record(change, batch);
-            failed?;
+            result?;
         }
         Ok(())
     }
@@ -564,7 +600,7 @@ impl Writer {
     ) -> Result<(), Fault> {
         for lease in ended {
             match self.revoke(write, rows, &[*lease], batch) {
-                // It was revoked by somebody in the meantime.
+                // A lease that has been revoked in the meantime needs no more work.
                 Ok(()) | Err(Fault::Kv(_)) => {}
                 Err(fault) => return Err(fault),
             }
@@ -584,7 +620,8 @@ impl Writer {
         Ok(())
     }
 
-    /// The batch is on stable storage: shows it, and only then acknowledges it.
+    /// Completes a batch that is on stable storage: makes it visible to reads and watches, and only then
+    /// replies.
     pub(crate) fn acknowledge(&mut self, batch: Batch) {
         self.health.failures = 0;
         self.commits += i64::from(batch.changed());
@@ -592,32 +629,35 @@ impl Writer {
         if 0 < batch.swept && self.dead.is_empty() {
             self.reserve.note_freed();
         }
+
         if let Some(directory) = &*self.shared.directory.lock() {
-            directory.note_acknowledged(self.current);
+            directory.record_acknowledged(self.current);
         }
         self.shared.hub.publish(&batch.changes, || self.shared.state.write().visible = self.current);
+
         if let Some(revision) = batch.compacted {
             let mut state = self.shared.state.write();
             state.compacted = revision;
             self.dead.extend(state.index.compact(revision));
         }
-        for answer in batch.answers {
-            answer.send(None);
+
+        for reply in batch.replies {
+            reply.send(None);
         }
     }
 }
 
 fn next_row(change: &Change) -> RowKey {
-    // A transaction has far fewer steps, and a range far fewer keys.
-    (change.0, u32::try_from(change.1.len()).unwrap_or(u32::MAX))
+    // A revision has far fewer than 2^32 events.
+    (change.revision, u32::try_from(change.events.len()).unwrap_or(u32::MAX))
 }
 
-fn unknown() -> KvError {
+fn disk_failure() -> KvError {
     KvError::Unavailable("the disk failed".into())
 }
 
-/// How many bytes a command will write, roughly.
-fn weight(command: &Command) -> usize {
+/// The total size of the keys and values that a command may write.
+fn written_bytes(command: &Command) -> usize {
     let Command::Txn(txn, _) = command else { return 0 };
     let bytes = |op: &Op| match op {
         Op::Put { key, value, .. } => key.len() + value.0.len(),

@@ -9,10 +9,10 @@ use tonic_prost::{ProstDecoder, ProstEncoder};
 /// The initial size of a stream's two buffers, which grow on demand. A server has a watch for each resource,
 /// and most are idle; tonic's default of 8 KiB would cost it a megabyte.
 const INITIAL_BUFFER: usize = 256;
-/// tonic's default.
+/// The number of encoded bytes after which tonic sends them. This is its default.
 const YIELD_THRESHOLD: usize = 32 * 1024;
 
-/// Encodes `Q` and decodes `A`.
+/// Encodes requests of type `Q` and decodes responses of type `A`.
 pub(super) struct StreamCodec<Q, A>(pub(super) PhantomData<(Q, A)>);
 
 impl<Q: Message + 'static, A: Message + Default + 'static> Codec for StreamCodec<Q, A> {

@@ -37,7 +37,8 @@ enum Address {
 }
 
 impl Dialer {
-    /// `url` has a scheme. The error describes what is wrong with it or with the certificates.
+    /// Prepares to dial `url`, which must have a scheme. The error describes what is wrong with the URL or
+    /// the certificates.
     pub(super) fn new(
         url: &str,
         config: &EtcdConfig,
@@ -57,11 +58,13 @@ impl Dialer {
             }
             _ => return Err("the scheme is not http, https, unix or unixs".into()),
         };
+
         let host = uri.host().ok_or("it names no server")?.trim_matches(['[', ']']).to_owned();
         let tls = match uri.scheme_str() {
             Some("https") => Some((tls_config(config)?.into(), ServerName::try_from(host.clone())?)),
             _ => None,
         };
+
         let address = match socket {
             Some(path) => Address::Unix(path.into()),
             None => Address::Tcp(host, uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 })),
@@ -69,6 +72,7 @@ impl Dialer {
         Ok(Self { uri, address, tls, reload, clock: config.clock.clone() })
     }
 
+    /// Opens a connection. With TLS, it first reloads the certificates, which may have been rotated.
     pub(super) async fn dial(&self) -> Result<Box<dyn Connection>, BoxError> {
         let socket: Box<dyn Connection> = match &self.address {
             Address::Unix(path) => Box::new(crate::platform::connect(path).await?),
@@ -77,6 +81,7 @@ impl Dialer {
                 Box::new(coffer_http::dial::connect(&addresses, &*self.clock).await?)
             }
         };
+
         let Some((tls, name)) = &self.tls else { return Ok(socket) };
         if let Some(reload) = &self.reload {
             match reload().and_then(|config| tls_config(&config).map_err(|error| error.to_string())) {
@@ -86,6 +91,7 @@ impl Dialer {
                 }
             }
         }
+
         let stream = TlsConnector::from(tls.load_full()).connect(name.clone(), socket).await?;
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
             return Err("HTTP/2 was not negotiated".into());

@@ -1,4 +1,4 @@
-//! The way to each server.
+//! The connections to one etcd server.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use tonic::{Request, Status, Streaming};
 
 use super::codec::StreamCodec;
 use super::dial::Dialer;
-use super::line::{CONNECTION_WINDOW, Line, STREAM_WINDOW};
+use super::unary::{CONNECTION_WINDOW, STREAM_WINDOW, UnaryClient};
 use super::{ConnectError, EtcdConfig, ReloadCertificates};
 
-/// A server's address and the connections to it, which are made when they are needed and again when they
-/// broke: one for calls with one answer, one for streams.
+/// One etcd server, with one connection for unary calls and one for streams. Each is opened on demand, and
+/// again after it has broken.
 pub(super) struct Endpoint {
     pub(super) url: String,
-    line: Line,
+    unary_client: UnaryClient,
     channel: Channel,
-    /// Its version has been asked for.
+    /// Whether a unary call has succeeded, or the server's version has been requested.
     pub(super) known: AtomicBool,
 }
 
@@ -41,9 +41,11 @@ impl Endpoint {
             (false, false) => format!("http://{url}"),
             (false, true) => format!("https://{url}"),
         };
+
         let invalid = |reason: String| ConnectError::InvalidEndpoint { endpoint: url.clone(), reason };
         let dialer = Arc::new(Dialer::new(&url, config, reload).map_err(|error| invalid(error.to_string()))?);
-        let line = Line::new(Arc::clone(&dialer), config).map_err(invalid)?;
+        let unary_client = UnaryClient::new(Arc::clone(&dialer), config).map_err(invalid)?;
+
         // tonic would add its own TLS to an https address, and that rejects certificates which etcd accepts.
         let channel = Channel::from_static("http://etcd.invalid")
             .origin(dialer.uri.clone())
@@ -58,7 +60,7 @@ impl Endpoint {
                 let dialer = Arc::clone(&dialer);
                 async move { dialer.dial().await.map(TokioIo::new) }
             }));
-        Ok(Self { line, channel, known: AtomicBool::new(false), url })
+        Ok(Self { unary_client, channel, known: AtomicBool::new(false), url })
     }
 
     fn client(&self) -> Grpc<Channel> {
@@ -68,16 +70,16 @@ impl Endpoint {
             .max_encoding_message_size(usize::MAX)
     }
 
-    /// Calls a method with one request and one answer.
+    /// Calls a method with one request and one response.
     pub(super) async fn unary<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
     where
         Q: Message,
         A: Message + Default,
     {
-        let answer = self.line.call(path, &request).await?;
-        let answer = A::decode(answer).map_err(|error| Status::internal(error.to_string()))?;
+        let response = self.unary_client.call(path, &request).await?;
+        let response = A::decode(response).map_err(|error| Status::internal(error.to_string()))?;
         self.known.store(true, Ordering::Relaxed);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Calls a method with a stream each way.
@@ -97,7 +99,7 @@ impl Endpoint {
     }
 }
 
-/// Defaults as kube-apiserver has them.
+/// The default interval between keepalive pings, as in kube-apiserver.
 pub(super) const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
-/// How long the answer to a keepalive may take.
+/// The default time to wait for the response to a keepalive ping, as in kube-apiserver.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! What a failed call means.
+//! Classifies the failures of calls to etcd.
 
 use tonic::{Code, ConnectError, Status};
 
@@ -12,12 +12,12 @@ pub(super) fn is_from_learner(status: &Status) -> bool {
     status.message().starts_with(LEARNER)
 }
 
-/// The deadline passed. Whether the call took effect is unknown.
+/// The reason that a call failed.
 #[derive(Debug)]
 pub(super) enum CallError {
-    /// The server, or the way to it, said so.
+    /// The server or the transport returned an error.
     Status(Status),
-    /// Nothing was heard in time.
+    /// The deadline passed without a response. Whether the call took effect is unknown.
     Deadline,
 }
 
@@ -45,32 +45,33 @@ impl CallError {
         false
     }
 
-    /// Whether another endpoint may do better.
-    pub(super) fn of_endpoint(&self) -> bool {
-        matches!(self.meaning(""), KvError::Unavailable(_) | KvError::Timeout)
+    /// Whether the failure is specific to this endpoint, so that another may succeed.
+    pub(super) fn is_endpoint_failure(&self) -> bool {
+        matches!(self.to_kv_error(""), KvError::Unavailable(_) | KvError::Timeout)
     }
 
-    /// The error for the caller; `endpoint` is named where it is to blame.
-    pub(super) fn meaning(&self, endpoint: &str) -> KvError {
+    /// Converts the failure to the caller's error. The message names `endpoint` if that server is
+    /// unavailable.
+    pub(super) fn to_kv_error(&self, endpoint: &str) -> KvError {
         let status = match self {
             Self::Deadline => return KvError::Timeout,
             Self::Status(status) => status,
         };
-        let text = status.message();
+        let message = status.message();
         match status.code() {
-            _ if text.starts_with("etcdserver: mvcc: required revision has been compacted") => {
+            _ if message.starts_with("etcdserver: mvcc: required revision has been compacted") => {
                 KvError::Compacted(0)
             }
-            _ if text.starts_with("etcdserver: mvcc: required revision is a future revision") => {
+            _ if message.starts_with("etcdserver: mvcc: required revision is a future revision") => {
                 KvError::FutureRevision
             }
-            _ if text.starts_with("etcdserver: requested lease not found") => KvError::LeaseNotFound,
-            _ if text.starts_with("etcdserver: request is too large") => KvError::TooLarge,
-            _ if text.starts_with("etcdserver: request timed out") => KvError::Timeout,
-            _ if is_from_learner(status) => KvError::Unavailable(format!("{endpoint}: {text}")),
-            // From the server's transport, before etcd measures the request.
-            Code::ResourceExhausted if text.contains("larger than max") => KvError::TooLarge,
-            Code::ResourceExhausted => KvError::Refused(text.to_owned()),
+            _ if message.starts_with("etcdserver: requested lease not found") => KvError::LeaseNotFound,
+            _ if message.starts_with("etcdserver: request is too large") => KvError::TooLarge,
+            _ if message.starts_with("etcdserver: request timed out") => KvError::Timeout,
+            _ if is_from_learner(status) => KvError::Unavailable(format!("{endpoint}: {message}")),
+            // The server's gRPC layer rejects a very large request before etcd checks its size.
+            Code::ResourceExhausted if message.contains("larger than max") => KvError::TooLarge,
+            Code::ResourceExhausted => KvError::Refused(message.to_owned()),
             Code::DeadlineExceeded => KvError::Timeout,
             Code::InvalidArgument
             | Code::NotFound
@@ -79,8 +80,8 @@ impl CallError {
             | Code::FailedPrecondition
             | Code::OutOfRange
             | Code::Unimplemented
-            | Code::Unauthenticated => KvError::Other(text.to_owned()),
-            // Anything else leaves open what happened.
+            | Code::Unauthenticated => KvError::Other(message.to_owned()),
+            // With any other code, the call may or may not have taken effect.
             Code::Ok
             | Code::Cancelled
             | Code::Unknown
@@ -92,18 +93,19 @@ impl CallError {
     }
 }
 
-/// The text with all that led to it, since the reason is often at the bottom ("connection refused").
+/// Returns the status's message with its causes, because the innermost one, such as "connection refused", is
+/// often the real reason.
 fn with_causes(status: &Status) -> String {
-    let mut text = status.message().to_owned();
+    let mut message = status.message().to_owned();
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {
         let cause = error.to_string();
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
+        if !message.contains(&cause) {
+            message = format!("{message}: {cause}");
         }
         source = error.source();
     }
-    text
+    message
 }
 
 #[cfg(test)]
@@ -165,10 +167,10 @@ mod tests {
         ];
         for (code, text, expected) in cases {
             let error = CallError::Status(Status::new(code, text));
-            assert_eq!(error.meaning("http://one"), expected, "{code:?} {text}");
+            assert_eq!(error.to_kv_error("http://one"), expected, "{code:?} {text}");
             assert!(!error.not_sent(), "{text}");
         }
-        assert_eq!(CallError::Deadline.meaning("http://one"), KvError::Timeout);
+        assert_eq!(CallError::Deadline.to_kv_error("http://one"), KvError::Timeout);
     }
 
     #[test]
@@ -177,7 +179,7 @@ mod tests {
         let error = CallError::Status(Status::from_error(Box::new(ConnectError(Box::new(refused)))));
         assert!(error.not_sent());
         assert_eq!(
-            error.meaning("http://one"),
+            error.to_kv_error("http://one"),
             KvError::Unavailable("http://one: connection refused".into())
         );
         let broken = std::io::Error::from(std::io::ErrorKind::ConnectionReset);

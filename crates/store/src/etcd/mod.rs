@@ -1,19 +1,20 @@
 //! The etcd engine: a client for clusters of version 3.4 to 3.6 and later.
 //!
-//! * Reads move on to the next endpoint when one does not answer. Writes do so only when the request
-//!   cannot have reached a server, or a learner has rejected it; otherwise the caller is told that the
-//!   outcome is unknown.
+//! * A read moves on to the next endpoint when one does not respond. A write does so only if the request
+//!   cannot have reached a server, or a learner has rejected it. Otherwise the error tells the caller that
+//!   the outcome is unknown.
 //! * Every call has a deadline on the injected clock. Connections send keepalives while in use, so a
 //!   watch over a dead connection ends with an error instead of staying silent.
-//! * A watch that breaks ends; whoever watches knows best where to start again.
+//! * A broken watch is not resumed here, because only its caller knows where to restart.
 //!
-//! Absent on purpose: authentication by name and password, discovery, and retries of writes.
+//! The client deliberately has no password authentication or discovery, and never repeats a write that may
+//! have taken effect.
 
 mod codec;
 mod dial;
 mod endpoint;
 mod error;
-mod line;
+mod unary;
 mod version;
 mod watch;
 pub(crate) mod wire;
@@ -34,7 +35,7 @@ use tonic::{Request, Status, Streaming};
 
 use self::endpoint::{Endpoint, KEEPALIVE_TIME, KEEPALIVE_TIMEOUT};
 use self::error::CallError;
-use self::watch::Asker;
+use self::watch::ProgressRequester;
 use crate::kv::{
     Kv, KvError, LeaseId, OpResponse, RangeRequest, RangeResponse, Revision, Txn, TxnResponse, WatchRequest,
     WatchStream,
@@ -43,35 +44,37 @@ use crate::kv::{
 /// How long a call may take; etcd itself gives up after 7 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a connection may take, so that the next endpoint gets its turn within a request's deadline.
+/// How long opening a connection may take. It is short so that the next endpoint gets its turn within a
+/// request's deadline.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause between attempts while no endpoint can be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Where etcd is and how to reach it.
+/// The addresses, certificates and timeouts of an etcd client.
 #[derive(Clone)]
 pub struct EtcdConfig {
     /// URLs (`http`, `https`, `unix` or `unixs`), or `host:port`.
     pub endpoints: Vec<String>,
-    /// Certificates (PEM) that vouch for the servers; the system's if there are none.
+    /// The CA certificates (PEM) that verify the servers. The default is the system's trust store.
     pub ca: Option<Vec<u8>>,
     /// The client's certificate and key (PEM).
     pub identity: Option<(Vec<u8>, SecretBytes)>,
-    /// For deadlines.
+    /// The clock for deadlines and keepalives.
     pub clock: Arc<dyn Clock>,
     /// How long a call may take.
     pub request_timeout: Duration,
-    /// How long making a connection may take.
+    /// How long opening a connection may take.
     pub dial_timeout: Duration,
-    /// A connection on which nothing was heard for so long is asked for a sign of life,
+    /// The interval between keepalive pings on a connection that is in use.
     pub keepalive_time: Duration,
-    /// and given up when there is none after this.
+    /// How long to wait for the response to a ping before the connection is closed.
     pub keepalive_timeout: Duration,
 }
 
 impl EtcdConfig {
-    /// Servers without TLS, and kube-apiserver's keepalive.
+    /// Returns a configuration without certificates, with the default timeouts and kube-apiserver's keepalive
+    /// settings.
     pub fn new(endpoints: Vec<String>, clock: Arc<dyn Clock>) -> Self {
         Self {
             endpoints,
@@ -98,14 +101,14 @@ pub struct Reconnect {
     pub reload: Option<ReloadCertificates>,
 }
 
-/// Why there is no connection.
+/// The reason that a client could not connect to etcd.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// The list of endpoints is empty.
     #[error("--etcd-servers must be specified")]
     NoEndpoint,
-    /// An endpoint or its certificates make no sense.
+    /// An endpoint's URL or the certificates are invalid.
     #[error("invalid etcd endpoint {endpoint}: {reason}")]
     InvalidEndpoint {
         /// The endpoint as it was given.
@@ -113,21 +116,23 @@ pub enum ConnectError {
         /// What is wrong.
         reason: String,
     },
-    /// None of the endpoints answered.
+    /// None of the endpoints responded.
     #[error("no etcd server responded: {0}")]
     Unreachable(String),
 }
 
-/// The engine.
+/// The storage engine that keeps its data in an etcd cluster.
 pub struct EtcdKv {
     endpoints: Vec<Arc<Endpoint>>,
-    /// The one that answered last.
+    /// The index of the endpoint to try first: the last one that succeeded, or the one after a failed one.
     preferred: AtomicUsize,
-    /// Watches that report progress.
-    askers: Mutex<Vec<Weak<Asker>>>,
+    /// The open watches that accept progress requests.
+    requesters: Mutex<Vec<Weak<ProgressRequester>>>,
+    /// Cleared once any endpoint is found to run a version with unreliable progress reports.
     supports_progress: AtomicBool,
     clock: Arc<dyn Clock>,
     request_timeout: Duration,
+    /// How long a call keeps retrying while no endpoint can be reached.
     wait: Duration,
 }
 
@@ -138,22 +143,22 @@ impl std::fmt::Debug for EtcdKv {
     }
 }
 
-/// Whether a call may be made again elsewhere when its outcome is unknown.
+/// Whether a call whose outcome is unknown may be retried on another endpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeat {
-    /// It changes nothing.
+enum Retry {
+    /// The call changes nothing, or is idempotent.
     Safe,
-    /// It may have changed something.
+    /// The call may have changed something.
     Never,
 }
 
 impl EtcdKv {
-    /// Asks every endpoint for its version; at least one must answer.
+    /// Connects, and requests every endpoint's version. At least one endpoint must respond.
     pub async fn connect(config: EtcdConfig) -> Result<Self, ConnectError> {
         Self::connect_with(config, Reconnect::default()).await
     }
 
-    /// As [`Self::connect`], for a long-running client.
+    /// Like [`Self::connect`], but waits for etcd and reloads certificates as `reconnect` specifies.
     pub async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Self, ConnectError> {
         let endpoints = config
             .endpoints
@@ -163,15 +168,17 @@ impl EtcdKv {
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
         }
+
         let engine = Self {
             endpoints,
             preferred: AtomicUsize::new(0),
-            askers: Mutex::new(Vec::new()),
+            requesters: Mutex::new(Vec::new()),
             supports_progress: AtomicBool::new(true),
             clock: config.clock,
             request_timeout: config.request_timeout,
             wait: reconnect.wait,
         };
+
         let mut deadline = None;
         loop {
             let responses =
@@ -180,20 +187,22 @@ impl EtcdKv {
                 engine.preferred.store(first, Ordering::Relaxed);
                 return Ok(engine);
             }
+
             let errors: Vec<_> =
                 responses.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect();
             let error = errors.join("; ");
             if deadline.is_none() && !engine.wait.is_zero() {
                 tracing::warn!(error, seconds = engine.wait.as_secs(), "waiting for etcd");
             }
-            if !engine.pause(&mut deadline).await {
+            if !engine.wait_before_retry(&mut deadline).await {
                 return Err(ConnectError::Unreachable(error));
             }
         }
     }
 
-    /// Pauses before another attempt; false when `deadline`, which the first pause sets, has passed.
-    async fn pause(&self, deadline: &mut Option<Duration>) -> bool {
+    /// Sleeps before another attempt and returns true, or returns false if `deadline` has passed. The first
+    /// call sets the deadline.
+    async fn wait_before_retry(&self, deadline: &mut Option<Duration>) -> bool {
         let now = self.clock.monotonic();
         let again = now < *deadline.get_or_insert(now.saturating_add(self.wait));
         if again {
@@ -202,8 +211,8 @@ impl EtcdKv {
         again
     }
 
-    /// Waits for an answer until the deadline.
-    async fn deadline<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, CallError> {
+    /// Waits for a call's result, for at most the request timeout.
+    async fn with_timeout<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, CallError> {
         match select(std::pin::pin!(call), self.clock.sleep(self.request_timeout)).await {
             Either::Left((result, _)) => result.map_err(CallError::Status),
             Either::Right(((), _)) => Err(CallError::Deadline),
@@ -214,14 +223,14 @@ impl EtcdKv {
     async fn check_version(&self, endpoint: &Endpoint) -> Result<(), KvError> {
         let call = endpoint
             .unary::<_, wire::StatusResponse>("/etcdserverpb.Maintenance/Status", wire::StatusRequest {});
-        match self.deadline(call).await {
+        match self.with_timeout(call).await {
             Ok(status) if version::supports_progress(&status.version) => {}
             Ok(_) => self.supports_progress.store(false, Ordering::Relaxed),
             // With authentication, etcd 3.5.28 to 3.5.31 and 3.6.0 to 3.6.11 show their status only to root.
             // All of them support progress requests.
             Err(error) if error.is_denial() => endpoint.known.store(true, Ordering::Relaxed),
             Err(error) => {
-                return Err(match error.meaning(&endpoint.url) {
+                return Err(match error.to_kv_error(&endpoint.url) {
                     KvError::Timeout => KvError::Unavailable(format!("{}: timed out", endpoint.url)),
                     error => error,
                 });
@@ -230,10 +239,11 @@ impl EtcdKv {
         Ok(())
     }
 
-    /// Calls the endpoints in turn, from the one that answered last.
+    /// Calls the endpoints in turn, starting with the preferred one, until one succeeds or the call must not
+    /// be retried. Returns the result and that endpoint's URL.
     async fn call<T, F>(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         mut call: impl FnMut(Arc<Endpoint>) -> F,
     ) -> Result<(T, String), KvError>
     where
@@ -242,57 +252,50 @@ impl EtcdKv {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
         let mut deadline = None;
+
         for turn in 0.. {
             if failures.len() == self.endpoints.len() {
-                // A timeout has waited already.
-                if failures.contains(&KvError::Timeout) || !self.pause(&mut deadline).await {
+                // Every endpoint has failed. A round with a timeout has taken long enough, and is not
+                // repeated.
+                if failures.contains(&KvError::Timeout) || !self.wait_before_retry(&mut deadline).await {
                     break;
                 }
                 failures.clear();
             }
-            let number = (first + turn) % self.endpoints.len();
-            let endpoint = &self.endpoints[number];
+
+            let index = (first + turn) % self.endpoints.len();
+            let endpoint = &self.endpoints[index];
             if !endpoint.known.load(Ordering::Relaxed) {
-                // It may be of an older version than those known so far.
+                // An endpoint that has not responded yet may run an older version than the others.
                 if let Err(error) = self.check_version(endpoint).await {
                     failures.push(error);
                     continue;
                 }
             }
-            match self.deadline(call(Arc::clone(endpoint))).await {
-                Ok(answer) => {
-                    self.preferred.store(number, Ordering::Relaxed);
-                    return Ok((answer, endpoint.url.clone()));
+
+            match self.with_timeout(call(Arc::clone(endpoint))).await {
+                Ok(response) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok((response, endpoint.url.clone()));
                 }
                 Err(error) => {
-                    let another = error.had_no_effect() || (repeat == Repeat::Safe && error.of_endpoint());
-                    if error.of_endpoint() {
-                        // Others start with the next one.
-                        self.preferred.store((number + 1) % self.endpoints.len(), Ordering::Relaxed);
+                    let may_retry =
+                        error.had_no_effect() || (retry == Retry::Safe && error.is_endpoint_failure());
+                    if error.is_endpoint_failure() {
+                        // Later calls start with the next endpoint.
+                        self.preferred.store((index + 1) % self.endpoints.len(), Ordering::Relaxed);
                     }
-                    failures.push(error.meaning(&endpoint.url));
-                    if !another {
+                    failures.push(error.to_kv_error(&endpoint.url));
+                    if !may_retry {
                         break;
                     }
                 }
             }
         }
-        // If all are down say which is how; otherwise the last one's answer counts.
-        let unavailable = |error: &KvError| matches!(error, KvError::Unavailable(_));
-        if failures.iter().all(unavailable) {
-            let texts: Vec<_> = failures
-                .into_iter()
-                .map(|error| match error {
-                    KvError::Unavailable(text) => text,
-                    error => error.to_string(),
-                })
-                .collect();
-            return Err(KvError::Unavailable(texts.join("; ")));
-        }
-        Err(failures.pop().unwrap_or_else(|| KvError::Unavailable("no endpoint".into())))
+        Err(combine_failures(failures))
     }
 
-    async fn unary<Q, A>(&self, repeat: Repeat, path: &'static str, request: Q) -> Result<A, KvError>
+    async fn unary<Q, A>(&self, retry: Retry, path: &'static str, request: Q) -> Result<A, KvError>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
@@ -301,11 +304,27 @@ impl EtcdKv {
             let request = request.clone();
             async move { endpoint.unary(path, request).await }
         };
-        Ok(self.call(repeat, call).await?.0)
+        Ok(self.call(retry, call).await?.0)
     }
 }
 
-/// Turns the answers of a transaction around.
+/// Returns the error of a call that has failed on several endpoints. If all were unavailable, it gives the
+/// reason for each. Otherwise it is the last failure.
+fn combine_failures(mut failures: Vec<KvError>) -> KvError {
+    if failures.iter().all(|error| matches!(error, KvError::Unavailable(_))) {
+        let reasons: Vec<_> = failures
+            .into_iter()
+            .map(|error| match error {
+                KvError::Unavailable(reason) => reason,
+                error => error.to_string(),
+            })
+            .collect();
+        return KvError::Unavailable(reasons.join("; "));
+    }
+    failures.pop().unwrap_or_else(|| KvError::Unavailable("no endpoint".into()))
+}
+
+/// Converts etcd's response to a transaction into the engine's.
 fn txn_response(response: wire::TxnResponse) -> Result<TxnResponse, KvError> {
     let responses = response.responses.into_iter().map(|response| match response.response {
         Some(wire::ResponseKind::Range(range)) => Ok(OpResponse::Range(range.into())),
@@ -325,37 +344,38 @@ impl Kv for EtcdKv {
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, KvError> {
         let request = wire::RangeRequest::from(&request);
         let response: wire::RangeResponse =
-            self.unary(Repeat::Safe, "/etcdserverpb.KV/Range", request).await?;
+            self.unary(Retry::Safe, "/etcdserverpb.KV/Range", request).await?;
         Ok(response.into())
     }
 
     async fn txn(&self, txn: Txn) -> Result<TxnResponse, KvError> {
-        let repeat = if txn.changes_nothing() { Repeat::Safe } else { Repeat::Never };
+        let retry = if txn.changes_nothing() { Retry::Safe } else { Retry::Never };
         let request = wire::TxnRequest::from(&txn);
-        txn_response(self.unary(repeat, "/etcdserverpb.KV/Txn", request).await?)
+        txn_response(self.unary(retry, "/etcdserverpb.KV/Txn", request).await?)
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError> {
         let open = |endpoint: Arc<Endpoint>| {
-            let (asker, requests) = watch::requests(&request);
+            let (requester, requests) = watch::requests(&request);
             let mut requests = Request::new(requests);
-            // A server that has lost its cluster shall end the watch instead of keeping silent.
+            // With this header, a member that has lost its leader ends the watch instead of staying silent.
             requests.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
             async move {
                 let mut responses: Streaming<wire::WatchResponse> =
                     endpoint.streaming("/etcdserverpb.Watch/Watch", requests).await?;
                 let first = responses.message().await?;
-                Ok((first, responses, asker, endpoint))
+                Ok((first, responses, requester, endpoint))
             }
         };
-        let ((first, responses, asker, endpoint), _) = self.call(Repeat::Safe, open).await?;
+        let ((first, responses, requester, endpoint), _) = self.call(Retry::Safe, open).await?;
+
         let first = watch::created(first.as_ref())?;
         if request.progress {
-            let mut askers = self.askers.lock();
-            watch::running(&mut askers);
-            askers.push(Arc::downgrade(&asker));
+            let mut requesters = self.requesters.lock();
+            watch::running(&mut requesters);
+            requesters.push(Arc::downgrade(&requester));
         }
-        Ok(watch::run(first, responses, endpoint, &request, asker))
+        Ok(watch::run(first, responses, endpoint, &request, requester))
     }
 
     async fn request_progress(&self, start: &Bytes) -> Result<(), KvError> {
@@ -363,8 +383,8 @@ impl Kv for EtcdKv {
         if !self.supports_progress() {
             return Ok(());
         }
-        for asker in watch::running(&mut self.askers.lock()) {
-            asker.ask(start);
+        for requester in watch::running(&mut self.requesters.lock()) {
+            requester.request_progress(start);
         }
         Ok(())
     }
@@ -372,14 +392,14 @@ impl Kv for EtcdKv {
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, KvError> {
         let ttl = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX).max(1);
         let granted: wire::LeaseGrantResponse = self
-            .unary(Repeat::Never, "/etcdserverpb.Lease/LeaseGrant", wire::LeaseGrantRequest { ttl })
+            .unary(Retry::Never, "/etcdserverpb.Lease/LeaseGrant", wire::LeaseGrantRequest { ttl })
             .await?;
         if granted.error.is_empty() { Ok(granted.id) } else { Err(KvError::Other(granted.error)) }
     }
 
     async fn lease_revoke(&self, lease: LeaseId) -> Result<(), KvError> {
         let _done: wire::LeaseRevokeResponse = self
-            .unary(Repeat::Never, "/etcdserverpb.Lease/LeaseRevoke", wire::LeaseRequest { id: lease })
+            .unary(Retry::Never, "/etcdserverpb.Lease/LeaseRevoke", wire::LeaseRequest { id: lease })
             .await?;
         Ok(())
     }
@@ -387,13 +407,16 @@ impl Kv for EtcdKv {
     async fn lease_keep_alive(&self, lease: LeaseId) -> Result<Duration, KvError> {
         let call = |endpoint: Arc<Endpoint>| async move {
             let requests = Request::new(tokio_stream::once(wire::LeaseRequest { id: lease }));
-            let mut answers: Streaming<wire::LeaseKeepAliveResponse> =
+            let mut responses: Streaming<wire::LeaseKeepAliveResponse> =
                 endpoint.streaming("/etcdserverpb.Lease/LeaseKeepAlive", requests).await?;
-            answers.message().await?.ok_or_else(|| Status::unavailable("the server ended the lease's stream"))
+            responses
+                .message()
+                .await?
+                .ok_or_else(|| Status::unavailable("the server ended the lease's stream"))
         };
-        // Starting the time anew twice is the same as once.
-        let (answer, _) = self.call(Repeat::Safe, call).await?;
-        match u64::try_from(answer.ttl) {
+        // Renewing a lease is idempotent, so it is safe to retry.
+        let (response, _) = self.call(Retry::Safe, call).await?;
+        match u64::try_from(response.ttl) {
             Ok(0) | Err(_) => Err(KvError::LeaseNotFound),
             Ok(seconds) => Ok(Duration::from_secs(seconds)),
         }
@@ -401,7 +424,7 @@ impl Kv for EtcdKv {
 
     async fn compact(&self, revision: Revision) -> Result<(), KvError> {
         let _done: wire::CompactionResponse = self
-            .unary(Repeat::Never, "/etcdserverpb.KV/Compact", wire::CompactionRequest { revision })
+            .unary(Retry::Never, "/etcdserverpb.KV/Compact", wire::CompactionRequest { revision })
             .await?;
         Ok(())
     }
@@ -411,7 +434,7 @@ impl Kv for EtcdKv {
             let path = "/etcdserverpb.Maintenance/Status";
             endpoint.unary::<_, wire::StatusResponse>(path, wire::StatusRequest {}).await
         };
-        let (status, _) = self.call(Repeat::Safe, call).await?;
+        let (status, _) = self.call(Retry::Safe, call).await?;
         Ok(u64::try_from(status.db_size).unwrap_or(0))
     }
 

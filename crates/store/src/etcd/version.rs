@@ -1,4 +1,4 @@
-//! Which etcd versions answer progress requests correctly.
+//! Determines which etcd versions handle progress requests correctly.
 
 /// Whether progress requests can be trusted: 3.4.31 and later in 3.4, and 3.5.13 and later.
 /// Earlier ones report a revision whose events may still be on their way.

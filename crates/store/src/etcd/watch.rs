@@ -1,8 +1,8 @@
-//! Watches: one stream of the connection for each.
+//! Watches on etcd, each in its own gRPC stream.
 //!
-//! etcd can carry many watches in one stream. Here each has its own, because then HTTP/2's flow
-//! control holds back just the watch that is not read, a progress report speaks for exactly one
-//! watch, and cancelling is dropping.
+//! etcd can multiplex watches in one stream. With a stream for each, HTTP/2's flow control holds back only
+//! the watch that is not being read, a progress report applies to exactly one watch, and dropping a stream
+//! cancels its watch.
 
 use std::sync::{Arc, Weak};
 
@@ -19,20 +19,21 @@ use super::wire::{
 };
 use crate::kv::{self, KvError, KvEvent, RangeRequest, RangeResponse, Revision, WatchMessage, WatchStream};
 
-/// A watch's own requests on their way: its creation, and progress requests. When it is full, a
-/// progress request is on its way already.
-const REQUESTS: usize = 2;
+/// The capacity of a watch's request channel, which carries its creation and its progress requests. When it
+/// is full, a progress request is already pending.
+const REQUEST_CAPACITY: usize = 2;
 
-/// The way to ask one watch for its progress.
-pub(super) struct Asker {
-    /// The first key that it watches.
+/// Sends progress requests to one watch.
+pub(super) struct ProgressRequester {
+    /// The first key of the watched range.
     start: Bytes,
     requests: mpsc::Sender<WatchRequest>,
 }
 
-impl Asker {
-    /// Asks if it begins at this key; a watch that is ending is none of our business.
-    pub(super) fn ask(&self, start: &Bytes) {
+impl ProgressRequester {
+    /// Requests a progress report if the watch starts at the key `start`. A full or closed channel is
+    /// ignored.
+    pub(super) fn request_progress(&self, start: &Bytes) {
         if self.start != start {
             return;
         }
@@ -41,9 +42,10 @@ impl Asker {
     }
 }
 
-/// The requests of a new watch.
-pub(super) fn requests(request: &kv::WatchRequest) -> (Arc<Asker>, ReceiverStream<WatchRequest>) {
-    let (sender, receiver) = mpsc::channel(REQUESTS);
+/// Returns the request stream of a new watch, with the creation already queued, and the handle that adds to
+/// it.
+pub(super) fn requests(request: &kv::WatchRequest) -> (Arc<ProgressRequester>, ReceiverStream<WatchRequest>) {
+    let (sender, receiver) = mpsc::channel(REQUEST_CAPACITY);
     let create = WatchCreateRequest {
         key: request.start.clone(),
         range_end: request.end.clone(),
@@ -53,11 +55,11 @@ pub(super) fn requests(request: &kv::WatchRequest) -> (Arc<Asker>, ReceiverStrea
     };
     // The channel is empty, so there is room.
     let _room = sender.try_send(WatchRequest { request: Some(WatchKind::Create(create)) });
-    let asker = Asker { start: request.start.clone(), requests: sender };
-    (Arc::new(asker), ReceiverStream::new(receiver))
+    let requester = ProgressRequester { start: request.start.clone(), requests: sender };
+    (Arc::new(requester), ReceiverStream::new(receiver))
 }
 
-/// What the server has said about a watch that was to be created.
+/// Interprets the first response of a watch, which confirms or rejects its creation.
 pub(super) fn created(first: Option<&WatchResponse>) -> Result<WatchMessage, KvError> {
     match first {
         Some(response) if response.canceled => Err(cancelled(response)),
@@ -67,49 +69,55 @@ pub(super) fn created(first: Option<&WatchResponse>) -> Result<WatchMessage, KvE
     }
 }
 
-/// The watch after its creation.
+/// Returns the messages of a created watch, starting with `first`. The stream owns `requester`, which keeps
+/// the request stream open.
 pub(super) fn run(
     first: WatchMessage,
     responses: Streaming<WatchResponse>,
     endpoint: Arc<Endpoint>,
     &kv::WatchRequest { from, progress, previous, .. }: &kv::WatchRequest,
-    asker: Arc<Asker>,
+    requester: Arc<ProgressRequester>,
 ) -> WatchStream {
-    let next = first_revision(from, &first);
-    let state = Some((responses, asker, endpoint));
+    let first_wanted = first_revision(from, &first);
+    let state = Some((responses, requester, endpoint));
+
     let rest = stream::unfold(state, move |state| async move {
-        let (mut responses, asker, endpoint) = state?;
+        let (mut responses, requester, endpoint) = state?;
         loop {
-            let failed = match responses.message().await {
+            let error = match responses.message().await {
                 Ok(Some(response)) if response.canceled => cancelled(&response),
                 Ok(Some(response)) if !response.events.is_empty() => {
                     let mut events = Vec::from_iter(response.events.into_iter().map(KvEvent::from));
-                    events.retain(|event| next <= event.kv.mod_revision);
+                    events.retain(|event| first_wanted <= event.kv.mod_revision);
                     if events.is_empty() {
                         continue;
                     }
+
                     let read = |request| range(&endpoint, request);
                     if previous && let Err(error) = add_previous(&mut events, read).await {
                         return Some((Err(error), None));
                     }
-                    return Some((Ok(WatchMessage::Events(events)), Some((responses, asker, endpoint))));
+                    return Some((Ok(WatchMessage::Events(events)), Some((responses, requester, endpoint))));
                 }
                 Ok(Some(response)) if progress && !response.created => {
                     let reached = WatchMessage::Progress(revision(response.header));
-                    return Some((Ok(reached), Some((responses, asker, endpoint))));
+                    return Some((Ok(reached), Some((responses, requester, endpoint))));
                 }
                 Ok(Some(_)) => continue,
                 Ok(None) => ended(),
-                Err(status) => CallError::Status(status).meaning(&endpoint.url),
+                Err(status) => CallError::Status(status).to_kv_error(&endpoint.url),
             };
-            return Some((Err(failed), None));
+
+            // The error is the last item of the stream.
+            return Some((Err(error), None));
         }
     });
+
     Box::pin(stream::iter([Ok(first)]).chain(rest).fuse())
 }
 
-/// The revision of the first change to report. etcd starts a watch before it reads the revision for its response, so a
-/// watch from the present can get changes that this revision has already.
+/// Returns the revision of the first change to report. etcd starts a watch before it reads the revision for
+/// its response, so a watch from the present can receive changes that this revision already includes.
 fn first_revision(from: Revision, first: &WatchMessage) -> Revision {
     match first {
         WatchMessage::Created(revision) if from == 0 => revision + 1,
@@ -119,21 +127,25 @@ fn first_revision(from: Revision, first: &WatchMessage) -> Revision {
 
 async fn range(endpoint: &Endpoint, request: RangeRequest) -> Result<RangeResponse, KvError> {
     let read = endpoint.unary("/etcdserverpb.KV/Range", wire::RangeRequest::from(&request)).await;
-    let response: wire::RangeResponse = read.map_err(|it| CallError::Status(it).meaning(&endpoint.url))?;
+    let response: wire::RangeResponse =
+        read.map_err(|status| CallError::Status(status).to_kv_error(&endpoint.url))?;
     Ok(response.into())
 }
 
-/// Reads the previous values that etcd has left out. It starts a watch before it notes the request for them, so the
-/// first events can lack theirs. Those that are compacted stay absent.
+/// Reads the previous values that etcd has left out. etcd starts a watch before it records the request for
+/// them, so the first events can lack theirs. A value that has been compacted stays absent.
 async fn add_previous<F: Future<Output = Result<RangeResponse, KvError>>>(
     events: &mut [KvEvent],
     read: impl Fn(RangeRequest) -> F,
 ) -> Result<(), KvError> {
     for event in events {
-        if event.previous.is_some() || !(event.deleted || 1 < event.kv.version) {
+        let had_previous = event.deleted || 1 < event.kv.version;
+        if event.previous.is_some() || !had_previous {
             continue;
         }
-        let (start, revision) = (event.kv.key.clone(), event.kv.mod_revision - 1);
+
+        let start = event.kv.key.clone();
+        let revision = event.kv.mod_revision - 1;
         match read(RangeRequest { start, revision, serializable: true, ..RangeRequest::default() }).await {
             Ok(mut found) => event.previous = found.items.pop(),
             Err(KvError::Compacted(_)) => {}
@@ -155,10 +167,10 @@ fn ended() -> KvError {
     KvError::Unavailable("the server ended the watch".into())
 }
 
-/// Those that are still running.
-pub(super) fn running(askers: &mut Vec<Weak<Asker>>) -> Vec<Arc<Asker>> {
-    askers.retain(|asker| 0 < asker.strong_count());
-    askers.iter().filter_map(Weak::upgrade).collect()
+/// Removes the watches that have ended from `requesters`, and returns the rest.
+pub(super) fn running(requesters: &mut Vec<Weak<ProgressRequester>>) -> Vec<Arc<ProgressRequester>> {
+    requesters.retain(|requester| 0 < requester.strong_count());
+    requesters.iter().filter_map(Weak::upgrade).collect()
 }
 
 #[cfg(test)]

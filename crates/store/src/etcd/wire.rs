@@ -1,4 +1,4 @@
-//! etcd's messages, as far as they are used here: hand-written, so that no build needs protoc.
+//! The etcd messages that this client uses. They are written by hand, so that building needs no `protoc`.
 //!
 //! Field numbers are those of etcd's `rpc.proto` and `kv.proto`. Fields that are never set or read
 //! are left out; a protobuf reader skips what it does not know. Messages that hold values have no
@@ -120,10 +120,8 @@ const TARGET_MOD: i32 = 2;
 /// The oneof of [`Compare`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub(crate) enum CompareTarget {
-    /// Field 4.
     #[prost(int64, tag = "4")]
     Version(i64),
-    /// Field 6.
     #[prost(int64, tag = "6")]
     ModRevision(i64),
 }
@@ -140,13 +138,10 @@ pub(crate) struct RequestOp {
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 #[prost(skip_debug)]
 pub(crate) enum RequestKind {
-    /// Field 1.
     #[prost(message, tag = "1")]
     Range(RangeRequest),
-    /// Field 2.
     #[prost(message, tag = "2")]
     Put(PutRequest),
-    /// Field 3.
     #[prost(message, tag = "3")]
     DeleteRange(DeleteRangeRequest),
 }
@@ -163,13 +158,10 @@ pub(crate) struct ResponseOp {
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 #[prost(skip_debug)]
 pub(crate) enum ResponseKind {
-    /// Field 1.
     #[prost(message, tag = "1")]
     Range(RangeResponse),
-    /// Field 2.
     #[prost(message, tag = "2")]
     Put(PutResponse),
-    /// Field 3.
     #[prost(message, tag = "3")]
     DeleteRange(DeleteRangeResponse),
 }
@@ -219,10 +211,8 @@ pub(crate) struct WatchRequest {
 /// The oneof of [`WatchRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub(crate) enum WatchKind {
-    /// Field 1.
     #[prost(message, tag = "1")]
     Create(WatchCreateRequest),
-    /// Field 3.
     #[prost(message, tag = "3")]
     Progress(WatchProgressRequest),
 }
@@ -277,7 +267,7 @@ pub(crate) struct Event {
     pub(crate) prev_kv: Option<KeyValue>,
 }
 
-/// `etcdserverpb.LeaseGrantRequest`. The server picks the identity.
+/// `etcdserverpb.LeaseGrantRequest`. The server chooses the lease's ID.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct LeaseGrantRequest {
     #[prost(int64, tag = "1")]
@@ -411,7 +401,7 @@ impl From<Event> for kv::KvEvent {
     }
 }
 
-/// The store's revision when it answered.
+/// The store's revision at the time of a response, or 0 if the response has no header.
 pub(crate) fn revision(header: Option<ResponseHeader>) -> i64 {
     header.unwrap_or_default().revision
 }

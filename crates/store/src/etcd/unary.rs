@@ -1,8 +1,8 @@
-//! Calls with one request and one answer, straight on HTTP/2.
+//! Unary gRPC calls, sent directly over HTTP/2.
 //!
-//! Whoever calls writes the request into the connection and reads the answer out of it. A channel of
-//! tonic hands each call through four more tasks, which for a small transaction costs more than all the
-//! rest of the call. Streams are few and go through tonic.
+//! The calling task writes the request to the connection and reads the response from it. A tonic channel
+//! passes each call through four more tasks, which costs more than all the rest of a small transaction.
+//! Streaming calls are few, and use tonic.
 
 use std::io;
 use std::sync::Arc;
@@ -26,21 +26,23 @@ use super::error::is_from_learner;
 
 const TE: HeaderName = HeaderName::from_static("te");
 
-/// What stands before a message: whether it is compressed, and its length.
+/// The length of gRPC's message prefix, which holds the compression flag and the message's length.
 const PREFIX: usize = 5;
 
-/// What one stream may have on its way. A watch that nobody reads stops here,
+/// The HTTP/2 flow-control window of a stream. It bounds the data of a watch that nobody reads.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
-/// and leaves the connection, which has no limit of its own, to the others.
+/// The flow-control window of a connection. It is the maximum, so that a stalled watch does not block other
+/// streams.
 pub(super) const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
-/// What is reserved for an answer on the server's word that it will be as long.
+/// The most memory that is allocated in advance for the length that a response announces.
 const MAX_RESERVED: usize = 16 * 1024 * 1024;
 
-/// The way to one server. The connection is made when it is needed, and again when it broke.
+/// Sends unary calls to one server. The connection is opened on demand, and again after it has broken.
 ///
-/// It has no maximum age: the watches stay with their server, and requests must reach the same cluster as they do.
-pub(super) struct Line {
+/// The connection has no maximum age, because watches stay with their server and requests must reach the same
+/// cluster as they do.
+pub(super) struct UnaryClient {
     scheme: Scheme,
     authority: Authority,
     dialer: Arc<Dialer>,
@@ -50,13 +52,13 @@ pub(super) struct Line {
     dial_timeout: Duration,
     keepalive_time: Duration,
     keepalive_timeout: Duration,
-    /// Held for a copy only.
+    /// The current connection. It is locked only to clone or replace the handle.
     open: Mutex<Option<SendRequest<Bytes>>>,
-    /// Held while a connection is made: who comes meanwhile uses it too.
+    /// Locked while a connection is being opened, so that concurrent calls share it.
     dialling: tokio::sync::Mutex<()>,
 }
 
-impl Line {
+impl UnaryClient {
     pub(super) fn new(dialer: Arc<Dialer>, config: &EtcdConfig) -> Result<Self, String> {
         let parts = dialer.uri.clone().into_parts();
         let (Some(scheme), Some(authority)) = (parts.scheme, parts.authority) else {
@@ -76,15 +78,15 @@ impl Line {
         })
     }
 
-    /// Sends a message and gives the one that answers it.
+    /// Sends a request, and returns the encoded response.
     pub(super) async fn call(
         &self,
         path: &'static str,
         request: &impl prost::Message,
     ) -> Result<Bytes, Status> {
-        let body = framed(request)?;
+        let body = add_prefix(request)?;
         let result = self.exchange(self.sender().await?, path, body).await;
-        // A load balancer sends the next connection to a member that votes and has a leader.
+        // A load balancer may send a new connection to a member that votes and has a leader.
         if result.as_ref().is_err_and(|status| status.code() == Code::Unavailable || is_from_learner(status))
         {
             *self.open.lock() = None;
@@ -98,22 +100,24 @@ impl Line {
         path: &'static str,
         body: Bytes,
     ) -> Result<Bytes, Status> {
-        let (answer, mut stream) = sender.send_request(self.head(path)?, false).map_err(unsent)?;
+        let (response, mut stream) = sender.send_request(self.head(path)?, false).map_err(not_sent_error)?;
         self.used.store(true, Ordering::Relaxed);
-        stream.send_data(body, true).map_err(broken)?;
-        let answer = answer.await.map_err(broken)?;
-        if answer.status() != StatusCode::OK {
-            return Err(Status::unavailable(format!("HTTP status {}", answer.status())));
+        stream.send_data(body, true).map_err(transport_error)?;
+
+        let response = response.await.map_err(transport_error)?;
+        if response.status() != StatusCode::OK {
+            return Err(Status::unavailable(format!("HTTP status {}", response.status())));
         }
         // An error may come without a body.
-        told(Status::from_header_map(answer.headers()))?;
-        let mut body = answer.into_body();
-        let message = whole(&mut body).await?;
-        match body.trailers().await.map_err(broken)? {
+        check_status(Status::from_header_map(response.headers()))?;
+
+        let mut body = response.into_body();
+        let message = read_body(&mut body).await?;
+        match body.trailers().await.map_err(transport_error)? {
             None => return Err(Status::unknown("the response is truncated")),
-            Some(trailers) => told(Status::from_header_map(&trailers))?,
+            Some(trailers) => check_status(Status::from_header_map(&trailers))?,
         }
-        unframed(message)
+        strip_prefix(message)
     }
 
     fn head(&self, path: &'static str) -> Result<Request<()>, Status> {
@@ -130,26 +134,28 @@ impl Line {
         Ok(request)
     }
 
-    /// The open connection, or a new one.
+    /// Returns the open connection, or opens a new one.
     async fn sender(&self) -> Result<SendRequest<Bytes>, Status> {
-        if let Some(ready) = self.known().await {
+        if let Some(ready) = self.ready_connection().await {
             return Ok(ready);
         }
-        let _alone = self.dialling.lock().await;
-        if let Some(ready) = self.known().await {
+
+        let _dialling = self.dialling.lock().await;
+        if let Some(ready) = self.ready_connection().await {
             return Ok(ready);
         }
+
         let sender = match select(std::pin::pin!(self.dial()), self.clock.sleep(self.dial_timeout)).await {
             Either::Left((dialled, _)) => dialled,
             Either::Right(((), _)) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
         };
-        let sender = sender.map_err(unsent)?;
+        let sender = sender.map_err(not_sent_error)?;
         *self.open.lock() = Some(sender.clone());
-        sender.ready().await.map_err(unsent)
+        sender.ready().await.map_err(not_sent_error)
     }
 
     /// The open connection, if it still takes requests.
-    async fn known(&self) -> Option<SendRequest<Bytes>> {
+    async fn ready_connection(&self) -> Option<SendRequest<Bytes>> {
         let open = self.open.lock().clone()?;
         open.ready().await.ok()
     }
@@ -162,26 +168,29 @@ impl Line {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .handshake(stream)
             .await?;
+
         let pings = connection.ping_pong();
-        let (clock, time, timeout) = (self.clock.clone(), self.keepalive_time, self.keepalive_timeout);
+        let clock = self.clock.clone();
+        let time = self.keepalive_time;
+        let timeout = self.keepalive_timeout;
         let used = Arc::clone(&self.used);
         tokio::spawn(async move {
-            let silent = async {
+            let timed_out = async {
                 match pings {
-                    Some(pings) => silence(pings, &used, &*clock, time, timeout).await,
+                    Some(pings) => ping_until_timeout(pings, &used, &*clock, time, timeout).await,
                     None => std::future::pending().await,
                 }
             };
-            // Dropped, it tells all who wait for answers.
-            select(std::pin::pin!(connection), std::pin::pin!(silent)).await;
+            // Dropping the connection fails every call that waits for a response.
+            select(std::pin::pin!(connection), std::pin::pin!(timed_out)).await;
         });
         Ok(sender)
     }
 }
 
-/// Ends when the server does not answer a ping in time. An unused connection sends none: etcd would close it
-/// with `too_many_pings`.
-async fn silence(
+/// Sends keepalive pings, and returns when one fails or times out. An unused connection sends none, because
+/// etcd would close it with `too_many_pings`.
+async fn ping_until_timeout(
     mut pings: PingPong,
     used: &AtomicBool,
     clock: &dyn Clock,
@@ -201,23 +210,23 @@ async fn silence(
 }
 
 /// An error that occurred before any byte of the request was sent.
-fn unsent(error: impl Into<BoxError>) -> Status {
+fn not_sent_error(error: impl Into<BoxError>) -> Status {
     Status::from_error(Box::new(ConnectError(error.into())))
 }
 
-fn broken(error: h2::Error) -> Status {
+fn transport_error(error: h2::Error) -> Status {
     Status::from_error(Box::new(error))
 }
 
-/// What the server said about the call.
-fn told(status: Option<Status>) -> Result<(), Status> {
+/// Returns the gRPC status of a response as an error, unless it is absent or `Ok`.
+fn check_status(status: Option<Status>) -> Result<(), Status> {
     match status {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => Ok(()),
     }
 }
 
-fn framed(message: &impl prost::Message) -> Result<Bytes, Status> {
+fn add_prefix(message: &impl prost::Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
     let announced = u32::try_from(length).map_err(|_| Status::resource_exhausted("larger than max"))?;
     let mut body = Vec::with_capacity(PREFIX + length);
@@ -227,33 +236,34 @@ fn framed(message: &impl prost::Message) -> Result<Bytes, Status> {
     Ok(Bytes::from(body))
 }
 
-/// All data of a body; a small answer comes in one piece, which is not copied.
-async fn whole(body: &mut RecvStream) -> Result<Bytes, Status> {
-    let Some(first) = next(body).await? else { return Ok(Bytes::new()) };
-    let Some(second) = next(body).await? else { return Ok(first) };
+/// Reads a whole response body. A small one arrives in one chunk, which is not copied.
+async fn read_body(body: &mut RecvStream) -> Result<Bytes, Status> {
+    let Some(first) = next_chunk(body).await? else { return Ok(Bytes::new()) };
+    let Some(second) = next_chunk(body).await? else { return Ok(first) };
+
     let mut message = BytesMut::with_capacity((PREFIX + announced(&first).unwrap_or(0)).min(MAX_RESERVED));
     message.extend_from_slice(&first);
     message.extend_from_slice(&second);
-    while let Some(piece) = next(body).await? {
-        message.extend_from_slice(&piece);
+    while let Some(chunk) = next_chunk(body).await? {
+        message.extend_from_slice(&chunk);
     }
     Ok(message.freeze())
 }
 
-async fn next(body: &mut RecvStream) -> Result<Option<Bytes>, Status> {
-    let Some(piece) = body.data().await else { return Ok(None) };
-    let piece = piece.map_err(broken)?;
-    body.flow_control().release_capacity(piece.len()).map_err(broken)?;
-    Ok(Some(piece))
+async fn next_chunk(body: &mut RecvStream) -> Result<Option<Bytes>, Status> {
+    let Some(chunk) = body.data().await else { return Ok(None) };
+    let chunk = chunk.map_err(transport_error)?;
+    body.flow_control().release_capacity(chunk.len()).map_err(transport_error)?;
+    Ok(Some(chunk))
 }
 
-/// The length of the message that begins here.
+/// Reads the message's length from the gRPC prefix at the start of `bytes`.
 fn announced(bytes: &[u8]) -> Option<usize> {
     let length: [u8; 4] = bytes.get(1..PREFIX)?.try_into().ok()?;
     usize::try_from(u32::from_be_bytes(length)).ok()
 }
 
-fn unframed(mut bytes: Bytes) -> Result<Bytes, Status> {
+fn strip_prefix(mut bytes: Bytes) -> Result<Bytes, Status> {
     match (bytes.first(), announced(&bytes)) {
         (Some(0), Some(length)) if PREFIX + length == bytes.len() => {
             bytes.advance(PREFIX);

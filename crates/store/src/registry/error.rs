@@ -8,10 +8,10 @@ use coffer_types::status::{Cause, qualified};
 
 use crate::kv::{KvError, Revision};
 
-/// How many unreadable objects a list names before it gives up.
+/// The maximum number of unreadable objects that a failed list names. The list stops at this many.
 pub const MAX_UNREADABLE_NAMED: usize = 100;
 
-/// The resource that errors are about.
+/// The API group and plural name of a resource, as error messages name it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Resource {
     pub(crate) group: String,
@@ -25,7 +25,7 @@ pub(crate) struct StorageError {
     pub(crate) message: String,
 }
 
-/// Codes of the storage errors that reach a client as text.
+/// Upstream's codes for the storage errors whose messages reach a client.
 #[derive(Clone, Copy)]
 pub(crate) enum StorageErrorCode {
     InvalidObject = 4,
@@ -38,7 +38,7 @@ impl fmt::Display for StorageError {
             StorageErrorCode::InvalidObject => "invalid object",
             StorageErrorCode::CorruptObject => "corrupt object",
         };
-        // The revision of these errors is never known upstream.
+        // Upstream never sets the resource version of these errors.
         write!(
             formatter,
             "StorageError: {text}, Code: {}, Key: {}, ResourceVersion: 0, AdditionalErrorMsg: {}",
@@ -47,44 +47,44 @@ impl fmt::Display for StorageError {
     }
 }
 
-/// Why a stored value is no object. The texts hold no bytes of the value.
+/// The reason that a stored value cannot be read as an object. The messages contain no bytes of the value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
-    /// It cannot be decrypted. Why is for the log: whoever can write to the store and ask the server
-    /// would learn from it, byte by byte, what a value under aescbc holds.
+    /// The value cannot be decrypted. The cause goes only to the log: otherwise, anyone who can write to etcd
+    /// and query the server could use it as a padding oracle for values under aescbc.
     #[error("data from the storage is not transformable revision=0: the value cannot be decrypted")]
     Transform(String),
-    /// It can be decrypted, and is no object of this resource.
+    /// The value was decrypted, but is not an object of this resource.
     #[error("object not decodable revision={revision}: {why}")]
     Decode {
         /// Revision of the value.
         revision: Revision,
-        /// In the codec's words.
+        /// The codec's error message.
         why: String,
     },
 }
 
-/// What can be done about a value that cannot be read.
-const WAY_OUT: &str = "give the server the key that it was written under, or delete it unread with the \
+/// The advice that is appended to the error for an unreadable value.
+const REMEDY: &str = "give the server the key that it was written under, or delete it unread with the \
                        delete option ignoreStoreReadErrorWithClusterBreakingPotential=true, for which the \
                        verb unsafe-delete-ignore-read-errors is needed";
 
 impl ReadError {
-    /// What a GET answers; `key` is relative to the etcd prefix.
+    /// The error of a GET of the object. `key` is relative to the etcd prefix.
     pub(crate) fn on_get(&self, key: &str) -> Status {
-        Status::internal(format!("{}; {WAY_OUT}", corrupt(key, self))).with_internal(self.cause())
+        Status::internal(format!("{}; {REMEDY}", corrupt(key, self))).with_internal(self.cause())
     }
 
-    /// What an update or a deletion answers.
+    /// The error of an update or deletion of the object.
     pub(crate) fn on_write(&self) -> Status {
         let status = match self {
-            Self::Transform(_) => Status::internal(format!("{self}; {WAY_OUT}")),
-            Self::Decode { .. } => Status::plain(format!("{self}; {WAY_OUT}")),
+            Self::Transform(_) => Status::internal(format!("{self}; {REMEDY}")),
+            Self::Decode { .. } => Status::plain(format!("{self}; {REMEDY}")),
         };
         status.with_internal(self.cause())
     }
 
-    /// All that is known, for the log.
+    /// The full cause, which is for the log and not for clients.
     pub(crate) fn cause(&self) -> String {
         match self {
             Self::Transform(why) => why.clone(),
@@ -92,12 +92,12 @@ impl ReadError {
         }
     }
 
-    /// What a watch answers when the object came or changed.
+    /// The error that ends a watch when the object is added or modified.
     pub(crate) fn on_watch(&self) -> Status {
         Status::internal(self)
     }
 
-    /// What a watch answers when the object was deleted.
+    /// The error that ends a watch when the object is deleted.
     pub(crate) fn on_watch_of_deletion(&self) -> Status {
         match self {
             Self::Transform(_) => Status::new(
@@ -110,29 +110,33 @@ impl ReadError {
     }
 }
 
-/// Collects what a list could not read, so that it fails naming all of it and not just the first.
+/// Collects the objects that a list could not read, so that its error names all of them and not only the
+/// first.
 #[derive(Default)]
 pub(crate) struct UnreadableList {
     found: Vec<(String, ReadError)>,
 }
 
 impl UnreadableList {
-    /// Whether the list should give up. `key` is the full key.
+    /// Records an unreadable object by its full key. Returns whether the limit is reached, so that the list
+    /// should stop.
     pub(crate) fn push(&mut self, key: String, error: ReadError) -> bool {
         self.found.push((key, error));
         MAX_UNREADABLE_NAMED <= self.found.len()
     }
 
-    /// The error, if anything was found.
+    /// Returns the list's error if any object was unreadable.
     pub(crate) fn finish(self, resource: &Resource) -> Result<(), Status> {
         let Some((first_key, first)) = self.found.first() else { return Ok(()) };
-        let what = qualified(&resource.group, &resource.name);
+
+        let resource_name = qualified(&resource.group, &resource.name);
         let cause = first.cause();
         let first = corrupt(first_key, first);
-        let mut message = format!("failed to read one or more {what} from the storage: {first}");
+        let mut message = format!("failed to read one or more {resource_name} from the storage: {first}");
         if 1 < self.found.len() {
             message.push_str(&format!(" (and {} more)", self.found.len() - 1));
         }
+
         let mut status =
             Status::new(500, "StorageReadError", message).about(&resource.group, &resource.name, "list");
         status = status.with_internal(cause);
@@ -151,24 +155,24 @@ fn corrupt(key: &str, error: &ReadError) -> StorageError {
 }
 
 impl Resource {
-    /// 404.
+    /// The 404 for an object that does not exist.
     pub(crate) fn not_found(&self, name: &str) -> Status {
         Status::not_found(&self.group, &self.name, name)
     }
 
-    /// 409 of a create.
+    /// The 409 for the creation of an object that exists.
     pub(crate) fn already_exists(&self, name: &str) -> Status {
         Status::already_exists(&self.group, &self.name, name)
     }
 
-    /// 409 with the storage error's text, which shows the full key.
+    /// A 409 with upstream's storage error, which shows the full key.
     pub(crate) fn invalid_object(&self, name: &str, key: &impl fmt::Display, message: String) -> Status {
         let error = StorageError { code: StorageErrorCode::InvalidObject, key: key.to_string(), message };
         Status::conflict(&self.group, &self.name, name, error)
     }
 }
 
-/// What the store said, where the operation has no better words for it.
+/// Converts an engine's error for which the operation has no more specific status.
 pub(crate) fn from_kv(error: KvError) -> Status {
     match error {
         KvError::Compacted(_)
@@ -182,7 +186,7 @@ pub(crate) fn from_kv(error: KvError) -> Status {
     }
 }
 
-/// 504: the client has seen a revision that this server has not.
+/// The 504 for a client that has seen a revision that this server has not reached.
 pub(crate) fn too_large_resource_version(requested: Revision, current: Revision, retry_after: i32) -> Status {
     let message = format!("Timeout: Too large resource version: {requested}, current: {current}");
     Status::new(504, "Timeout", message)
@@ -198,18 +202,20 @@ pub(crate) fn is_too_large_resource_version(status: &Status) -> bool {
         })
 }
 
-/// 410 of a list at a compacted revision.
+/// The 410 for a list at a compacted revision.
 pub(crate) fn list_expired() -> Status {
     Status::expired("The resourceVersion for the provided list is too old.")
 }
 
-/// 410 of a page at a compacted revision, with a token for the rest as it is now.
+/// The 410 for a later page of a list whose revision has been compacted. `token` continues the list at the
+/// current revision.
 pub(crate) fn continue_expired(token: Option<String>) -> Status {
-    let alone = "The provided continue parameter is too old to display a consistent list result. You can \
+    let advice = "The provided continue parameter is too old to display a consistent list result. You can \
                  start a new list without the continue parameter";
-    let Some(token) = token else { return Status::expired(format!("{alone}.")) };
+    let Some(token) = token else { return Status::expired(format!("{advice}.")) };
+
     let mut status = Status::expired(format!(
-        "{alone}, or use the continue token in this response to retrieve the remainder of the results. \
+        "{advice}, or use the continue token in this response to retrieve the remainder of the results. \
          Continuing with the provided token results in an inconsistent list - objects that were created, \
          modified, or deleted between the time the first chunk was returned and now may show up in the list."
     ));
@@ -217,12 +223,12 @@ pub(crate) fn continue_expired(token: Option<String>) -> Status {
     status
 }
 
-/// 410 of a watch whose start is no longer in the history.
+/// The 410 for a watch whose start is no longer in the history.
 pub(crate) fn watch_too_old(requested: Revision, oldest: Revision) -> Status {
     Status::expired(format!("too old resource version: {requested} ({oldest})"))
 }
 
-/// 429: the cache is not filled.
+/// The 429 for a request to a cache that has not been ready for `down_for`.
 pub(crate) fn not_ready(down_for: Duration, last_error: Option<&str>) -> Status {
     let mut message = "storage is (re)initializing".to_owned();
     if let Some(error) = last_error {
@@ -232,7 +238,8 @@ pub(crate) fn not_ready(down_for: Duration, last_error: Option<&str>) -> Status 
     Status::new(429, "TooManyRequests", message).retry_after(retry_after_unready(down_for))
 }
 
-/// Grows with the time that the cache has been down: TestCalculateRetryAfterForUnreadyCache.
+/// The `retryAfterSeconds` for an unready cache. As upstream, it grows exponentially with the downtime, from
+/// 1 to 30.
 #[allow(clippy::cast_possible_truncation, reason = "clamped to 1..=30 before")]
 fn retry_after_unready(down_for: Duration) -> i32 {
     (0.06 * down_for.as_secs_f64()).exp().clamp(1.0, 30.0) as i32
@@ -242,7 +249,7 @@ fn retry_after_unready(down_for: Duration) -> i32 {
 mod tests {
     use super::*;
 
-    // TestCalculateRetryAfterForUnreadyCache
+    // The cases of upstream's TestCalculateRetryAfterForUnreadyCache.
     #[test]
     fn retry_after_grows_with_the_downtime() {
         for (seconds, expected) in
@@ -252,7 +259,7 @@ mod tests {
         }
     }
 
-    // TestAggregatedStorageErrorMessage
+    // This follows upstream's TestAggregatedStorageErrorMessage.
     #[test]
     fn a_list_names_what_it_could_not_read() {
         let resource = Resource { group: String::new(), name: "secrets".to_owned() };
@@ -261,6 +268,7 @@ mod tests {
             let error = ReadError::Transform("no matching key".to_owned());
             assert!(!list.push(format!("/registry/secrets/ns/{name}"), error));
         }
+
         let status = list.finish(&resource).expect_err("unreadable");
         assert_eq!((status.code, &*status.reason), (500, "StorageReadError"));
         assert_eq!(
@@ -283,6 +291,7 @@ mod tests {
             let error = ReadError::Decode { revision: 7, why: "no object".to_owned() };
             assert_eq!(list.push(format!("/k{index}"), error), index + 1 == MAX_UNREADABLE_NAMED);
         }
+
         let status = list.finish(&resource).expect_err("unreadable");
         let causes = &status.details.as_ref().expect("details").causes;
         assert_eq!(causes.len(), MAX_UNREADABLE_NAMED + 1);

@@ -1,4 +1,4 @@
-//! Leases for objects that end by themselves (events): one lease serves many objects.
+//! Leases for objects that expire, such as Events. Objects that are written at about the same time share one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,31 +9,33 @@ use tokio::sync::Mutex;
 use crate::kv::{Kv, KvError, LeaseId};
 use crate::statistics::Histogram;
 
-/// How many objects share a lease at most, so that its end is not one huge deletion.
+/// The maximum number of objects that share a lease, so that its expiry is not one huge deletion.
 pub const MAX_OBJECTS_PER_LEASE: u32 = 1000;
-/// How long a lease is reused at most unless `--lease-reuse-duration-seconds` says otherwise.
+/// The default of `--lease-reuse-duration-seconds`, the longest time for which a lease is given to new
+/// objects.
 pub const REUSE_DURATION: Duration = Duration::from_secs(60);
 
-/// How all resources of a server reuse their leases.
+/// The setting and the metric of lease reuse, which all resources of a server share.
 pub(crate) struct Reuse {
-    /// How long at most.
+    /// The longest time for which a lease is given to new objects.
     pub(crate) duration: Duration,
-    /// How many objects a lease had when it was replaced; of the first one, the one that asked for it.
+    /// The number of objects that had requested a lease when it was replaced. A resource's first lease adds
+    /// an observation of 1.
     pub(crate) shared_by: Histogram,
 }
 
-/// The lease that is handed out at present.
+/// Provides the leases for one resource's objects, reusing the current one while it fits.
 pub(crate) struct Leases {
     kv: Arc<dyn Kv>,
     clock: Arc<dyn Clock>,
     reuse: Arc<Reuse>,
-    /// Held while a new lease is asked for, so that many writers wait for one lease.
+    /// Locked while a new lease is requested, so that concurrent writers wait for it and share it.
     current: Mutex<Option<Lease>>,
 }
 
 struct Lease {
     id: LeaseId,
-    ends: Duration,
+    expires: Duration,
     objects: u32,
 }
 
@@ -42,12 +44,13 @@ impl Leases {
         Self { kv, clock, reuse, current: Mutex::new(None) }
     }
 
-    /// The store does not know the lease, as after a restore: the next object gets another one.
+    /// Drops the current lease, because the store no longer knows it, as after a restore. The next object
+    /// gets a new one.
     pub(crate) async fn forget(&self) {
         *self.current.lock().await = None;
     }
 
-    /// A lease that lasts at least `ttl` from now and not much longer.
+    /// Returns a lease that lasts for at least `ttl` from now, and not much longer.
     pub(crate) async fn lease(&self, ttl: Duration) -> Result<LeaseId, KvError> {
         let slack = slack(ttl, self.reuse.duration);
         let mut current = self.current.lock().await;
@@ -57,31 +60,31 @@ impl Leases {
             // Counted even if the write then fails, as upstream does.
             lease.objects += 1;
             objects = lease.objects;
-            if now + ttl < lease.ends
-                && lease.ends <= now + ttl + slack
-                && lease.objects <= MAX_OBJECTS_PER_LEASE
-            {
+            let expires_in_time = now + ttl < lease.expires && lease.expires <= now + ttl + slack;
+            if expires_in_time && lease.objects <= MAX_OBJECTS_PER_LEASE {
                 return Ok(lease.id);
             }
         }
+
         let ttl = ttl + slack;
         let id = self.kv.lease_grant(ttl).await?;
         self.reuse.shared_by.observe(f64::from(objects));
-        *current = Some(Lease { id, ends: now + ttl, objects: 1 });
+        *current = Some(Lease { id, expires: now + ttl, objects: 1 });
         Ok(id)
     }
 }
 
-/// What a lease lasts beyond its first object's time: TestGetReuseDurationSeconds.
-fn slack(ttl: Duration, most: Duration) -> Duration {
-    most.min(Duration::from_secs(ttl.as_secs() * 5 / 100))
+/// The time by which a lease outlasts its first object's `ttl`, and so can be reused: 5% of the TTL, up to
+/// `max_reuse`.
+fn slack(ttl: Duration, max_reuse: Duration) -> Duration {
+    max_reuse.min(Duration::from_secs(ttl.as_secs() * 5 / 100))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    // TestGetReuseDurationSeconds
+    // The cases of upstream's TestGetReuseDurationSeconds.
     #[test]
     fn slack_is_a_twentieth_up_to_a_minute() {
         for (ttl, expected) in [(0, 0), (10, 0), (100, 5), (200, 10), (1200, 60), (3600, 60)] {

@@ -1,4 +1,5 @@
-//! Stored values into objects and back: decryption, attributes, and the wiping of plaintext.
+//! Converts between stored values and objects: encryption, encoding, selectable attributes and the wiping of
+//! plaintext.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use coffer_types::meta::Meta;
 use coffer_types::{SecretBytes, Status, Value};
 
 use super::error::{ReadError, Resource};
-use super::sealing::{InUse, Sealing};
+use super::sealing::{Encryption, InUse};
 use super::{Findings, ObjectCodec, Stored};
 use crate::key::{KeySpace, ObjectKey};
 use crate::kv::{KeyValue, Revision, SharedValue};
@@ -20,30 +21,30 @@ use crate::stored_resource::StoredResource;
 pub(crate) struct Objects {
     pub(crate) resource: Resource,
     pub(crate) keys: KeySpace,
-    /// What was asked of the resource, and done.
+    /// The counters behind the resource's metrics.
     pub(crate) counts: Counts,
     codec: Arc<dyn ObjectCodec>,
-    sealing: Sealing,
+    encryption: Encryption,
 }
 
-/// A readable value.
+/// A stored value that was decrypted successfully.
 pub(crate) struct Opened {
     pub(crate) stored: Arc<Stored>,
     /// Whether a write would encrypt it differently now.
     pub(crate) stale: bool,
 }
 
-/// A value that cannot be read (now; after a reload of keys it may be).
+/// A stored value that cannot be read at present. It may become readable after the keys are reloaded.
 pub(crate) struct Unreadable {
-    /// As it lies in the store: ciphertext, or bytes that are no object.
+    /// The key and the stored value, which is ciphertext or cannot be decoded.
     pub(crate) kv: KeyValue,
-    /// Where the key's part after the resource's root begins.
+    /// The length of the resource's root in the key.
     tail: usize,
     pub(crate) error: ReadError,
 }
 
 impl Unreadable {
-    /// `<namespace>/<name>` or `<name>`.
+    /// The key without the resource's root: `<namespace>/<name>` or `<name>`.
     pub(crate) fn tail(&self) -> &[u8] {
         &self.kv.key[self.tail..]
     }
@@ -62,36 +63,34 @@ impl Objects {
         in_use: Arc<InUse>,
     ) -> Self {
         let stored = StoredResource::of(&resource.group, &resource.name);
-        let sealing = Sealing::new(in_use, stored.group, stored.resource);
-        Self { resource, keys, counts: Counts::default(), codec, sealing }
+        let encryption = Encryption::new(in_use, stored.group, stored.resource);
+        Self { resource, keys, counts: Counts::default(), codec, encryption }
     }
 
-    /// Lets go of transformers that are in use no more.
+    /// Switches to the current transformer now, which releases the keys of a replaced one.
     pub(crate) fn look_at_transformers(&self) {
-        drop(self.sealing.now());
+        drop(self.encryption.current());
     }
 
-    /// Decrypts a value and computes what selectors look at.
+    /// Decrypts a value, and extracts the attributes that selectors use.
     pub(crate) fn open(&self, kv: &KeyValue) -> Result<Opened, ReadError> {
         let plain = self
-            .sealing
-            .now()
+            .encryption
+            .current()
             .transformer
             .from_storage(&kv.value, &kv.key)
             .map_err(|error| ReadError::Transform(error.to_string()))?;
         let stale = plain.stale;
         let stored = self.stored(&kv.key, plain.bytes, kv.mod_revision).map_err(|error| {
             // Under aescbc, damage with valid padding shows only here. Another message would reveal the padding.
-            match kv.value.starts_with(Provider::AesCbc.prefix().as_bytes()) {
-                true => ReadError::Transform(error.cause()),
-                false => error,
-            }
+            let is_aescbc = kv.value.starts_with(Provider::AesCbc.prefix().as_bytes());
+            if is_aescbc { ReadError::Transform(error.cause()) } else { error }
         })?;
         Ok(Opened { stored, stale })
     }
 
-    /// As [`Objects::open`], keeping what could not be opened. Copies the key and the value in that
-    /// case, because they may be slices of a whole page.
+    /// Like [`Objects::open`], but returns an unreadable value for a later retry. Its key and value are
+    /// copied, because as slices they could keep a whole page in memory.
     pub(crate) fn open_or_keep(&self, kv: &KeyValue) -> Result<Arc<Stored>, Arc<Unreadable>> {
         self.open(kv).map(|opened| opened.stored).map_err(|error| {
             let mut kept = kv.clone();
@@ -101,7 +100,7 @@ impl Objects {
         })
     }
 
-    /// Plaintext that has just been written or read, as a shared object.
+    /// Builds the shared form of an object from plaintext that has just been written or read.
     pub(crate) fn stored(
         &self,
         key: &[u8],
@@ -112,23 +111,25 @@ impl Objects {
             self.counts.decode_errors.add(1);
             ReadError::Decode { revision, why }
         };
+
         let (namespace, name) = self
             .keys
             .split(key)
             .ok_or_else(|| decode_error("the key is not UTF-8 or not of this resource".to_owned()))?;
         let attributes = self.codec.attributes(plain.expose()).map_err(decode_error)?;
+
         Ok(Arc::new(Stored {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             revision,
-            // Wiped when the last reader is gone.
+            // The plaintext is wiped when the last reference to it is dropped.
             bytes: Bytes::from_owner(plain),
             attributes,
             findings: Findings::default(),
         }))
     }
 
-    /// The object with its `resourceVersion`.
+    /// Decodes a stored object, and sets its `resourceVersion`.
     pub(crate) fn decode(&self, stored: &Stored) -> Result<Value, ReadError> {
         let mut object = self.codec.decode(&stored.bytes).map_err(|why| {
             self.counts.decode_errors.add(1);
@@ -138,7 +139,7 @@ impl Objects {
         Ok(object)
     }
 
-    /// The plaintext to store: without `resourceVersion` and `selfLink`.
+    /// Encodes an object as the plaintext to store, without `resourceVersion` and `selfLink`.
     pub(crate) fn encode(&self, mut object: Cow<'_, Value>) -> Result<SecretBytes, Status> {
         for field in ["resourceVersion", "selfLink"] {
             if object.at(&["metadata", field]).is_some() {
@@ -148,17 +149,17 @@ impl Objects {
         self.codec.encode(&object).map(SecretBytes::new).map_err(Status::plain)
     }
 
-    /// What to write.
-    pub(crate) fn seal(&self, key: &ObjectKey, plain: &SecretBytes) -> Result<SharedValue, Status> {
-        let sealing = self.sealing.now();
-        // Counted before: a nonce is used up even when the write is lost.
-        if let Some(writes) = &sealing.writes {
+    /// Encrypts `plain` for storage under `key`.
+    pub(crate) fn encrypt(&self, key: &ObjectKey, plain: &SecretBytes) -> Result<SharedValue, Status> {
+        let encryption = self.encryption.current();
+        // The write is counted first, because it uses a nonce even if it later fails.
+        if let Some(writes) = &encryption.writes {
             writes.count();
         }
-        sealing
+        encryption
             .transformer
             .to_storage(plain.expose(), key.context())
-            .map(|sealed| SharedValue(Bytes::from(sealed)))
+            .map(|ciphertext| SharedValue(Bytes::from(ciphertext)))
             .map_err(Status::internal)
     }
 }

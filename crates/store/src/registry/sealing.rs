@@ -1,7 +1,7 @@
-//! What encrypts the values of each resource, replaced for all of them at once.
+//! The transformers that encrypt each resource, which a reload replaces for all resources at once.
 //!
-//! There is one pointer to the transformers in use. A resource looks at it each time that it reads or
-//! writes, so that no two resources ever see two configurations: once one has used the new one, all do.
+//! One pointer holds the current configuration, and a resource checks it on every read and write. Once any
+//! resource has used a new configuration, no resource can use the old one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,16 +11,17 @@ use coffer_crypto::transformer::Transformer;
 
 use crate::key_writes::{KeyWrites, Writes};
 
-/// Which transformer encrypts a resource, by group and plural.
+/// A function that returns the transformer for a resource, given its group and plural name.
 pub type Transformers = Box<dyn Fn(&str, &str) -> Arc<dyn Transformer> + Send + Sync>;
 
-/// The transformers that are in use.
+/// The current transformers of a server, and the write counts of their keys.
 pub(crate) struct InUse {
     current: ArcSwap<Generation>,
-    numbers: AtomicU64,
+    next_generation: AtomicU64,
     key_writes: KeyWrites,
 }
 
+/// One encryption configuration, numbered so that a resource can detect its replacement.
 struct Generation {
     number: u64,
     transformers: Transformers,
@@ -30,18 +31,18 @@ impl InUse {
     pub(crate) fn new(transformers: Transformers) -> Arc<Self> {
         Arc::new(Self {
             current: ArcSwap::from_pointee(Generation { number: 0, transformers }),
-            numbers: AtomicU64::new(1),
+            next_generation: AtomicU64::new(1),
             key_writes: KeyWrites::default(),
         })
     }
 
-    /// From here on every resource reads and writes with these.
+    /// Makes every resource read and write with `transformers` from now on.
     pub(crate) fn replace(&self, transformers: Transformers) {
-        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_generation.fetch_add(1, Ordering::Relaxed);
         self.current.store(Arc::new(Generation { number, transformers }));
     }
 
-    /// How often each key has encrypted.
+    /// The number of encryptions under each AES-GCM key.
     pub(crate) fn key_writes(&self) -> &KeyWrites {
         &self.key_writes
     }
@@ -53,39 +54,41 @@ impl InUse {
     }
 }
 
-/// What encrypts the values of one resource.
-pub(crate) struct Sealing {
+/// Provides the current transformer of one resource.
+pub(crate) struct Encryption {
     in_use: Arc<InUse>,
     group: String,
     resource: String,
-    /// What was in use when it was last looked at.
-    known: ArcSwap<Resolved>,
+    /// The resource's transformer in the generation that was current at the last call.
+    cached: ArcSwap<Resolved>,
 }
 
-/// One transformer, and the count of its key.
+/// A resource's transformer in one generation, with the write counter of its key if that is an AES-GCM key.
 pub(crate) struct Resolved {
     generation: u64,
     pub(crate) transformer: Arc<dyn Transformer>,
     pub(crate) writes: Option<Arc<Writes>>,
 }
 
-impl Sealing {
+impl Encryption {
     pub(crate) fn new(in_use: Arc<InUse>, group: &str, resource: &str) -> Self {
-        let known = in_use.resolve(&in_use.current.load(), group, resource);
-        let (group, resource) = (group.to_owned(), resource.to_owned());
-        Self { in_use, group, resource, known: ArcSwap::from_pointee(known) }
+        let cached = in_use.resolve(&in_use.current.load(), group, resource);
+        let group = group.to_owned();
+        let resource = resource.to_owned();
+        Self { in_use, group, resource, cached: ArcSwap::from_pointee(cached) }
     }
 
-    /// What is in use now.
-    pub(crate) fn now(&self) -> Guard<Arc<Resolved>> {
+    /// Returns the resource's transformer in the current generation.
+    pub(crate) fn current(&self) -> Guard<Arc<Resolved>> {
         let current = self.in_use.current.load();
-        let known = self.known.load();
-        if known.generation == current.number {
-            return known;
+        let cached = self.cached.load();
+        if cached.generation == current.number {
+            return cached;
         }
+
         let fresh = Arc::new(self.in_use.resolve(&current, &self.group, &self.resource));
-        // Another thread may put an older one over it; whoever looks next finds that out.
-        self.known.store(Arc::clone(&fresh));
+        // Another thread may overwrite this with an older generation, which the next call detects.
+        self.cached.store(Arc::clone(&fresh));
         Guard::from_inner(fresh)
     }
 }
@@ -120,42 +123,46 @@ mod tests {
         Box::new(move |_, _| Arc::new(Named(name)))
     }
 
-    /// What all resources write under at this moment.
-    fn all(resources: &[Sealing]) -> Vec<String> {
-        resources.iter().map(|one| one.now().transformer.writes_under()).collect()
+    /// Returns the name of the transformer that each resource currently writes with.
+    fn all(resources: &[Encryption]) -> Vec<String> {
+        resources.iter().map(|one| one.current().transformer.writes_under()).collect()
     }
 
-    fn resources(in_use: &Arc<InUse>) -> Vec<Sealing> {
-        ["secrets", "configmaps", "pods"].map(|name| Sealing::new(in_use.clone(), "", name)).into()
+    fn resources(in_use: &Arc<InUse>) -> Vec<Encryption> {
+        ["secrets", "configmaps", "pods"].map(|name| Encryption::new(in_use.clone(), "", name)).into()
     }
 
-    /// While the new transformer of one resource is being looked up, no resource uses the old ones any
-    /// more, whichever is asked first.
+    /// While one resource is still looking up its new transformer, no other resource may use its old one.
     #[test]
     fn no_resource_sees_the_old_transformers_once_one_has_seen_the_new() {
         let in_use = InUse::new(named("old"));
         let resources = Arc::new(resources(&in_use));
         assert_eq!(all(&resources), ["old"; 3]);
-        let (inside, seen) = (AtomicBool::new(false), Arc::new(Mutex::new(Vec::new())));
-        let (known, told): (Weak<Vec<Sealing>>, _) = (Arc::downgrade(&resources), seen.clone());
+
+        let inside = AtomicBool::new(false);
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let known: Weak<Vec<Encryption>> = Arc::downgrade(&resources);
+        let recorder = seen.clone();
         in_use.replace(Box::new(move |_, _| {
             if let Some(known) = known.upgrade()
                 && !inside.swap(true, Ordering::SeqCst)
             {
-                told.lock().push(all(&known));
+                recorder.lock().push(all(&known));
             }
             Arc::new(Named("new"))
         }));
+
         assert_eq!(all(&resources), ["new"; 3]);
         assert_eq!(*seen.lock(), [["new"; 3]]);
     }
 
-    /// Threads that look at resources one after the other never see a step back.
+    /// A thread that uses several resources in turn never sees an older generation after a newer one.
     #[test]
     fn no_thread_sees_the_transformers_go_back() {
         const NAMES: [&str; 8] = ["0", "1", "2", "3", "4", "5", "6", "7"];
         let in_use = InUse::new(named(NAMES[0]));
         let resources = resources(&in_use);
+
         std::thread::scope(|scope| {
             for _ in 0..3 {
                 scope.spawn(|| {
@@ -175,11 +182,12 @@ mod tests {
         });
     }
 
-    /// Keys that are replaced are kept by nobody once every resource has looked.
+    /// A replaced transformer, with its keys, is dropped once every resource has switched.
     #[test]
     fn replaced_transformers_are_dropped() {
         let old: Arc<dyn Transformer> = Arc::new(Named("old"));
-        let (given, gone) = (old.clone(), Arc::downgrade(&old));
+        let given = old.clone();
+        let gone = Arc::downgrade(&old);
         let in_use = InUse::new(Box::new(move |_, _| given.clone()));
         let resources = resources(&in_use);
         drop(old);

@@ -1,4 +1,5 @@
-//! Create, update and delete: transactions on the key's revision, repeated until one wins.
+//! Create, update and delete. Each is a transaction on the key's revision; an update or deletion retries
+//! after a conflict.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,28 +16,29 @@ use crate::key::ObjectKey;
 use crate::kv::{Compare, KeyValue, KvError, Op, OpResponse, RangeRequest, Revision, Txn, TxnResponse};
 use crate::statistics::Operation;
 
-/// What an operation believes to be stored.
-struct State {
-    /// `None` when nothing is.
+/// The object that a write expects to find in the store.
+struct Expected {
+    /// `None` if the object does not exist.
     stored: Option<Arc<Stored>>,
-    /// Whether a write would encrypt it differently; unknown, and so `false`, for a suggestion.
+    /// Whether a write would encrypt the object differently. The cache does not know, so for its objects this
+    /// is `false`.
     stale: bool,
-    /// Whether it was read from the store, rather than suggested by the cache.
+    /// Whether the object was read from the store, as opposed to the cache.
     confirmed: bool,
 }
 
-impl State {
+impl Expected {
     fn revision(&self) -> Revision {
         self.stored.as_ref().map_or(0, |stored| stored.revision)
     }
 }
 
-/// How a transaction on one key went.
+/// The result of a conditional write to one key.
 enum Outcome {
-    /// It won, at this revision.
-    Done(Revision),
-    /// The key had another revision: this is there instead.
-    Lost(Option<KeyValue>),
+    /// The write was committed at this revision.
+    Committed(Revision),
+    /// The key had changed. This is its current value, if it still exists.
+    Conflict(Option<KeyValue>),
 }
 
 impl Store {
@@ -50,12 +52,14 @@ impl Store {
         if !matches!(object.resource_version(), "" | "0") {
             return Err(Status::plain("resourceVersion should not be set on objects to be created"));
         }
+
         let key = self.key(namespace, name)?;
         let plain = self.objects.encode(Cow::Borrowed(object))?;
         let lease = self.lease_for(ttl_seconds).await?;
+
         let txn = Txn {
             compare: vec![Compare::ModRevision(key.bytes(), 0)],
-            success: vec![Op::Put { key: key.bytes(), value: self.objects.seal(&key, &plain)?, lease }],
+            success: vec![Op::Put { key: key.bytes(), value: self.objects.encrypt(&key, &plain)?, lease }],
             failure: Vec::new(),
         };
         match self.commit(Operation::Create, txn).await? {
@@ -73,25 +77,27 @@ impl Store {
         updater: &mut dyn Updater,
     ) -> Result<Arc<Stored>, Status> {
         let key = self.key(namespace, name)?;
-        let mut state = match self.suggestion(&key) {
+        let mut state = match self.expect_cached(&key) {
             Some(state) => state,
             None if create_missing && self.is_absent(&key).await? => self.state_of(None)?,
             None => self.read(&key).await?,
         };
+
         loop {
             if state.stored.is_none() && !create_missing {
                 return Err(self.objects.resource.not_found(name));
             }
+
             let object = self.decode_state(&state)?;
-            let object = match self.check(&key, name, preconditions, object.as_ref()) {
+            let object = match self.check_preconditions(&key, name, preconditions, object.as_ref()) {
                 Ok(()) => updater.update(Current { object, revision: state.revision() }).await,
                 Err(error) => Err(error),
             };
             let object = match object {
                 Ok(object) => object,
                 Err(error) if state.confirmed => return Err(error),
-                // The refusal may be due to an object that is not there any more.
-                Err(error) => match self.confirm(&key, &state).await? {
+                // The cached object may be outdated, and the current one may be accepted.
+                Err(error) => match self.reread_if_changed(&key, &state).await? {
                     None => return Err(error),
                     Some(fresh) => {
                         state = fresh;
@@ -99,27 +105,31 @@ impl Store {
                     }
                 },
             };
+
             let plain = self.objects.encode(Cow::Owned(object))?;
-            if !state.stale && is_same(&state, &plain) {
+            if !state.stale && has_same_bytes(&state, &plain) {
                 if !state.confirmed {
                     state = self.read(&key).await?;
-                    if !is_same(&state, &plain) {
+                    if !has_same_bytes(&state, &plain) {
                         continue;
                     }
                 }
-                // Nothing to write, unless the encryption is not what it should be.
-                if let (false, Some(stored)) = (state.stale, &state.stored) {
+                // An unchanged object is written only if it must be encrypted again.
+                if !state.stale
+                    && let Some(stored) = &state.stored
+                {
                     return Ok(stored.clone());
                 }
             }
+
             let put = Op::Put {
                 key: key.bytes(),
-                value: self.objects.seal(&key, &plain)?,
+                value: self.objects.encrypt(&key, &plain)?,
                 lease: self.lease_for(0).await?,
             };
-            match self.compare_and(&key, state.revision(), put).await? {
-                Outcome::Done(revision) => return self.written(&key, plain, revision),
-                Outcome::Lost(kv) => state = self.state_of(kv)?,
+            match self.write_if_unchanged(&key, state.revision(), put).await? {
+                Outcome::Committed(revision) => return self.written(&key, plain, revision),
+                Outcome::Conflict(kv) => state = self.state_of(kv)?,
             }
         }
     }
@@ -132,16 +142,18 @@ impl Store {
         check: &mut dyn DeleteCheck,
     ) -> Result<Arc<Stored>, Status> {
         let key = self.key(namespace, name)?;
-        let mut state = match self.suggestion(&key) {
+        let mut state = match self.expect_cached(&key) {
             Some(state) => state,
             None => self.read(&key).await?,
         };
+
         loop {
             let Some(stored) = state.stored.clone() else {
                 return Err(self.objects.resource.not_found(name));
             };
+
             let object = self.objects.decode(&stored).map_err(|error| error.on_write())?;
-            let allowed = match self.check(&key, name, preconditions, Some(&object)) {
+            let allowed = match self.check_preconditions(&key, name, preconditions, Some(&object)) {
                 Ok(()) => check.check(&object).await,
                 Err(error) => Err(error),
             };
@@ -149,7 +161,7 @@ impl Store {
                 if state.confirmed {
                     return Err(error);
                 }
-                match self.confirm(&key, &state).await? {
+                match self.reread_if_changed(&key, &state).await? {
                     None => return Err(error),
                     Some(fresh) => {
                         state = fresh;
@@ -157,11 +169,12 @@ impl Store {
                     }
                 }
             }
-            match self.compare_and(&key, stored.revision, Op::Delete { key: key.bytes() }).await? {
-                Outcome::Done(revision) => {
+
+            match self.write_if_unchanged(&key, stored.revision, Op::Delete { key: key.bytes() }).await? {
+                Outcome::Committed(revision) => {
                     return Ok(stored.at_revision(revision));
                 }
-                Outcome::Lost(kv) => state = self.state_of(kv)?,
+                Outcome::Conflict(kv) => state = self.state_of(kv)?,
             }
         }
     }
@@ -174,6 +187,7 @@ impl Store {
     ) -> Result<(), Status> {
         let key = self.key(namespace, name)?;
         let (mut kv, _) = read_key(&self.shared, &self.objects, key.bytes(), 0).await.map_err(from_kv)?;
+
         loop {
             let present = kv.ok_or_else(|| self.objects.resource.not_found(name))?;
             let readable =
@@ -188,60 +202,67 @@ impl Store {
             if dry_run {
                 return Ok(());
             }
+
             let delete = Op::Delete { key: key.bytes() };
-            match self.compare_and(&key, present.mod_revision, delete).await? {
-                Outcome::Done(_) => return Ok(()),
-                Outcome::Lost(now) => kv = now,
+            match self.write_if_unchanged(&key, present.mod_revision, delete).await? {
+                Outcome::Committed(_) => return Ok(()),
+                Outcome::Conflict(current) => kv = current,
             }
         }
     }
 
-    /// What the cache has: saves the read when it is right, and is found out when it is not.
-    fn suggestion(&self, key: &ObjectKey) -> Option<State> {
+    /// Returns the cached object. If it is current, this saves a read; if not, the transaction detects the
+    /// conflict.
+    fn expect_cached(&self, key: &ObjectKey) -> Option<Expected> {
         let stored = self.cache.peek(key.tail())?;
-        Some(State { stored: Some(stored), stale: false, confirmed: false })
+        Some(Expected { stored: Some(stored), stale: false, confirmed: false })
     }
 
-    /// Asks in one round trip with all who ask at the moment: many applies of new objects come together.
+    /// Whether the key does not exist. Concurrent callers share a round trip, which helps when many new
+    /// objects are applied at once.
     async fn is_absent(&self, key: &ObjectKey) -> Result<bool, Status> {
         match self.request(Operation::Get, self.shared.round_trips.last_change(key.bytes())).await {
             Ok(revision) => Ok(revision == 0),
-            // A store that takes no such question may still answer for one key.
+            // A store that rejects the shared request may still serve a read of the one key.
             Err(KvError::Other(_)) => Ok(false),
             Err(error) => Err(from_kv(error)),
         }
     }
 
-    async fn read(&self, key: &ObjectKey) -> Result<State, Status> {
+    async fn read(&self, key: &ObjectKey) -> Result<Expected, Status> {
         let (kv, _) = read_key(&self.shared, &self.objects, key.bytes(), 0).await.map_err(from_kv)?;
         self.state_of(kv)
     }
 
-    /// Reads what a suggestion stands for; `None` when it was right.
-    async fn confirm(&self, key: &ObjectKey, suggested: &State) -> Result<Option<State>, Status> {
+    /// Reads the object from the store, and returns it if it differs from the `cached` one.
+    async fn reread_if_changed(
+        &self,
+        key: &ObjectKey,
+        cached: &Expected,
+    ) -> Result<Option<Expected>, Status> {
         let fresh = self.read(key).await?;
-        Ok((fresh.revision() != suggested.revision()).then_some(fresh))
+        Ok((fresh.revision() != cached.revision()).then_some(fresh))
     }
 
-    fn state_of(&self, kv: Option<KeyValue>) -> Result<State, Status> {
-        let Some(kv) = kv else { return Ok(State { stored: None, stale: false, confirmed: true }) };
+    fn state_of(&self, kv: Option<KeyValue>) -> Result<Expected, Status> {
+        let Some(kv) = kv else { return Ok(Expected { stored: None, stale: false, confirmed: true }) };
         let Opened { stored, stale } = self.objects.open(&kv).map_err(|error| error.on_write())?;
-        Ok(State { stored: Some(stored), stale, confirmed: true })
+        Ok(Expected { stored: Some(stored), stale, confirmed: true })
     }
 
-    fn decode_state(&self, state: &State) -> Result<Option<Value>, Status> {
+    fn decode_state(&self, state: &Expected) -> Result<Option<Value>, Status> {
         let decode = |stored: &Arc<Stored>| self.objects.decode(stored).map_err(|error| error.on_write());
         state.stored.as_ref().map(decode).transpose()
     }
 
-    fn check(
+    fn check_preconditions(
         &self,
         key: &ObjectKey,
         name: &str,
         preconditions: &Preconditions,
         object: Option<&Value>,
     ) -> Result<(), Status> {
-        // An object that does not exist yet has neither.
+        // An object that does not exist yet has no UID and no resource version.
         let (uid, revision) = object.map_or(("", ""), |object| (object.uid(), object.resource_version()));
         let fields = [
             ("UID", &preconditions.uid, uid),
@@ -260,8 +281,13 @@ impl Store {
         Ok(())
     }
 
-    /// Does `op` if the key's last change was at `revision`; reads the key otherwise.
-    async fn compare_and(&self, key: &ObjectKey, revision: Revision, op: Op) -> Result<Outcome, Status> {
+    /// Runs `op` if the key was last changed at `revision`, and otherwise reads the key.
+    async fn write_if_unchanged(
+        &self,
+        key: &ObjectKey,
+        revision: Revision,
+        op: Op,
+    ) -> Result<Outcome, Status> {
         let operation = if matches!(op, Op::Delete { .. }) { Operation::Delete } else { Operation::Update };
         let txn = Txn {
             compare: vec![Compare::ModRevision(key.bytes(), revision)],
@@ -272,22 +298,23 @@ impl Store {
                 ..RangeRequest::default()
             })],
         };
+
         let response = self.commit(operation, txn).await?;
         if response.succeeded {
-            return Ok(Outcome::Done(response.revision));
+            return Ok(Outcome::Committed(response.revision));
         }
         match response.responses.into_iter().next() {
-            Some(OpResponse::Range(range)) => Ok(Outcome::Lost(range.items.into_iter().next())),
+            Some(OpResponse::Range(range)) => Ok(Outcome::Conflict(range.items.into_iter().next())),
             _ => Err(Status::internal("the store returned an unexpected response to a read")),
         }
     }
 
     async fn commit(&self, operation: Operation, txn: Txn) -> Result<TxnResponse, Status> {
-        let answer = self.request(operation, self.shared.kv.txn(txn)).await;
-        if matches!(answer, Err(KvError::LeaseNotFound)) {
+        let result = self.request(operation, self.shared.kv.txn(txn)).await;
+        if matches!(result, Err(KvError::LeaseNotFound)) {
             self.leases.forget().await;
         }
-        answer.map_err(from_kv)
+        result.map_err(from_kv)
     }
 
     fn written(
@@ -299,13 +326,15 @@ impl Store {
         self.objects.stored(key.context(), plain, revision).map_err(|error| error.on_write())
     }
 
+    /// The 409 of a create, which mentions if the existing object is being deleted.
     async fn already_exists(&self, key: &ObjectKey, name: &str) -> Status {
         let mut status = self.objects.resource.already_exists(name);
         let terminating = match self.read(key).await.and_then(|state| self.decode_state(&state)) {
             Ok(object) => object.is_some_and(|object| object.deletion_timestamp().is_some()),
-            // It exists, whatever it is.
+            // The conflict is reported even if the object cannot be read.
             Err(_) => false,
         };
+
         if terminating {
             status.message = format!("object is being deleted: {}", status.message);
         }
@@ -313,6 +342,6 @@ impl Store {
     }
 }
 
-fn is_same(state: &State, plain: &SecretBytes) -> bool {
+fn has_same_bytes(state: &Expected, plain: &SecretBytes) -> bool {
     state.stored.as_ref().is_some_and(|stored| stored.bytes == plain.expose())
 }

@@ -1,4 +1,4 @@
-//! Which etcd holds which resource: `--etcd-servers` and `--etcd-servers-overrides`.
+//! Assigns each resource to an etcd cluster, according to `--etcd-servers` and `--etcd-servers-overrides`.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use crate::key::{Origin, clean_prefix};
 use crate::kv::Kv;
 use crate::stored_resource::{StoredResource, stored_resource};
 
-/// The stores of one server. Each has revisions, leases and a compaction of its own.
+/// The etcd clusters of one API server. Each has its own revisions, leases and compaction.
 #[derive(Clone)]
 pub struct Clusters {
-    /// The first one holds what no override names.
+    /// The first cluster holds every resource that no override names.
     all: Vec<Arc<dyn Kv>>,
-    /// With their places in `all`.
+    /// The overrides, each with the index of its cluster in `all`.
     overrides: Vec<(Override, usize)>,
 }
 
@@ -20,9 +20,9 @@ pub struct Clusters {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Override {
     group: String,
-    /// `*` is every resource of the group.
+    /// The resource's plural name, or `*` for every resource of the group.
     resource: String,
-    /// Sorted: the same servers in another order are the same cluster.
+    /// The URLs, sorted so that the same servers in another order count as the same cluster.
     servers: Vec<String>,
 }
 
@@ -37,6 +37,7 @@ impl FromStr for Override {
         if resource.contains('/') || servers.contains('#') || servers.split(';').any(str::is_empty) {
             return Err(INVALID);
         }
+
         let mut servers: Vec<String> = servers.split(';').map(str::to_owned).collect();
         servers.sort_unstable();
         Ok(Self { group: group.to_owned(), resource: resource.to_owned(), servers })
@@ -44,46 +45,46 @@ impl FromStr for Override {
 }
 
 impl Clusters {
-    /// One store for everything.
+    /// Stores every resource in `kv`, until overrides are added.
     pub fn one(kv: Arc<dyn Kv>) -> Self {
         Self { all: vec![kv], overrides: Vec::new() }
     }
 
-    /// Sends a resource elsewhere; `connect` is called for servers that no earlier override has named.
+    /// Adds an override. `connect` is called only if no earlier override has the same servers.
     ///
     /// # Errors
-    /// That of `connect`.
+    /// The error of `connect`.
     pub async fn add<E>(
         &mut self,
         wanted: Override,
         connect: impl AsyncFnOnce(&[String]) -> Result<Arc<dyn Kv>, E>,
     ) -> Result<(), E> {
-        let place = match self.overrides.iter().find(|(known, _)| known.servers == wanted.servers) {
-            Some((_, place)) => *place,
+        let index = match self.overrides.iter().find(|(known, _)| known.servers == wanted.servers) {
+            Some((_, index)) => *index,
             None => {
                 self.all.push(connect(&wanted.servers).await?);
                 self.all.len() - 1
             }
         };
-        self.overrides.push((wanted, place));
+        self.overrides.push((wanted, index));
         Ok(())
     }
 
-    /// That of `--etcd-servers`, then those of the overrides in their order.
+    /// Returns the cluster of `--etcd-servers`, and then those of the overrides in their order.
     pub fn all(&self) -> &[Arc<dyn Kv>] {
         &self.all
     }
 
-    /// The one that holds a built-in resource.
+    /// Returns the cluster that holds a built-in resource.
     pub fn of(&self, resource: StoredResource<'_>) -> &Arc<dyn Kv> {
         &self.all[self.place(resource, Origin::BuiltIn)]
     }
 
-    /// The one that holds a key; `prefix` is `--etcd-prefix`.
+    /// Returns the cluster that holds `key`. `prefix` is the value of `--etcd-prefix`.
     pub fn of_key(&self, prefix: &str, key: &str) -> &Arc<dyn Kv> {
         let root = clean_prefix(prefix).unwrap_or_default();
         match stored_resource(&root, key) {
-            // The path of an extension begins with its group.
+            // The key of a custom resource begins with its group, and overrides do not apply to it.
             Some((resource, _)) if !key.starts_with(&format!("{root}{}/", resource.group)) => {
                 self.of(resource)
             }
@@ -91,14 +92,15 @@ impl Clusters {
         }
     }
 
-    /// A resource's place among [`Clusters::all`]. As upstream: only built-in ones move, their own name counts
-    /// before their group's `*`, and of two overrides the later one.
+    /// Returns the index in [`Clusters::all`] of a resource's cluster. As upstream, overrides apply only to
+    /// built-in resources, an exact name takes precedence over `*`, and the later of two equal overrides
+    /// wins.
     pub(crate) fn place(&self, resource: StoredResource<'_>, origin: Origin) -> usize {
         let named = |name: &str| {
             self.overrides.iter().rfind(|(known, _)| known.group == resource.group && known.resource == name)
         };
         match origin {
-            Origin::BuiltIn => named(resource.resource).or_else(|| named("*")).map_or(0, |(_, place)| *place),
+            Origin::BuiltIn => named(resource.resource).or_else(|| named("*")).map_or(0, |(_, index)| *index),
             Origin::Extension => 0,
         }
     }
@@ -108,7 +110,7 @@ impl Clusters {
 mod tests {
     use super::*;
 
-    // TestParseEtcdServersOverrides, TestEtcdOptionsValidate
+    // The cases of upstream's TestParseEtcdServersOverrides and TestEtcdOptionsValidate.
     #[test]
     fn overrides_have_one_form() {
         assert_eq!("/events#b;a".parse(), Ok::<Override, _>("/events#a;b".parse().expect("well formed")));
@@ -122,7 +124,7 @@ mod tests {
         let overrides = ["apps/deployments#a", "apps/*#b", "/events#c", "/events#d", "example.com/widgets#e"];
         let overrides = overrides.iter().map(|text| text.parse().expect("well formed")).zip(1..).collect();
         let clusters = Clusters { all: Vec::new(), overrides };
-        for (group, resource, origin, place) in [
+        for (group, resource, origin, index) in [
             ("apps", "deployments", Origin::BuiltIn, 1),
             ("apps", "replicasets", Origin::BuiltIn, 2),
             ("", "events", Origin::BuiltIn, 4),
@@ -130,7 +132,7 @@ mod tests {
             ("", "secrets", Origin::BuiltIn, 0),
             ("example.com", "widgets", Origin::Extension, 0),
         ] {
-            assert_eq!(clusters.place(StoredResource::of(group, resource), origin), place, "{resource}");
+            assert_eq!(clusters.place(StoredResource::of(group, resource), origin), index, "{resource}");
         }
     }
 }

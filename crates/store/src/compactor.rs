@@ -1,9 +1,9 @@
-//! Forgets old history: the protocol by which all API servers on one etcd take turns.
+//! Compacts the store's history, with the protocol by which all API servers on one etcd take turns.
 //!
-//! All of them keep the key [`COMPACT_KEY`], whose version counts the rounds. A
-//! server that finds the version as it left it may compact to the revision of
-//! its last round; one that does not only learns where the others are. So what
-//! was current at a round is kept for at least one whole interval.
+//! The servers share the key [`COMPACT_KEY`], whose version counts the rounds. A server that finds the
+//! version as it left it may compact to the revision of its previous round. Any other only learns how far the
+//! store has been compacted. A revision that was current at a round thus stays readable for at least one
+//! interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,22 +14,22 @@ use tokio_util::sync::CancellationToken;
 
 use crate::kv::{Compare, Kv, KvError, Op, OpResponse, RangeRequest, Revision, SharedValue, Txn, contained};
 
-/// The key that all servers share; it has no prefix.
+/// The key through which the servers coordinate. `--etcd-prefix` does not apply to it.
 pub const COMPACT_KEY: &[u8] = b"compact_rev_key";
-/// `--etcd-compaction-interval` where none is given; 0 means never.
+/// The default of `--etcd-compaction-interval`.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// Compacts once an interval.
+/// The task that runs a round of compaction at each interval.
 pub struct Compactor {
     kv: Arc<dyn Kv>,
     clock: Arc<dyn Clock>,
     interval: Duration,
-    /// Told the revision that was compacted to, by this server or another.
+    /// Called with the revision that this server or another has compacted to.
     compacted: Box<dyn Fn(Revision) + Send + Sync>,
     round: Round,
 }
 
-/// What is remembered between rounds.
+/// The state that one round keeps for the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Round {
     /// The version that the key had after the last round.
@@ -39,7 +39,8 @@ struct Round {
 }
 
 impl Compactor {
-    /// An interval of 0 never compacts.
+    /// Creates a compactor, which calls `compacted` with each compacted revision. An `interval` of zero
+    /// disables it.
     pub fn new(
         kv: Arc<dyn Kv>,
         clock: Arc<dyn Clock>,
@@ -49,11 +50,12 @@ impl Compactor {
         Self { kv, clock, interval, compacted, round: Round::default() }
     }
 
-    /// Runs until `stop`.
+    /// Runs a round at each interval until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         if self.interval.is_zero() {
             return;
         }
+
         loop {
             tokio::select! {
                 () = self.clock.sleep(self.interval) => {}
@@ -65,25 +67,25 @@ impl Compactor {
         }
     }
 
-    /// One round.
+    /// Runs one round: compacts if no other server has taken a turn since this one's previous round.
     pub async fn round(&mut self) -> Result<(), KvError> {
         let Round { version, revision } = self.round;
         let key = Bytes::from_static(COMPACT_KEY);
-        let response = self
-            .kv
-            .txn(Txn {
-                compare: vec![Compare::Version(key.clone(), version)],
-                success: vec![Op::Put {
-                    key: key.clone(),
-                    value: SharedValue(Bytes::from(revision.to_string())),
-                    lease: 0,
-                }],
-                failure: vec![Op::Range(RangeRequest { start: key, limit: 1, ..RangeRequest::default() })],
-            })
-            .await?;
+
+        let claim_round = Txn {
+            compare: vec![Compare::Version(key.clone(), version)],
+            success: vec![Op::Put {
+                key: key.clone(),
+                value: SharedValue(Bytes::from(revision.to_string())),
+                lease: 0,
+            }],
+            failure: vec![Op::Range(RangeRequest { start: key, limit: 1, ..RangeRequest::default() })],
+        };
+        let response = self.kv.txn(claim_round).await?;
+
         if response.succeeded {
             self.round = Round { version: version + 1, revision: response.revision };
-            // The first round only finds out where the store is.
+            // The first round only records the store's revision.
             if revision != 0 {
                 match self.kv.compact(revision).await {
                     // A defragmentation may have compacted further.
@@ -93,12 +95,15 @@ impl Compactor {
             }
             return Ok(());
         }
+
+        // Another server has taken a turn. The key holds the revision that it compacted to.
         let theirs = match response.responses.into_iter().next() {
             Some(OpResponse::Range(range)) => range.items.into_iter().next(),
             _ => None,
         };
         self.round =
             Round { version: theirs.as_ref().map_or(0, |kv| kv.version), revision: response.revision };
+
         let compacted = theirs.and_then(|kv| std::str::from_utf8(&kv.value).ok()?.parse().ok());
         if let Some(compacted @ 1..) = compacted {
             (self.compacted)(compacted);

@@ -1,4 +1,4 @@
-//! The `continue` token of a paged list: where to go on, and at which revision.
+//! The `continue` token of a paged list, which holds the key and the revision at which the next page starts.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,10 +10,10 @@ use coffer_types::validation::field::go_quote;
 /// The only version of tokens.
 const VERSION: &str = "meta.k8s.io/v1";
 
-/// The revision of a token that goes on at the most recent state.
+/// The revision in a token that continues at the most recent state instead of the first page's.
 pub const LATEST: Revision = -1;
 
-/// Where to go on.
+/// A decoded `continue` token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContinueToken {
     /// Revision of the first page, or [`LATEST`].
@@ -22,19 +22,19 @@ pub struct ContinueToken {
     pub start: Vec<u8>,
 }
 
-/// Why a token is not one, in upstream's words.
+/// The reason that a token is invalid. The messages are upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The revision is 0.
     #[error("continue key is not valid: incorrect encoded start resourceVersion (version meta.k8s.io/v1)")]
     Revision,
-    /// There is no key.
+    /// The start key is empty.
     #[error("continue key is not valid: encoded start key empty (version meta.k8s.io/v1)")]
     Empty,
-    /// Not base64, not JSON, or a key that leads elsewhere.
+    /// The token is not base64 or JSON, or its key could lead out of the listed range.
     #[error("continue key is not valid: {0}")]
     Invalid(String),
-    /// Another version.
+    /// The token has an unknown format version.
     #[error("continue key is not valid: server does not recognize this encoded version {0}")]
     Version(String),
 }
@@ -57,21 +57,22 @@ impl ContinueToken {
         Self { revision, start }
     }
 
-    /// The text; `None` when the key is not text.
+    /// Encodes the token for a client, or returns `None` if the key is not UTF-8.
     pub fn encode(&self) -> Option<String> {
         let start = String::from_utf8(self.start.clone()).ok()?;
         let wire = Wire { version: VERSION.to_owned(), revision: self.revision, start };
         Some(URL_SAFE_NO_PAD.encode(serde_json::to_vec(&wire).ok()?))
     }
 
-    /// Reads both forms: with and without a leading slash (the cache of the original writes one).
+    /// Decodes a client's token. Its key may have a leading slash, which upstream's watch cache writes.
     pub fn decode(text: &str) -> Result<Self, TokenError> {
         let json = URL_SAFE_NO_PAD.decode(text).map_err(|error| TokenError::Invalid(base64_error(&error)))?;
         let wire: Wire = serde_json::from_slice(&json).map_err(|error| {
-            // Our own decoder has Go's words for the same fault.
+            // Coffer's JSON decoder reports a syntax error with Go's message.
             let go = coffer_types::codec::json::decode_untyped(&json).err();
             TokenError::Invalid(go.map_or_else(|| error.to_string(), |go| go.0))
         })?;
+
         if wire.version != VERSION {
             return Err(TokenError::Version(wire.version));
         }
@@ -81,6 +82,7 @@ impl ContinueToken {
         if wire.start.is_empty() {
             return Err(TokenError::Empty);
         }
+
         let relative = wire.start.strip_prefix('/').unwrap_or(&wire.start);
         if !is_clean(relative) {
             return Err(TokenError::Invalid(go_quote(&wire.start).trim_matches('"').to_owned()));
@@ -89,13 +91,13 @@ impl ContinueToken {
     }
 }
 
-/// As Go words it, where both know the place.
+/// Formats a base64 error as Go does, if the error has an offset.
 fn base64_error(error: &base64::DecodeError) -> String {
     match error {
         base64::DecodeError::InvalidByte(offset, _) | base64::DecodeError::InvalidLastSymbol(offset, _) => {
             format!("illegal base64 data at input byte {offset}")
         }
-        // Go tells where the incomplete group begins.
+        // Go reports the offset of the incomplete group.
         base64::DecodeError::InvalidLength(length) => {
             format!("illegal base64 data at input byte {}", length / 4 * 4)
         }
@@ -112,7 +114,6 @@ fn is_clean(relative: &str) -> bool {
 mod tests {
     use super::*;
 
-    // The facts' example.
     #[test]
     fn a_token_is_encoded_as_upstream() {
         let token = ContinueToken::after(b"default/s1", 2253);
@@ -127,7 +128,7 @@ mod tests {
         URL_SAFE_NO_PAD.encode(json)
     }
 
-    // Test_decodeContinue
+    // The cases of upstream's Test_decodeContinue.
     #[test]
     fn tokens_are_checked() {
         let version = r#""v":"meta.k8s.io/v1""#;
@@ -157,6 +158,7 @@ mod tests {
                 Err(text) => assert_eq!(decoded.expect_err(start).to_string(), text),
             }
         }
+
         assert_eq!(
             ContinueToken::decode(&encode(r#"{"v":"meta.k8s.io/v2","rv":1,"start":"a"}"#))
                 .expect_err("version")

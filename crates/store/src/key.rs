@@ -1,9 +1,11 @@
-//! Where an object lies in etcd.
+//! The keys under which objects are stored in etcd.
 //!
-//! `<prefix>/<resource path>/[<namespace>/]<name>`, as upstream lays it out. A
-//! [`KeySpace`] belongs to one resource, and nothing that it hands out can point
-//! outside of that resource: namespaces and names become keys only through
-//! [`Segment`], which refuses whatever could climb or descend the path.
+//! The layout is upstream's: `<prefix>/<resource path>/[<namespace>/]<name>`. The part up to the namespace is
+//! the resource's *root*, and the rest is the object's *tail*.
+//!
+//! A [`KeySpace`] belongs to one resource, and no key that it builds can point outside that resource.
+//! Namespaces and names become keys only through [`Segment`], which rejects anything that could move up or
+//! down the path.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,10 +16,10 @@ use coffer_types::validation::field::go_quote;
 
 use crate::kv::prefix_end;
 
-/// `--etcd-prefix` where none is given.
+/// The default of `--etcd-prefix`.
 pub const DEFAULT_PREFIX: &str = "/registry";
 
-/// Built-in resources whose path is not their plural.
+/// The group, plural name and storage path of each built-in resource whose path is not its plural name.
 const IRREGULAR: [(&str, &str, &str); 6] = [
     ("", "replicationcontrollers", "controllers"),
     ("", "endpoints", "services/endpoints"),
@@ -30,13 +32,14 @@ const IRREGULAR: [(&str, &str, &str); 6] = [
 /// Who defines a resource, which decides whether its group is part of the path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// The API server itself: the group is dropped.
+    /// A resource of the API server itself, whose path omits the group.
     BuiltIn,
-    /// A CustomResourceDefinition, or one of the kinds that came later (CRDs, APIServices): `<group>/<plural>`.
+    /// A custom resource, or CustomResourceDefinitions or APIServices themselves. The path is
+    /// `<group>/<plural>`.
     Extension,
 }
 
-/// Why something is not part of a key.
+/// The reason that a key cannot be built from a name, namespace or resource.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// There is no name.
@@ -77,7 +80,7 @@ impl From<KeyError> for Status {
 pub struct Segment<'a>(&'a str);
 
 impl<'a> Segment<'a> {
-    /// Checks `text`; the error says what is wrong, in upstream's words.
+    /// Checks that `text` is a single path segment. The error is upstream's message.
     pub fn new(text: &'a str) -> Result<Self, String> {
         let mut reasons = Vec::new();
         if text.is_empty() {
@@ -91,10 +94,11 @@ impl<'a> Segment<'a> {
                 reasons.push(format!("may not contain '{}'", illegal.escape_default()));
             }
         }
+
         if reasons.is_empty() { Ok(Self(text)) } else { Err(reasons.join(";")) }
     }
 
-    /// The text.
+    /// The namespace or name.
     pub fn as_str(self) -> &'a str {
         self.0
     }
@@ -104,7 +108,7 @@ impl<'a> Segment<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ObjectKey {
     bytes: Bytes,
-    /// Where the part after the resource's root begins.
+    /// The offset in `bytes` at which the tail starts.
     tail: usize,
 }
 
@@ -114,12 +118,12 @@ impl ObjectKey {
         self.bytes.clone()
     }
 
-    /// What values are bound to when they are encrypted: the same bytes.
+    /// The associated data that binds an encrypted value to its key, which is the key itself.
     pub fn context(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// `<namespace>/<name>` or `<name>`.
+    /// The key without the resource's root: `<namespace>/<name>` or `<name>`.
     pub fn tail(&self) -> &[u8] {
         &self.bytes[self.tail..]
     }
@@ -138,7 +142,7 @@ pub struct KeyRange {
     pub start: Bytes,
     /// The first key past the end.
     pub end: Bytes,
-    /// Where the part after the resource's root begins.
+    /// The length of the resource's root in `start`.
     tail: usize,
 }
 
@@ -152,15 +156,15 @@ impl KeyRange {
 /// The keys of one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeySpace {
-    /// `/registry/secrets/`.
+    /// The prefix of all of the resource's keys, such as `/registry/secrets/`.
     root: String,
-    /// Length of `/registry`, without its trailing slash.
+    /// The length of the etcd prefix in `root`, without its trailing slash.
     prefix: usize,
     namespaced: bool,
 }
 
 impl KeySpace {
-    /// `etcd_prefix` is cleaned as upstream does: one `/` at both ends, none doubled.
+    /// Creates the key space of a resource. `etcd_prefix` is normalized by [`clean_prefix`].
     pub fn new(
         etcd_prefix: &str,
         group: &str,
@@ -180,12 +184,13 @@ impl KeySpace {
         self.namespaced
     }
 
-    /// `/registry/secrets/`.
+    /// The prefix of all of the resource's keys, such as `/registry/secrets/`.
     pub fn root(&self) -> &str {
         &self.root
     }
 
-    /// `/registry/secrets`: what upstream reads to learn the current revision.
+    /// The root without its trailing slash, which is the key that upstream reads to learn the current
+    /// revision.
     pub fn root_without_slash(&self) -> Bytes {
         Bytes::copy_from_slice(self.root.trim_end_matches('/').as_bytes())
     }
@@ -201,6 +206,7 @@ impl KeySpace {
         }
         let name =
             Segment::new(name).map_err(|reason| KeyError::InvalidName { text: name.to_owned(), reason })?;
+
         let mut key = self.root.clone();
         if let Some(namespace) = namespace {
             key.push_str(namespace.as_str());
@@ -221,7 +227,8 @@ impl KeySpace {
         Ok(KeyRange { end: prefix_end(&start), start, tail: self.root.len() })
     }
 
-    /// Namespace and name of a key of this resource; whatever lies there, since others may write it too.
+    /// Splits a key of this resource into namespace and name. They are not validated, because another program
+    /// may have written the key.
     pub fn split<'k>(&self, key: &'k [u8]) -> Option<(&'k str, &'k str)> {
         let tail = std::str::from_utf8(key.strip_prefix(self.root.as_bytes())?).ok()?;
         Some(match tail.split_once('/') {
@@ -235,7 +242,7 @@ impl KeySpace {
         String::from_utf8_lossy(&key.bytes[self.prefix..])
     }
 
-    /// `None` for a cluster-scoped resource, or when all namespaces are meant.
+    /// Validates a namespace for this resource. Returns `None` for the empty namespace.
     fn namespace<'n>(&self, namespace: &'n str) -> Result<Option<Segment<'n>>, KeyError> {
         if namespace.is_empty() {
             return Ok(None);
@@ -260,6 +267,7 @@ pub(crate) fn compare_tail(namespace: &str, name: &str, tail: &[u8]) -> Ordering
     if namespace.is_empty() {
         return name.as_bytes().cmp(tail);
     }
+
     let common = namespace.len().min(tail.len());
     namespace[..common].cmp(&tail[..common]).then_with(|| match tail.get(common) {
         // The tail ends within the namespace: the longer one is greater.
@@ -268,7 +276,7 @@ pub(crate) fn compare_tail(namespace: &str, name: &str, tail: &[u8]) -> Ordering
     })
 }
 
-/// `<namespace>/<name>` or `<name>`.
+/// Builds the tail of an object's key: `<namespace>/<name>` or `<name>`.
 pub(crate) fn tail_of(namespace: &str, name: &str) -> Vec<u8> {
     let mut tail = Vec::with_capacity(namespace.len() + name.len() + 1);
     if !namespace.is_empty() {
@@ -279,17 +287,18 @@ pub(crate) fn tail_of(namespace: &str, name: &str) -> Vec<u8> {
     tail
 }
 
-/// Where a resource lies below the etcd prefix, without slashes at the ends.
+/// Returns a resource's path below the etcd prefix, without leading or trailing slashes.
 pub fn resource_path(group: &str, resource: &str, origin: Origin) -> Result<String, KeyError> {
     let invalid = || KeyError::InvalidResource(format!("{group}/{resource}"));
     Segment::new(resource).map_err(|_| invalid())?;
     if !group.is_empty() {
         Segment::new(group).map_err(|_| invalid())?;
     }
+
     match origin {
         Origin::BuiltIn => Ok(IRREGULAR
             .iter()
-            .find(|(its_group, its_resource, _)| *its_group == group && *its_resource == resource)
+            .find(|(known_group, known_resource, _)| *known_group == group && *known_resource == resource)
             .map_or_else(|| resource.to_lowercase(), |(_, _, path)| (*path).to_owned())),
         // Without a dot the group could be the path of a built-in resource, whose objects the
         // extension would then share.
@@ -321,12 +330,13 @@ mod tests {
         group: &str,
         resource: &str,
         origin: Origin,
-        ns: &str,
+        namespace: &str,
         name: &str,
         expected: &str,
     ) {
-        let space = KeySpace::new(prefix, group, resource, origin, !ns.is_empty()).expect("a key space");
-        assert_eq!(space.object(ns, name).expect("a key").to_string(), expected);
+        let space =
+            KeySpace::new(prefix, group, resource, origin, !namespace.is_empty()).expect("a key space");
+        assert_eq!(space.object(namespace, name).expect("a key").to_string(), expected);
     }
 
     #[test]
@@ -361,7 +371,7 @@ mod tests {
         );
     }
 
-    // TestPrefix
+    // The cases of upstream's TestPrefix.
     #[test]
     fn prefixes_are_cleaned() {
         for (prefix, expected) in [
@@ -375,9 +385,9 @@ mod tests {
         assert!(KeySpace::new("/a/../b", "", "secrets", Origin::BuiltIn, true).is_err());
     }
 
-    // S3: names with path parts never become keys.
+    // A name that contains parts of a path never becomes a key.
     #[test]
-    fn s3_hostile_names_are_refused() {
+    fn names_with_path_parts_are_rejected() {
         let space = KeySpace::new("/registry", "", "secrets", Origin::BuiltIn, true).expect("a key space");
         for (name, expected) in [
             ("", "Name parameter required."),
@@ -393,9 +403,9 @@ mod tests {
         assert_eq!(space.object("", "x").expect_err("no namespace"), KeyError::NamespaceRequired);
     }
 
-    // S1: no namespace reaches a sibling resource.
+    // No namespace can lead to the keys of a sibling resource.
     #[test]
-    fn s1_hostile_namespaces_are_refused() {
+    fn namespaces_with_path_parts_are_rejected() {
         for resource in ["widgets", "widgetsx"] {
             let space = KeySpace::new("/registry", "acme.example", resource, Origin::Extension, true)
                 .expect("a key space");
@@ -407,7 +417,8 @@ mod tests {
             assert_eq!(all.start, format!("/registry/acme.example/{resource}/"));
             assert_eq!(all.end, format!("/registry/acme.example/{resource}0"));
         }
-        // An extension cannot lie over a built-in resource.
+
+        // A custom resource cannot share the keys of a built-in one.
         assert!(KeySpace::new("/registry", "secrets", "default", Origin::Extension, true).is_err());
         let cluster = KeySpace::new("/registry", "", "nodes", Origin::BuiltIn, false).expect("a key space");
         assert!(cluster.range("x").is_err());
@@ -415,7 +426,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn s1_s39_every_key_stays_inside_its_resource(
+        fn every_key_stays_inside_its_resource(
             group in "([a-z./%]{0,6}\\.)?[a-z./%]{0,6}",
             resource in "[a-z./%]{0,6}",
             namespace in "[a-z./%\\x00]{0,6}",

@@ -1,9 +1,8 @@
-//! etcd's data model as a port: what both engines promise.
+//! The [`Kv`] trait: etcd's data model, which both storage engines implement.
 //!
-//! Keys and values are bytes. Every write transaction that changes something
-//! gets the next revision; a key remembers the revision of its creation and of
-//! its last change. Revisions never go back, and what was acknowledged is on
-//! stable storage.
+//! Keys and values are bytes. Every transaction that changes something gets the next revision, and a key
+//! records the revisions of its creation and of its last change. Revisions never decrease, and an
+//! acknowledged write is on stable storage.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -16,15 +15,15 @@ use futures::stream::BoxStream;
 /// A revision of the whole store.
 pub type Revision = i64;
 
-/// A lease; 0 means none.
+/// The ID of a lease, or 0 for none.
 pub type LeaseId = i64;
 
-/// A key with its value and history.
+/// A key with its value and metadata.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyValue {
     /// The key.
     pub key: Bytes,
-    /// The value, as written; ciphertext where it is encrypted. Empty when only keys were asked for.
+    /// The stored value, which may be ciphertext. It is empty if only keys were requested.
     pub value: Bytes,
     /// Revision of the creation.
     pub create_revision: Revision,
@@ -32,7 +31,7 @@ pub struct KeyValue {
     pub mod_revision: Revision,
     /// 1 at creation, one more with each change.
     pub version: i64,
-    /// The lease that ends the key, or 0.
+    /// The lease whose expiry deletes the key, or 0.
     pub lease: LeaseId,
 }
 
@@ -47,7 +46,7 @@ impl std::fmt::Debug for KeyValue {
     }
 }
 
-/// What to read.
+/// A request to read one key or a range of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeRequest {
     /// First key.
@@ -56,26 +55,26 @@ pub struct RangeRequest {
     pub end: Bytes,
     /// Read as of this revision; 0 means the latest.
     pub revision: Revision,
-    /// At most so many; 0 means all.
+    /// The maximum number of keys to return, or 0 for no limit.
     pub limit: i64,
-    /// Count only.
+    /// Whether to return only the number of keys.
     pub count_only: bool,
-    /// Leave the values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// May be answered without a round trip to the quorum.
+    /// Whether a member may respond without consulting the quorum, and so with stale data.
     pub serializable: bool,
 }
 
-/// What was read.
+/// The result of a [`RangeRequest`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeResponse {
-    /// The store's revision when it answered.
+    /// The store's current revision, even if the request read an earlier one.
     pub revision: Revision,
-    /// In key order.
+    /// The keys and values, sorted by key.
     pub items: Vec<KeyValue>,
     /// How many keys the range holds, whatever the limit.
     pub count: i64,
-    /// Whether the limit cut the answer.
+    /// Whether the limit left keys out.
     pub more: bool,
 }
 
@@ -97,7 +96,7 @@ pub enum Op {
         key: Bytes,
         /// The value.
         value: SharedValue,
-        /// Lease to attach; 0 detaches.
+        /// The lease to attach the key to. With 0, the key is detached from any lease.
         lease: LeaseId,
     },
     /// Deletes one key.
@@ -112,11 +111,11 @@ pub enum Op {
         /// First key past the end.
         end: Bytes,
     },
-    /// Reads.
+    /// Reads a key or a range of keys.
     Range(RangeRequest),
 }
 
-/// A value on its way in; `Debug` prints its length only.
+/// A value to write. It may be plaintext, so its `Debug` prints only its length.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SharedValue(pub Bytes);
 
@@ -126,14 +125,15 @@ impl std::fmt::Debug for SharedValue {
     }
 }
 
-/// If all of `compare` hold then `success` else `failure`, at one revision.
+/// An atomic transaction, which runs `success` if every condition in `compare` holds, and `failure`
+/// otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Txn {
     /// The conditions.
     pub compare: Vec<Compare>,
-    /// When all hold.
+    /// The steps to run if every condition holds.
     pub success: Vec<Op>,
-    /// When one does not.
+    /// The steps to run if any condition fails.
     pub failure: Vec<Op>,
 }
 
@@ -144,29 +144,29 @@ impl Txn {
     }
 }
 
-/// What a transaction did.
+/// The result of a [`Txn`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnResponse {
-    /// The store's revision afterwards: of this transaction, if it changed something.
+    /// The store's revision after the transaction, which is the transaction's own if it changed anything.
     pub revision: Revision,
-    /// Which branch ran.
+    /// Whether every condition held, so that the `success` branch ran.
     pub succeeded: bool,
-    /// One answer for each step of that branch; empty for a put.
+    /// One response for each step of the branch that ran.
     pub responses: Vec<OpResponse>,
 }
 
-/// The answer to one step.
+/// The result of one step of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpResponse {
-    /// Written.
+    /// The key was written.
     Put,
     /// How many keys were deleted.
     Deleted(i64),
-    /// What was read.
+    /// The result of a read.
     Range(RangeResponse),
 }
 
-/// What to watch.
+/// A request to watch one key or a range of keys.
 #[derive(Debug, Clone, Default)]
 pub struct WatchRequest {
     /// First key.
@@ -175,13 +175,13 @@ pub struct WatchRequest {
     pub end: Bytes,
     /// First revision to report; 0 means from now on.
     pub from: Revision,
-    /// Report the value before each change.
+    /// Whether each event includes the key's previous value.
     pub previous: bool,
-    /// Report progress when nothing happens.
+    /// Whether the watch reports its progress while there are no changes.
     pub progress: bool,
 }
 
-/// What a watch yields. Events of one revision come in one batch and are never torn apart.
+/// A message of a watch. The events of one revision always arrive in the same message.
 #[derive(Debug, Clone)]
 pub enum WatchMessage {
     /// The watch exists: every change after this revision (or from `from`) will be reported.
@@ -195,9 +195,9 @@ pub enum WatchMessage {
 /// One change of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KvEvent {
-    /// After the change. For a deletion: the key and the revision of the deletion, no value.
+    /// The key after the change. For a deletion, only the key and the revision of the deletion are set.
     pub kv: KeyValue,
-    /// Before the change, if asked for and if there was one.
+    /// The key before the change, if the watch requested it and the key existed.
     pub previous: Option<KeyValue>,
     /// Whether the key was deleted.
     pub deleted: bool,
@@ -213,8 +213,8 @@ impl KvEvent {
 /// A watch. It ends with an error, or when it is dropped.
 pub type WatchStream = BoxStream<'static, Result<WatchMessage, KvError>>;
 
-/// Why the store did not do what was asked. Whether a write took effect is
-/// unknown for [`KvError::Unavailable`] and [`KvError::Timeout`], and it did not for the others.
+/// The reason that a request to the store failed. After [`KvError::Unavailable`] and [`KvError::Timeout`] a
+/// write may have taken effect; after any other error it has not.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KvError {
     /// The revision has been compacted; the oldest that can be read is given (0 if unknown).
@@ -232,43 +232,44 @@ pub enum KvError {
     /// No space is left, or a write or sync failed: nothing was written.
     #[error("the store rejected the write: {0}")]
     Refused(String),
-    /// No server answered.
+    /// No server could be reached, or the store cannot serve requests at present.
     #[error("etcd cluster is unavailable or misconfigured: {0}")]
     Unavailable(String),
-    /// The server did not answer in time.
+    /// The server did not respond in time.
     #[error("etcdserver: request timed out")]
     Timeout,
-    /// Anything else, in the engine's words.
+    /// Any other error, with the engine's message.
     #[error("{0}")]
     Other(String),
 }
 
-/// The store. Shared by all of the server behind an `Arc`.
+/// A key-value store with etcd's semantics. The whole server shares one through an `Arc`.
 #[async_trait]
 pub trait Kv: Send + Sync + 'static {
     /// Reads a range.
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, KvError>;
 
-    /// Runs a transaction; acknowledged means durable.
+    /// Runs a transaction. Its writes are durable when this returns successfully.
     async fn txn(&self, txn: Txn) -> Result<TxnResponse, KvError>;
 
     /// Watches a range.
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError>;
 
-    /// Asks the watches of this client that begin at the key `start` and report progress to do so now.
-    /// It does nothing unless the engine [supports that](Self::supports_progress).
+    /// Requests an immediate progress report on each of this client's watches that starts at the key `start`
+    /// and has [`WatchRequest::progress`] set. It does nothing unless the engine [supports
+    /// that](Self::supports_progress).
     async fn request_progress(&self, start: &Bytes) -> Result<(), KvError>;
 
-    /// Makes a lease that ends after `ttl` (whole seconds) unless kept alive.
+    /// Creates a lease that expires after `ttl`, in whole seconds, unless it is renewed.
     async fn lease_grant(&self, ttl: Duration) -> Result<LeaseId, KvError>;
 
     /// Ends a lease and deletes its keys.
     async fn lease_revoke(&self, lease: LeaseId) -> Result<(), KvError>;
 
-    /// Starts a lease's time anew and gives what is left.
+    /// Renews a lease, and returns its new remaining lifetime.
     async fn lease_keep_alive(&self, lease: LeaseId) -> Result<Duration, KvError>;
 
-    /// Forgets the history before `revision`.
+    /// Discards the history before `revision`.
     async fn compact(&self, revision: Revision) -> Result<(), KvError>;
 
     /// Bytes that the store takes on disk.
@@ -277,7 +278,8 @@ pub trait Kv: Send + Sync + 'static {
     /// Whether progress requests can be trusted (etcd 3.4.31 and later in 3.4, 3.5.13 and later).
     fn supports_progress(&self) -> bool;
 
-    /// Why the store takes no writes for now, in etcd's words. A cluster answers for itself: none is known of it.
+    /// Returns etcd's message for the alarm that currently blocks writes, if there is one. Only the embedded
+    /// engine reports alarms.
     async fn alarm(&self) -> Option<String> {
         None
     }
@@ -288,8 +290,8 @@ pub trait Kv: Send + Sync + 'static {
     }
 }
 
-/// What a call of an engine comes to, be it that it panics: whoever waits for a task that calls it is
-/// told, and the task goes on.
+/// Awaits a call to an engine, and turns a panic into an error. A background task thus survives the panic,
+/// and can reply to those who wait for it.
 pub(crate) async fn contained<T>(call: impl Future<Output = Result<T, KvError>>) -> Result<T, KvError> {
     AssertUnwindSafe(call).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!("the engine of the store has panicked");
@@ -307,7 +309,7 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
         }
         end.pop();
     }
-    // Past every key.
+    // No such key exists. In a range's end, etcd reads a zero byte as no limit.
     Bytes::from_static(&[0])
 }
 

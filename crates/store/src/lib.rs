@@ -1,6 +1,6 @@
 //! etcd's data model with two engines, the generic registry store and its watch cache.
 //!
-//! Absent on purpose: knowledge of any kind's rules, HTTP, and a clock of its own.
+//! The crate deliberately has no rules of specific kinds, no HTTP API and no clock of its own.
 //!
 //! This example creates a key in the embedded engine with a transaction that succeeds only once.
 //!

@@ -35,7 +35,7 @@ mod windows {
     use std::io;
     use std::os::windows::fs::FileExt as _;
 
-    /// No connection is ever made.
+    /// A placeholder, because connecting always fails on Windows.
     pub type UnixStream = tokio::io::Empty;
 
     /// Windows has no modes. A new directory inherits the access rules of its parent.
@@ -82,7 +82,8 @@ mod windows {
         }
     }
 
-    /// Calls `step` with the number of bytes so far, until there are `length`. A step without any is `stall`.
+    /// Calls `step` with the number of bytes transferred so far, until they reach `length`. A step that
+    /// transfers nothing fails with `stall`.
     fn repeat(
         length: usize,
         stall: io::ErrorKind,

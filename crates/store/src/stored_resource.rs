@@ -1,11 +1,11 @@
-//! Which resource a stored key belongs to: the way back from [`crate::key`].
+//! Determines the resource that a stored key belongs to, which is the inverse of [`crate::key`].
 //!
-//! The path of a built-in resource does not tell its group, so the groups of upstream's
-//! storage paths (Kubernetes 1.37) stand here. Paths that are not in the table belong to the core group.
+//! The path of a built-in resource does not contain its group, so this module lists the groups of upstream's
+//! storage paths in Kubernetes 1.37. A path that is not listed belongs to the core group.
 
 use std::fmt;
 
-/// The resource of a key, and what of the key names the object.
+/// The API group and plural name under which objects are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StoredResource<'k> {
     /// API group; "" for core.
@@ -18,7 +18,8 @@ impl<'k> StoredResource<'k> {
     /// Secrets.
     pub const SECRETS: Self = Self { group: "", resource: "secrets" };
 
-    /// What a served resource is stored as, and so encrypted as: the Events of both groups are the same objects.
+    /// Returns the resource that a served resource is stored and encrypted as. They differ only for the
+    /// Events of `events.k8s.io`, which are the core group's.
     pub fn of(group: &'k str, resource: &'k str) -> Self {
         match (group, resource) {
             ("events.k8s.io", "events") => Self { group: "", resource },
@@ -26,12 +27,13 @@ impl<'k> StoredResource<'k> {
         }
     }
 
-    /// Not so what kube-apiserver notes for itself: it encrypts none of that, not under `*.*` either.
+    /// Whether the resource is served by an API. The others are kube-apiserver's internal records, which it
+    /// never encrypts, even under `*.*`.
     pub fn has_api(&self) -> bool {
         !(self.group.is_empty() && matches!(self.resource, "ranges" | "masterleases" | "peerserverleases"))
     }
 
-    /// Whether this is how `text` is written.
+    /// Whether `text` is this resource's name, such as `secrets` or `deployments.apps`.
     pub fn is(&self, text: &str) -> bool {
         match text.split_once('.') {
             Some((resource, group)) => !group.is_empty() && resource == self.resource && group == self.group,
@@ -50,7 +52,7 @@ impl fmt::Display for StoredResource<'_> {
     }
 }
 
-/// Paths that are not the plural, or take two segments.
+/// The path, group and plural name of each built-in resource whose path is not its plural name.
 const IRREGULAR: [(&str, &str, &str); 5] = [
     ("controllers/", "", "replicationcontrollers"),
     ("services/endpoints/", "", "endpoints"),
@@ -127,8 +129,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("storagemigration.k8s.io", &["storageversionmigrations"]),
 ];
 
-/// The resource of a key, and the rest: `<namespace>/<name>` or `<name>`. `None` for a key
-/// outside of `root` (`/registry/`), or one that is no object's.
+/// Splits a key into its resource and the rest, which is `<namespace>/<name>` or `<name>`. Returns `None` for
+/// a key outside `root`, such as `/registry/`, and for one that names no object.
 pub fn stored_resource<'k>(root: &str, key: &'k str) -> Option<(StoredResource<'k>, &'k str)> {
     let path = key.strip_prefix(root)?;
     let irregular: &[_] = if root == OPENSHIFT_ROOTS[1] { &OPENSHIFT } else { &IRREGULAR };
@@ -137,11 +139,13 @@ pub fn stored_resource<'k>(root: &str, key: &'k str) -> Option<(StoredResource<'
             return named(StoredResource { group, resource }, rest);
         }
     }
+
     let (first, rest) = path.split_once('/')?;
     if first.contains('.') {
         let (resource, rest) = rest.split_once('/')?;
         return named(StoredResource { group: first, resource }, rest);
     }
+
     let group =
         GROUPS.iter().find(|(_, resources)| resources.contains(&first)).map_or("", |(group, _)| group);
     named(StoredResource { group, resource: first }, rest)
@@ -180,7 +184,7 @@ mod tests {
         }
     }
 
-    /// The way there and the way back agree.
+    /// `stored_resource` is the inverse of `resource_path`.
     #[test]
     fn every_built_in_path_is_found_again() {
         let regular =

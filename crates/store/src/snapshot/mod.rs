@@ -1,9 +1,9 @@
 //! Reads an etcd snapshot file, or the `member/snap/db` of a stopped member, without etcd.
 //!
-//! The file is a bbolt database, in a snapshot followed by the SHA-256 of everything before it.
-//! Reading is one pass over the file in its own order with a few MiB of memory: the pages that
-//! belong to the history are found first, through the small part of the tree that points to them.
-//! Records therefore come in no particular order. Nothing is ever written.
+//! The file is a bbolt database, which in a snapshot is followed by its SHA-256. The reader first finds the
+//! pages that hold records, through the small part of the tree that points to them. It then makes one
+//! sequential pass over the file with a few MiB of memory, so records are not sorted by key or revision. It
+//! never writes.
 
 mod pages;
 mod record;
@@ -20,26 +20,28 @@ use crate::kv::Revision;
 use pages::{Elements, HEAD, Meta, Page, PageId};
 use tree::{History, Pages};
 
-/// How much is read at once: a multiple of every page size.
+/// The size of one read, which is a multiple of every page size.
 const CHUNK: usize = 1 << 20;
 
-/// Pages that are nearer to each other are read at once, with what lies between them.
+/// Pages that are at most this many bytes apart are fetched with one read.
 const GAP: u64 = 64 << 10;
 
 /// Length of the hash at the end of a snapshot.
 const HASH: u64 = 32;
 
-/// A snapshot is a multiple of this long, without its hash.
+/// The length of a snapshot without its hash is a multiple of this.
 const SECTOR: u64 = 512;
 
-/// The bucket of all records, and the one of etcd's own state.
+/// The bucket that holds all records.
 const KEYS: &[u8] = b"key";
+/// The bucket that holds etcd's own state.
 const META: &[u8] = b"meta";
+/// The key in [`META`] that holds the revision of the last compaction.
 const COMPACTED: &[u8] = b"finishedCompactRev";
 
-/// Bytes that can be read anywhere: a file, or memory in tests.
+/// A source of bytes with random access: a file, or memory in tests.
 pub trait ReadAt {
-    /// How many there are.
+    /// The total number of bytes.
     fn length(&self) -> io::Result<u64>;
 
     /// Reads exactly `out.len()` bytes.
@@ -74,29 +76,29 @@ pub enum SnapshotError {
     /// The file could not be read.
     #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
-    /// Neither meta page is one.
+    /// Neither of the two meta pages is valid.
     #[error("it is not an etcd snapshot: it has no bbolt header")]
     NotASnapshot,
     /// The file ends before its last page.
     #[error("it is truncated: {expected} bytes of pages are expected, {found} were found")]
     Cut {
-        /// What the head of the file says.
+        /// The size that the meta page records.
         expected: u64,
-        /// What is there.
+        /// The size of the pages in the file.
         found: u64,
     },
-    /// A page does not hold what it should.
+    /// A page has invalid content.
     #[error("page {page} is damaged: {what}")]
     Damaged {
-        /// Its number.
+        /// The page's number.
         page: PageId,
         /// What is wrong with it.
         what: &'static str,
     },
-    /// A bucket of etcd's is not there.
+    /// The database lacks one of etcd's buckets.
     #[error("it is not an etcd snapshot: it has no bucket \"{0}\"")]
     NoBucket(&'static str),
-    /// The hash at the end does not fit.
+    /// The hash at the end of the file does not match its content.
     #[error("its SHA-256 does not fit its content: the file was changed or is damaged")]
     WrongHash,
 }
@@ -114,16 +116,17 @@ impl<R: ReadAt> Snapshot<R> {
     /// Reads the head of the file and finds the pages of all records.
     ///
     /// # Errors
-    /// When the file cannot be read, is no snapshot, or a page of the tree is damaged.
+    /// When the file cannot be read or is not a snapshot, or a page of the tree is damaged.
     pub fn open(source: R) -> Result<Self, SnapshotError> {
         let length = source.length()?;
         let mut head = vec![0; usize::try_from(length).unwrap_or(HEAD).min(HEAD)];
         source.read_exactly(0, &mut head)?;
         let meta = Meta::choose(&head)?;
         let expected = meta.end.saturating_mul(meta.page_size as u64);
-        if content(length) < expected {
-            return Err(SnapshotError::Cut { expected, found: content(length) });
+        if content_length(length) < expected {
+            return Err(SnapshotError::Cut { expected, found: content_length(length) });
         }
+
         let mut pages = Pages::new(&source, meta);
         let mut roots = Roots::default();
         pages.elements(meta.root, &mut |element, _| {
@@ -134,6 +137,7 @@ impl<R: ReadAt> Snapshot<R> {
             }
             Ok(())
         })?;
+
         let compacted = match &roots.meta {
             Some(bucket) => compacted(&mut pages, bucket)?,
             None => return Err(SnapshotError::NoBucket("meta")),
@@ -145,7 +149,7 @@ impl<R: ReadAt> Snapshot<R> {
         Ok(Self { source, length, meta, history, compacted })
     }
 
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub fn len(&self) -> u64 {
         self.length
     }
@@ -155,22 +159,22 @@ impl<R: ReadAt> Snapshot<R> {
         self.length == 0
     }
 
-    /// The revision up to which the history was forgotten; 0 when it never was.
+    /// The revision up to which the history has been compacted, or 0 if it never was.
     pub fn compacted(&self) -> Revision {
         self.compacted
     }
 
-    /// Whether a hash stands at the end, as in files that `etcdctl snapshot save` makes.
+    /// Whether the file ends with a hash, as those of `etcdctl snapshot save` do.
     pub fn has_hash(&self) -> bool {
         has_hash(self.length)
     }
 
-    /// Hands every record to `visit`, in the file's order, in one pass; `progress` learns how many
-    /// bytes have been read.
+    /// Calls `visit` with every record, in one pass in the file's order. `progress` receives the number of
+    /// bytes read so far.
     ///
     /// # Errors
-    /// When the file cannot be read or a record is damaged. Whether the file is as it was written
-    /// is for [`Self::check_hash`] to tell.
+    /// When the file cannot be read or a record is damaged. Only [`Self::check_hash`] verifies that the file
+    /// is unchanged.
     pub fn records(
         &self,
         visit: &mut dyn FnMut(Record<'_>),
@@ -178,11 +182,12 @@ impl<R: ReadAt> Snapshot<R> {
     ) -> Result<(), SnapshotError> {
         self.visit_inline(visit)?;
         let page_size = self.meta.page_size as u64;
-        let mut long = Vec::new();
-        self.read_through(|offset, chunk| {
+        let mut overflow_buffer = Vec::new();
+
+        self.for_each_chunk(|offset, chunk| {
             for (id, start) in (offset / page_size..).zip((0..chunk.len()).step_by(self.meta.page_size)) {
                 if self.history.contains(id) {
-                    self.visit_page(id, &chunk[start..], &mut long, visit)?;
+                    self.visit_page(id, &chunk[start..], &mut overflow_buffer, visit)?;
                 }
             }
             progress(offset + chunk.len() as u64);
@@ -190,8 +195,8 @@ impl<R: ReadAt> Snapshot<R> {
         })
     }
 
-    /// Reads the file for nothing but the hash at its end; without one there is nothing to check.
-    /// Beside the reading of the records, on another thread, this costs no time.
+    /// Verifies the hash at the end of the file, if there is one. This is a separate pass, so that it can run
+    /// on another thread while the records are read.
     ///
     /// # Errors
     /// When the file cannot be read, or was changed since it was written.
@@ -199,22 +204,24 @@ impl<R: ReadAt> Snapshot<R> {
         if !self.has_hash() {
             return Ok(());
         }
+
         let mut hasher = Sha256::new();
-        self.read_through(|_, chunk| {
+        self.for_each_chunk(|_, chunk| {
             hasher.update(chunk);
             Ok(())
         })?;
+
         let mut expected = [0; HASH as usize];
-        self.source.read_exactly(content(self.length), &mut expected)?;
+        self.source.read_exactly(content_length(self.length), &mut expected)?;
         if expected == *hasher.finalize() { Ok(()) } else { Err(SnapshotError::WrongHash) }
     }
 
-    /// Reads all pages in the file's order, in large pieces.
-    fn read_through<V>(&self, mut visit: V) -> Result<(), SnapshotError>
+    /// Reads all pages in order, and calls `visit` with the offset and the bytes of each chunk.
+    fn for_each_chunk<V>(&self, mut visit: V) -> Result<(), SnapshotError>
     where
         V: FnMut(u64, &[u8]) -> Result<(), SnapshotError>,
     {
-        let content = content(self.length);
+        let content = content_length(self.length);
         let mut chunk = Vec::new();
         let mut offset = 0;
         while offset < content {
@@ -227,8 +234,8 @@ impl<R: ReadAt> Snapshot<R> {
         Ok(())
     }
 
-    /// Hands the records of these pages to `visit`, in the file's order; `progress` learns how far
-    /// in the file they are. Pages that hold no records are left out.
+    /// Calls `visit` with the records on `pages`, in the file's order. `progress` receives the offset that
+    /// has been reached. Pages without records are skipped.
     ///
     /// # Errors
     /// When the file cannot be read or a record is damaged.
@@ -243,24 +250,27 @@ impl<R: ReadAt> Snapshot<R> {
         let mut pages: Vec<PageId> = pages.into_iter().filter(|page| self.history.contains(*page)).collect();
         pages.sort_unstable();
         pages.dedup();
-        let (mut chunk, mut long) = (Vec::new(), Vec::new());
+
+        let mut chunk = Vec::new();
+        let mut overflow_buffer = Vec::new();
         let mut rest = &*pages;
         while let [first, others @ ..] = rest {
-            // What lies near is read at once.
+            // Pages that are close together are fetched with one read.
             let mut last = *first;
-            let near = |page: &&PageId| {
-                let fits =
-                    (**page - last) * page_size <= GAP && (**page - first + 1) * page_size <= CHUNK as u64;
+            let joins_span = |page: &&PageId| {
+                let is_near = (**page - last) * page_size <= GAP;
+                let fits = is_near && (**page - first + 1) * page_size <= CHUNK as u64;
                 last = **page;
                 fits
             };
-            let (span, left) = rest.split_at(1 + others.iter().take_while(near).count());
+            let (span, left) = rest.split_at(1 + others.iter().take_while(joins_span).count());
             let end = span.last().unwrap_or(first) + 1;
+
             chunk.resize(usize::try_from((end - first) * page_size).unwrap_or(CHUNK), 0);
             self.source.read_exactly(first * page_size, &mut chunk)?;
             for page in span {
                 let start = usize::try_from((page - first) * page_size).unwrap_or(chunk.len());
-                self.visit_page(*page, &chunk[start..], &mut long, visit)?;
+                self.visit_page(*page, &chunk[start..], &mut overflow_buffer, visit)?;
             }
             progress(end * page_size);
             rest = left;
@@ -268,7 +278,7 @@ impl<R: ReadAt> Snapshot<R> {
         Ok(())
     }
 
-    /// Records of a bucket so small that it has no page.
+    /// Visits the records of a history that is so small that it is stored inline, without pages of its own.
     fn visit_inline(&self, visit: &mut dyn FnMut(Record<'_>)) -> Result<(), SnapshotError> {
         match &self.history {
             History::Inline(bytes) => visit_leaf(Page::new(bytes, 0), 0, visit),
@@ -276,21 +286,22 @@ impl<R: ReadAt> Snapshot<R> {
         }
     }
 
-    /// The records of one page, with which `bytes` begin; `long` holds it when it goes on beyond them.
+    /// Visits the records of the page at the start of `bytes`. A page that extends beyond `bytes` is read
+    /// into `overflow_buffer`.
     fn visit_page(
         &self,
         id: PageId,
         bytes: &[u8],
-        long: &mut Vec<u8>,
+        overflow_buffer: &mut Vec<u8>,
         visit: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), SnapshotError> {
         let run = tree::run_length(&self.meta, id, bytes)?;
         let page = match bytes.get(..run) {
             Some(page) => page,
             None => {
-                long.resize(run, 0);
-                self.source.read_exactly(id * self.meta.page_size as u64, long)?;
-                long
+                overflow_buffer.resize(run, 0);
+                self.source.read_exactly(id * self.meta.page_size as u64, overflow_buffer)?;
+                overflow_buffer
             }
         };
         visit_leaf(Page::new(page, id), id, visit)
@@ -307,12 +318,12 @@ fn has_hash(length: u64) -> bool {
     length % SECTOR == HASH
 }
 
-/// How many bytes the pages take.
-fn content(length: u64) -> u64 {
+/// The length of a file without its hash.
+fn content_length(length: u64) -> u64 {
     if has_hash(length) { length - HASH } else { length }
 }
 
-/// The heads of the buckets that matter.
+/// The headers of the buckets `key` and `meta`.
 #[derive(Default)]
 struct Roots {
     keys: Option<Vec<u8>>,
@@ -330,7 +341,7 @@ fn visit_leaf(page: Page<'_>, id: PageId, visit: &mut dyn FnMut(Record<'_>)) -> 
     Ok(())
 }
 
-/// What the bucket `meta` says of the last compaction.
+/// Reads the revision of the last compaction from the bucket `meta`.
 fn compacted<R: ReadAt>(pages: &mut Pages<'_, R>, bucket: &[u8]) -> Result<Revision, SnapshotError> {
     let mut compacted = 0;
     pages.bucket(bucket, &mut |element, page| {

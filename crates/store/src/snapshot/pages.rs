@@ -1,4 +1,4 @@
-//! The pages of a bbolt file, as bytes: what etcd keeps its data in.
+//! Parses the pages of a bbolt file, the database in which etcd keeps its data.
 //!
 //! Layouts of go.etcd.io/bbolt, version 2 of the format. All numbers are little-endian, as on
 //! every machine that etcd supports. Every length and offset comes from the file and is checked.
@@ -8,13 +8,13 @@ use super::SnapshotError;
 /// A page begins with its number (8), flags (2), element count (2) and overflow (4).
 pub(super) const HEADER: usize = 16;
 
-/// The length of a page unless the file says otherwise; it is 4 KiB almost everywhere.
+/// The smallest page size that is accepted. Almost every file uses 4 KiB.
 pub(super) const SMALLEST_PAGE: usize = 512;
 
-/// The longest page that bbolt can be told to use.
+/// The largest page size that is accepted.
 const LARGEST_PAGE: usize = 1 << 16;
 
-/// Longest run of pages that one page with its overflow may take: far above etcd's largest value.
+/// The maximum size of a page with its overflow pages, which is far above etcd's largest value.
 pub(super) const LONGEST_RUN: u64 = 64 << 20;
 
 const MAGIC: u32 = 0xED0C_DAED;
@@ -27,30 +27,32 @@ const BUCKET_ELEMENT: u32 = 0x01;
 /// The number of a page.
 pub(super) type PageId = u64;
 
-/// One of the two pages at the head of the file.
+/// The content of one of the two meta pages at the start of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
-    /// Bytes of a page.
+    /// The size of a page in bytes.
     pub(super) page_size: usize,
-    /// Where the tree of buckets begins.
+    /// The root page of the tree of buckets.
     pub(super) root: PageId,
-    /// The first page that does not exist.
+    /// The number of pages in the database, and so the first invalid page ID.
     pub(super) end: PageId,
-    /// The transaction that wrote this; the higher one counts.
+    /// The ID of the transaction that wrote this meta page. The page with the higher one is current.
     transaction: u64,
 }
 
 impl Meta {
-    /// Reads a meta page; `None` when it is damaged or something else.
+    /// Parses a meta page, or returns `None` if its magic number, version, checksum or page size is invalid.
     fn parse(page: &[u8]) -> Option<Self> {
         let body = page.get(HEADER..HEADER + 64)?;
         let sum = fnv64(body.get(..56)?);
         if u32_at(body, 0)? != MAGIC || u32_at(body, 4)? != VERSION || u64_at(body, 56)? != sum {
             return None;
         }
+
         let page_size = usize::try_from(u32_at(body, 8)?).ok()?;
-        let fits = page_size.is_power_of_two() && (SMALLEST_PAGE..=LARGEST_PAGE).contains(&page_size);
-        fits.then_some(Self {
+        let is_valid_size =
+            page_size.is_power_of_two() && (SMALLEST_PAGE..=LARGEST_PAGE).contains(&page_size);
+        is_valid_size.then_some(Self {
             page_size,
             root: u64_at(body, 16)?,
             end: u64_at(body, 40)?,
@@ -58,10 +60,10 @@ impl Meta {
         })
     }
 
-    /// The meta page that counts, from the first bytes of the file.
+    /// Returns the newer of the valid meta pages in `head`, the first bytes of the file.
     pub(super) fn choose(head: &[u8]) -> Result<Self, SnapshotError> {
         let first = Self::parse(head);
-        // Where the second one lies depends on a page size that only it may know.
+        // The second meta page starts after one page. The first may be damaged, so every page size is tried.
         let mut sizes = std::iter::successors(Some(SMALLEST_PAGE), |size| Some(size * 2))
             .take_while(|size| *size <= LARGEST_PAGE);
         let second = sizes.find_map(|size| {
@@ -82,31 +84,31 @@ pub(super) struct Page<'a> {
     id: PageId,
 }
 
-/// What an element of a page of the tree points to.
+/// The elements of a page of the tree.
 pub(super) enum Elements<'a> {
-    /// Pages further down.
+    /// The IDs of the child pages.
     Branch(BranchElements<'a>),
     /// Keys and values.
     Leaf(LeafElements<'a>),
 }
 
 impl<'a> Page<'a> {
-    /// `bytes` begin with the header; inline buckets have pages without a number.
+    /// Wraps `bytes`, which start with the page header. The page of an inline bucket has the ID 0.
     pub(super) fn new(bytes: &'a [u8], id: PageId) -> Self {
         Self { bytes, id }
     }
 
-    /// How many further pages this one takes, from its header.
+    /// Reads the number of overflow pages from a page header.
     pub(super) fn overflow(header: &[u8]) -> Option<u64> {
         u32_at(header, 12).map(u64::from)
     }
 
-    /// The number that a page says it has.
+    /// Reads the page's own ID from its header.
     pub(super) fn own_number(header: &[u8]) -> Option<PageId> {
         u64_at(header, 0)
     }
 
-    /// What the page holds; an error when it is no page of a tree.
+    /// Returns the page's elements, or an error if it is neither a branch nor a leaf.
     pub(super) fn elements(self) -> Result<Elements<'a>, SnapshotError> {
         let damaged = || SnapshotError::Damaged { page: self.id, what: "it is cut" };
         let flags = u16_at(self.bytes, 8).ok_or_else(damaged)?;
@@ -118,7 +120,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// The bytes of an element's head.
+    /// Returns the offset and the bytes of an element's header.
     fn element(self, index: usize) -> Option<(usize, &'a [u8])> {
         let start = HEADER + index * ELEMENT;
         Some((start, self.bytes.get(start..start + ELEMENT)?))
@@ -158,9 +160,9 @@ pub(super) struct LeafElements<'a> {
 pub(super) struct LeafElement<'a> {
     /// The key.
     pub(super) key: &'a [u8],
-    /// The value; the head of a bucket if this is one.
+    /// The value, or the bucket's header if the element is a bucket.
     pub(super) value: &'a [u8],
-    /// Whether this is a bucket of its own.
+    /// Whether the element is a nested bucket.
     pub(super) bucket: bool,
 }
 
@@ -168,7 +170,9 @@ impl<'a> LeafElements<'a> {
     fn at(&self, index: usize) -> Option<LeafElement<'a>> {
         let (start, head) = self.page.element(index)?;
         let size = |offset| usize::try_from(u32_at(head, offset)?).ok();
-        let (position, key_size, value_size) = (size(4)?, size(8)?, size(12)?);
+        let position = size(4)?;
+        let key_size = size(8)?;
+        let value_size = size(12)?;
         let key_start = start.checked_add(position)?;
         Some(LeafElement {
             bucket: u32_at(head, 0)? & BUCKET_ELEMENT != 0,
@@ -189,7 +193,8 @@ impl<'a> Iterator for LeafElements<'a> {
     }
 }
 
-/// Where a bucket's tree begins: a page, or a page within the value itself.
+/// Splits a bucket's header into its root page and the inline page that follows. The inline page is used if
+/// the root is 0.
 pub(super) fn bucket_root(value: &[u8]) -> Option<(PageId, &[u8])> {
     Some((u64_at(value, 0)?, value.get(HEADER..)?))
 }

@@ -1,14 +1,15 @@
-//! One record of etcd's history: a bucket key that is a revision, a value that is a `KeyValue`.
+//! One record of etcd's history. Its bbolt key is a revision, and its value an encoded `KeyValue`.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::SnapshotError;
 use crate::kv::{LeaseId, Revision};
 
-/// 8 bytes of the revision, `_`, 8 bytes of the place within its transaction.
+/// The length of a record's bbolt key: 8 bytes of revision, `_`, and 8 bytes of position within the
+/// transaction.
 const REVISION_KEY: usize = 17;
 
-/// What follows when the key was deleted at that revision.
+/// The byte that follows the revision in the record of a deletion.
 const TOMBSTONE: u8 = b't';
 
 /// One change of one key, as etcd stored it. The value is what the API server wrote: ciphertext,
@@ -17,7 +18,7 @@ const TOMBSTONE: u8 = b't';
 pub struct Record<'a> {
     /// The revision of the change.
     pub revision: Revision,
-    /// The place of the change within its transaction.
+    /// The position of the change within its transaction.
     pub sub: i64,
     /// Whether the change is the key's deletion; there is no value then.
     pub deleted: bool,
@@ -29,9 +30,9 @@ pub struct Record<'a> {
     pub create_revision: Revision,
     /// 1 at creation, one more with each change.
     pub version: i64,
-    /// The lease that ends the key, or 0.
+    /// The lease whose expiry deletes the key, or 0.
     pub lease: LeaseId,
-    /// The page of the file that it is on, for [`super::Snapshot::records_on`].
+    /// The page that holds the record, which can be passed to [`super::Snapshot::records_on`].
     pub page: u64,
 }
 
@@ -51,6 +52,7 @@ impl<'a> Record<'a> {
     pub(super) fn parse(key: &[u8], value: &'a [u8], page: u64) -> Result<Self, SnapshotError> {
         let damaged = |what| SnapshotError::Damaged { page, what };
         let (revision, sub, deleted) = revision(key).ok_or_else(|| damaged("a revision is malformed"))?;
+
         let mut record = Record {
             revision,
             sub,
@@ -94,7 +96,8 @@ fn signed(rest: &mut &[u8]) -> Option<i64> {
     decode_varint(rest).ok().map(u64::cast_signed)
 }
 
-/// The number of a revision, the place within it, and whether it deletes.
+/// Parses a record's bbolt key into the revision, the position within it, and whether the record is a
+/// deletion.
 pub(super) fn revision(key: &[u8]) -> Option<(Revision, i64, bool)> {
     let number = |at: usize| Some(i64::from_be_bytes(key.get(at..at + 8)?.try_into().ok()?));
     let deleted = match key.get(REVISION_KEY..)? {
@@ -102,7 +105,9 @@ pub(super) fn revision(key: &[u8]) -> Option<(Revision, i64, bool)> {
         [TOMBSTONE] => true,
         _ => return None,
     };
-    (key[8] == b'_').then_some(())?;
+    if key[8] != b'_' {
+        return None;
+    }
     Some((number(0)?, number(9)?, deleted))
 }
 
@@ -121,7 +126,7 @@ mod tests {
         }
     }
 
-    /// Every cut of a message is either a shorter message or an error, never a panic.
+    /// Every truncation of a message yields a shorter message or an error, and never a panic.
     #[test]
     fn a_cut_message_is_an_error() {
         let message = b"\x0a\x03key\x10\x02\x18\x03\x20\x04\x2a\x05value\x30\x06\x7a\x01?";

@@ -1,28 +1,27 @@
-//! The way through the pages of a bucket.
+//! Walks the B+ tree of a bucket.
 
 use super::pages::{
     Elements, HEADER, LONGEST_RUN, LeafElement, Meta, Page, PageId, SMALLEST_PAGE, bucket_root,
 };
 use super::{ReadAt, SnapshotError};
 
-/// Deepest tree that is followed: with two children a page it would hold more than any file.
-const DEEPEST: usize = 64;
+/// The maximum depth of a tree. Even with two children per page, a deeper one would not fit in any file.
+const MAX_DEPTH: usize = 64;
 
 /// A set of pages, one bit each.
-pub(super) struct Leaves(Vec<u64>);
+pub(super) struct PageSet(Vec<u64>);
 
-impl Leaves {
-    fn none(end: PageId) -> Self {
+impl PageSet {
+    fn empty(end: PageId) -> Self {
         Self(vec![0; usize::try_from(end / 64 + 1).unwrap_or(0)])
     }
 
-    /// Whether the page is one of them.
     pub(super) fn contains(&self, page: PageId) -> bool {
         let word = usize::try_from(page / 64).ok().and_then(|index| self.0.get(index));
         word.is_some_and(|word| word & (1 << (page % 64)) != 0)
     }
 
-    /// Adds a page; whether it was new.
+    /// Adds a page, and returns whether it was absent.
     fn insert(&mut self, page: PageId) -> bool {
         let new = !self.contains(page);
         if let Some(word) = usize::try_from(page / 64).ok().and_then(|index| self.0.get_mut(index)) {
@@ -32,12 +31,12 @@ impl Leaves {
     }
 }
 
-/// Where the records of all of etcd's history are.
+/// The location of the records in etcd's bucket `key`.
 pub(super) enum History {
-    /// In a page within the bucket's own head: there are few.
+    /// There are few records, and they are stored in this page within the bucket's header.
     Inline(Vec<u8>),
-    /// In these leaf pages.
-    Pages(Leaves),
+    /// The records are stored in these leaf pages.
+    Pages(PageSet),
 }
 
 impl History {
@@ -50,28 +49,29 @@ impl History {
     }
 }
 
-/// What is done with each element of a bucket.
+/// A callback for each element of a bucket, which also receives the element's page.
 type Visit<'v> = &'v mut dyn FnMut(LeafElement<'_>, PageId) -> Result<(), SnapshotError>;
 
 /// Reads single pages of a file.
 pub(super) struct Pages<'r, R> {
     source: &'r R,
     meta: Meta,
-    /// Every page that was reached: a tree reaches none twice.
-    seen: Leaves,
+    /// The pages visited so far. Reaching one twice means that the tree is damaged.
+    seen: PageSet,
 }
 
 impl<'r, R: ReadAt> Pages<'r, R> {
     pub(super) fn new(source: &'r R, meta: Meta) -> Self {
-        Self { source, meta, seen: Leaves::none(meta.end) }
+        Self { source, meta, seen: PageSet::empty(meta.end) }
     }
 
     /// Reads a page with its overflow.
     fn read(&mut self, id: PageId) -> Result<Vec<u8>, SnapshotError> {
-        self.reach(id)?;
+        self.mark_visited(id)?;
         let offset = id * self.meta.page_size as u64;
         let mut bytes = vec![0; self.meta.page_size];
         self.source.read_exactly(offset, &mut bytes)?;
+
         let run = run_length(&self.meta, id, &bytes)?;
         if run > bytes.len() {
             bytes.resize(run, 0);
@@ -80,7 +80,7 @@ impl<'r, R: ReadAt> Pages<'r, R> {
         Ok(bytes)
     }
 
-    fn reach(&mut self, id: PageId) -> Result<(), SnapshotError> {
+    fn mark_visited(&mut self, id: PageId) -> Result<(), SnapshotError> {
         if id >= self.meta.end {
             return Err(SnapshotError::Damaged { page: id, what: "the file has no such page" });
         }
@@ -90,7 +90,7 @@ impl<'r, R: ReadAt> Pages<'r, R> {
         Ok(())
     }
 
-    /// Hands all elements below a page to `visit`.
+    /// Calls `visit` with every element of the tree at `root`.
     pub(super) fn elements(&mut self, root: PageId, visit: Visit<'_>) -> Result<(), SnapshotError> {
         let mut waiting = vec![root];
         while let Some(id) = waiting.pop() {
@@ -111,13 +111,14 @@ impl<'r, R: ReadAt> Pages<'r, R> {
         Ok(())
     }
 
-    /// Hands all elements of a bucket to `visit`; a small bucket lies within its own head.
+    /// Calls `visit` with every element of the bucket whose header is `head`, including an inline bucket.
     pub(super) fn bucket(&mut self, head: &[u8], visit: Visit<'_>) -> Result<(), SnapshotError> {
         let damaged = |what| SnapshotError::Damaged { page: 0, what };
         let (root, inline) = bucket_root(head).ok_or_else(|| damaged("a bucket's head is cut"))?;
         if root != 0 {
             return self.elements(root, visit);
         }
+
         match Page::new(inline, 0).elements()? {
             Elements::Leaf(elements) => {
                 for element in elements {
@@ -129,25 +130,27 @@ impl<'r, R: ReadAt> Pages<'r, R> {
         }
     }
 
-    /// The leaf pages of a bucket, without reading them: all lie equally deep, so one way down
-    /// tells where they are.
+    /// Finds the leaf pages of a bucket without reading them. All leaves have the same depth, so checking the
+    /// first page of each level is enough.
     pub(super) fn history(&mut self, head: &[u8]) -> Result<History, SnapshotError> {
         let damaged = |what| SnapshotError::Damaged { page: 0, what };
         let (root, inline) = bucket_root(head).ok_or_else(|| damaged("a bucket's head is cut"))?;
         if root == 0 {
             return Ok(History::Inline(inline.to_vec()));
         }
-        let mut leaves = Leaves::none(self.meta.end);
+
+        let mut leaves = PageSet::empty(self.meta.end);
         let mut level = vec![root];
-        for _ in 0..DEEPEST {
+        for _ in 0..MAX_DEPTH {
             let Some(first) = level.first().copied() else { break };
             if self.is_leaf(first)? {
                 for leaf in level {
-                    self.reach(leaf)?;
+                    self.mark_visited(leaf)?;
                     leaves.insert(leaf);
                 }
                 return Ok(History::Pages(leaves));
             }
+
             let mut below = Vec::new();
             for branch in level {
                 let bytes = self.read(branch)?;
@@ -173,12 +176,13 @@ impl<'r, R: ReadAt> Pages<'r, R> {
     }
 }
 
-/// Bytes of a page with its overflow, from its first bytes.
+/// Validates a page's header, and returns the size in bytes of the page with its overflow pages.
 pub(super) fn run_length(meta: &Meta, id: PageId, header: &[u8]) -> Result<usize, SnapshotError> {
     let damaged = |what| SnapshotError::Damaged { page: id, what };
     if Page::own_number(header) != Some(id) {
         return Err(damaged("it has another number"));
     }
+
     let overflow = Page::overflow(header).ok_or_else(|| damaged("it is cut"))?;
     let run = (overflow + 1) * meta.page_size as u64;
     if run > LONGEST_RUN || id + overflow >= meta.end {

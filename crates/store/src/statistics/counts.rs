@@ -1,4 +1,4 @@
-//! The numbers of one resource as they grow.
+//! The counters and histograms of one resource.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,9 +10,9 @@ use super::{
 };
 use crate::kv::KvError;
 
-/// What is counted about one resource.
+/// The live counters of one resource. [`super::Statistics`] describes each of them.
 pub(crate) struct Counts {
-    requests: [Asked; Operation::ALL.len()],
+    requests: [RequestCounts; Operation::ALL.len()],
     pub(crate) decode_errors: Counter,
     pub(crate) store_lists: ListCounts,
     pub(crate) store_list_seconds: Histogram,
@@ -27,19 +27,20 @@ pub(crate) struct Counts {
     pub(crate) dispatch: Histogram,
     pub(crate) read_waits: Histogram,
     pub(crate) consistency_checks: [Counter; Consistency::ALL.len()],
+    /// Consistent lists, in the order of the fields of [`ConsistentReads`].
     consistent: [Counter; 4],
 }
 
-struct Asked {
+struct RequestCounts {
     took: Histogram,
     errors: Counter,
 }
 
-/// One number that goes up.
+/// A counter that only increases.
 #[derive(Default)]
 pub(crate) struct Counter(AtomicU64);
 
-/// Lists of one place.
+/// The totals of the lists that one source served: the store or the cache.
 #[derive(Default)]
 pub(crate) struct ListCounts {
     lists: Counter,
@@ -48,14 +49,14 @@ pub(crate) struct ListCounts {
     returned: Counter,
 }
 
-/// What one list has cost.
+/// The numbers of objects that one list processed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Listed {
-    /// Objects that were read,
+    /// The objects that were read.
     pub(crate) fetched: usize,
-    /// held against the selector,
+    /// The objects that were evaluated against the selector.
     pub(crate) evaluated: usize,
-    /// and returned.
+    /// The objects that were returned.
     pub(crate) returned: usize,
 }
 
@@ -63,7 +64,7 @@ impl Default for Counts {
     fn default() -> Self {
         Self {
             requests: Operation::ALL
-                .map(|_| Asked { took: Histogram::new(REQUEST_SECONDS), errors: Counter::default() }),
+                .map(|_| RequestCounts { took: Histogram::new(REQUEST_SECONDS), errors: Counter::default() }),
             decode_errors: Counter::default(),
             store_lists: ListCounts::default(),
             store_list_seconds: Histogram::new(REQUEST_SECONDS),
@@ -84,24 +85,24 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Waits for an answer of the engine, and counts it.
+    /// Awaits a request to the engine, and records its duration and any failure.
     pub(crate) async fn request<T>(
         &self,
         clock: &dyn Clock,
         operation: Operation,
-        answer: impl Future<Output = Result<T, KvError>>,
+        request: impl Future<Output = Result<T, KvError>>,
     ) -> Result<T, KvError> {
         let began = clock.monotonic();
-        let answer = answer.await;
-        let asked = &self.requests[operation as usize];
-        asked.took.observe_time(clock.monotonic().saturating_sub(began));
-        if answer.is_err() {
-            asked.errors.add(1);
+        let result = request.await;
+        let counts = &self.requests[operation as usize];
+        counts.took.observe_time(clock.monotonic().saturating_sub(began));
+        if result.is_err() {
+            counts.errors.add(1);
         }
-        answer
+        result
     }
 
-    /// A consistent list came to its end. `fallback`: the store was asked, because the cache was behind.
+    /// Counts a finished consistent list. With `fallback`, the store served it because the cache was behind.
     pub(crate) fn consistent_read(&self, success: bool, fallback: bool) {
         self.consistent[usize::from(fallback) * 2 + usize::from(!success)].add(1);
     }
@@ -113,10 +114,10 @@ impl Counts {
 
     pub(crate) fn requests(&self) -> Vec<Requests> {
         let all = Operation::ALL.iter().zip(&self.requests);
-        let all = all.map(|(operation, asked)| Requests {
+        let all = all.map(|(operation, counts)| Requests {
             operation: *operation,
-            took: asked.took.observed(),
-            errors: asked.errors.get(),
+            took: counts.took.observed(),
+            errors: counts.errors.get(),
         });
         all.filter(|requests| requests.took.count != 0).collect()
     }

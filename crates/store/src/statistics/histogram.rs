@@ -1,27 +1,28 @@
-//! Observations by upper bound.
+//! A lock-free histogram.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Observations by upper bound, taken without a lock.
+/// Counts observations in buckets with fixed upper bounds, without a lock.
 pub(crate) struct Histogram {
     bounds: &'static [f64],
-    /// Observations up to each bound and above the one before; beyond the last bound at the end.
+    /// The count of each bucket, not cumulative. The extra bucket at the end is for values above the last
+    /// bound.
     buckets: Box<[AtomicU64]>,
     /// The sum, as the bits of a float.
     sum: AtomicU64,
 }
 
-/// What a histogram has observed.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Observed {
-    /// Upper bounds.
+    /// The upper bound of each bucket.
     pub bounds: &'static [f64],
-    /// Observations up to each bound.
+    /// The cumulative number of observations up to each bound.
     pub buckets: Vec<u64>,
-    /// All observations.
+    /// The total number of observations.
     pub count: u64,
-    /// Their sum.
+    /// The sum of all observed values.
     pub sum: f64,
 }
 
@@ -35,7 +36,7 @@ impl Histogram {
         let bucket = self.bounds.partition_point(|bound| *bound < value);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         let add = |bits| Some((f64::from_bits(bits) + value).to_bits());
-        // It is only given up when the closure says so.
+        // The update fails only if the closure returns `None`, which it never does.
         let _always = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 

@@ -1,7 +1,7 @@
-//! What the store of a resource was asked and has done, for metrics.
+//! The statistics of each resource's store and cache, from which the server builds its metrics.
 //!
-//! Counting takes no lock, and reads the clock once for each request, never for each object.
-//! How the numbers are called is the server's business.
+//! Counting takes no lock, and reads the clock per request, never per object. The server chooses the names of
+//! the metrics.
 
 mod counts;
 mod histogram;
@@ -12,44 +12,44 @@ pub use self::histogram::Observed;
 
 use crate::kv::Revision;
 
-/// Upstream's bounds of requests to etcd and of lists, in seconds.
+/// Upstream's histogram bounds for the duration of etcd requests and lists, in seconds.
 pub const REQUEST_SECONDS: &[f64] = &[
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0,
     20.0, 30.0, 45.0, 60.0,
 ];
-/// Of waiting until a cache is fresh, in seconds.
+/// The histogram bounds for the time that a read waits for its cache to catch up, in seconds.
 pub const WAIT_SECONDS: &[f64] = &[0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0];
-/// Of filling a cache, in seconds.
+/// The histogram bounds for the time to fill a cache, in seconds.
 pub const FILL_SECONDS: &[f64] = &[0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 180.0, 600.0];
-/// Of the way of a change from the store to a watch, in seconds.
+/// The histogram bounds for the delay between a change's arrival and its delivery to a watch, in seconds.
 pub const DISPATCH_SECONDS: &[f64] =
     &[0.0001, 0.0005, 0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0];
-/// Of how many objects share a lease.
+/// The histogram bounds for the number of objects that share a lease.
 pub const LEASE_OBJECTS: &[f64] = &[10.0, 50.0, 100.0, 500.0, 1000.0, 2500.0, 5000.0];
 
-/// What the engine is asked for, on behalf of one resource.
+/// The kinds of requests that a resource sends to the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// One key.
+    /// A read of one key.
     Get,
-    /// A key that must not be there.
+    /// A write of a key that must not exist.
     Create,
-    /// A key that must be as it was.
+    /// A write of a key that must be unchanged since it was read.
     Update,
-    /// The end of a key.
+    /// A deletion of a key.
     Delete,
-    /// A page of a range.
+    /// A read of one page of a range.
     List,
-    /// The revision of the store.
+    /// A read of the store's current revision.
     CurrentRevision,
 }
 
 impl Operation {
-    /// All of them; the place of one is its number.
+    /// Every operation, in the order of their discriminants.
     pub const ALL: [Self; 6] =
         [Self::Get, Self::Create, Self::Update, Self::Delete, Self::List, Self::CurrentRevision];
 
-    /// As upstream's metrics name it.
+    /// The operation's label in upstream's metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -62,47 +62,47 @@ impl Operation {
     }
 }
 
-/// The requests of one operation.
+/// The statistics of one kind of request to the engine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Requests {
-    /// Which.
+    /// The kind of request.
     pub operation: Operation,
-    /// How many, and how many seconds they took.
+    /// The durations of the requests, in seconds.
     pub took: Observed,
-    /// How many failed.
+    /// The number of requests that failed.
     pub errors: u64,
 }
 
-/// Lists that were answered from one place.
+/// The totals of the lists that one source served: the store or the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lists {
-    /// How many.
+    /// The number of lists.
     pub lists: u64,
-    /// Objects that were read for them,
+    /// The number of objects that were read for them.
     pub fetched: u64,
-    /// held against their selectors,
+    /// The number of objects that were evaluated against their selectors.
     pub evaluated: u64,
-    /// and returned.
+    /// The number of objects that they returned.
     pub returned: u64,
 }
 
-/// Consistent lists, by how they went.
+/// The number of consistent lists, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ConsistentReads {
-    /// Answered by the cache.
+    /// The lists that the cache served.
     pub cached: u64,
-    /// The cache was ready and could not answer.
+    /// The lists that failed although the cache was ready.
     pub failed: u64,
-    /// The cache was not fresh enough in time, and the store answered,
+    /// The lists that the store served because the cache did not catch up in time.
     pub fallback: u64,
-    /// or could not answer either.
+    /// The lists that fell back to the store and failed there.
     pub fallback_failed: u64,
 }
 
-/// How a comparison of a watch cache with the store went.
+/// The result of comparing a watch cache with the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// They hold the same.
+    /// The cache and the store have the same keys and revisions.
     Success,
     /// They differ.
     Failure,
@@ -111,10 +111,10 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// All of them; the place of one is its number.
+    /// Every result, in the order of their discriminants.
     pub const ALL: [Self; 3] = [Self::Success, Self::Failure, Self::Error];
 
-    /// As upstream's metric names it.
+    /// The result's label in upstream's metric.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Success => "success",
@@ -124,55 +124,55 @@ impl Consistency {
     }
 }
 
-/// A resource in numbers; those that count do so since the resource was opened.
+/// The statistics of one resource. Counters start at zero when the resource is opened.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Statistics {
     /// API group.
     pub group: String,
     /// Resource (plural).
     pub resource: String,
-    /// Objects in the cache,
+    /// The number of objects in the cache.
     pub objects: usize,
-    /// and their bytes, as they are stored but for encryption.
+    /// The total size of the cached objects, after decryption.
     pub bytes: usize,
     /// Every change up to this revision is in the cache.
     pub revision: Revision,
     /// How many changes the history may hold at present.
     pub capacity: usize,
-    /// How often that has been doubled,
+    /// How many times the history's capacity has been doubled.
     pub capacity_increases: u64,
-    /// and halved.
+    /// How many times the history's capacity has been halved.
     pub capacity_decreases: u64,
     /// Changes that came from the store.
     pub received: u64,
-    /// Changes that were handed over to the watches.
+    /// The changes that were dispatched to watches.
     pub dispatched: u64,
     /// Reports of progress that came from the store.
     pub progress_reports: u64,
     /// How often the cache was filled, and how many seconds that took.
     pub initializations: Observed,
-    /// How often filling it, or following the changes after that, has failed.
+    /// How many times filling the cache, or watching the store afterwards, has failed.
     pub initialization_errors: u64,
-    /// Objects that watches were sent as their first state.
+    /// The objects that were sent to watches as initial events.
     pub initial_events: u64,
     /// Watches that were ended because they did not keep up.
     pub terminated_watchers: u64,
     /// Seconds from a change's arrival until a watch took it.
     pub dispatch: Observed,
-    /// How many comparisons with the store went which way.
+    /// The number of comparisons with the store, by result.
     pub consistency_checks: [(Consistency, u64); Consistency::ALL.len()],
-    /// Consistent lists.
+    /// The number of consistent lists, by outcome.
     pub consistent_reads: ConsistentReads,
-    /// Seconds that reads waited for the cache to be fresh; those that need not wait are not in it.
+    /// The seconds that reads waited for the cache to catch up. Reads that did not wait are not counted.
     pub read_waits: Observed,
-    /// What the engine was asked; operations that were never asked for are left out.
+    /// The requests to the engine, by operation. Operations without requests are omitted.
     pub requests: Vec<Requests>,
-    /// Stored values that were no objects after decryption, each time that one was read.
+    /// The number of times that a decrypted value could not be decoded.
     pub decode_errors: u64,
-    /// Lists that the engine answered,
+    /// The lists that the engine served.
     pub store_lists: Lists,
-    /// how many seconds those took,
+    /// The durations of the lists that the engine served, in seconds.
     pub store_list_seconds: Observed,
-    /// and lists that the cache answered.
+    /// The lists that the cache served.
     pub cache_lists: Lists,
 }

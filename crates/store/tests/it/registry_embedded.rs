@@ -20,8 +20,8 @@ async fn engine() -> Engine {
 
 crate::registry::suite!(crate::registry_embedded::engine);
 
-/// Upstream refuses at once; here a request waits for three seconds, so that the first one after a definition is
-/// answered.
+/// Upstream rejects such a request at once. Here it waits for up to three seconds, so that the first request
+/// after the creation of a CRD succeeds.
 #[tokio::test]
 async fn a_request_waits_three_seconds_for_a_cache_that_is_not_filled() {
     let world = World::unready(engine().await, 0);
@@ -30,6 +30,7 @@ async fn a_request_waits_three_seconds_for_a_cache_that_is_not_filled() {
     let config = crate::registry::world::config("", "pods", coffer_store::key::Origin::BuiltIn, true);
     let store = world.storage.open(config).expect("a store");
     let world = world.with_store(store);
+
     let mut waiting = pin!(world.store.list(list("")));
     assert!(tokio::time::timeout(QUIET, &mut waiting).await.is_err(), "not at once");
     world.clock.advance(Duration::from_millis(2999));
@@ -39,7 +40,7 @@ async fn a_request_waits_three_seconds_for_a_cache_that_is_not_filled() {
         tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("then").expect_err("refused");
     assert_eq!((error.code, &*error.reason), (429, "TooManyRequests"));
 
-    // The next one is there when the engine comes back, and has its answer.
+    // The next request is still waiting when the engine recovers, and succeeds.
     let mut waiting = pin!(world.store.list(list("")));
     assert!(tokio::time::timeout(QUIET, &mut waiting).await.is_err(), "not at once");
     world.probe.unavailable.store(false, Ordering::SeqCst);

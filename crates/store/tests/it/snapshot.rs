@@ -1,20 +1,21 @@
-//! A snapshot file that etcd 3.7 made: one key written twice and deleted, so few records that
-//! they lie within their bucket's head. Larger ones are read in the tests beside etcd.
+//! Reads a snapshot from etcd 3.7, in which one key was written twice and deleted. So few records are stored
+//! inline in their bucket. The tests with peers read larger snapshots.
 
 use coffer_store::snapshot::{Snapshot, SnapshotError};
 
 const FILE: &[u8] = include_bytes!("../golden/few-records.db");
 
-/// Whether the hash is checked too.
+/// The argument of [`records`] that also checks the hash.
 const HASHED: bool = true;
 
-/// What is read: revision, whether it deletes, key and value.
+/// Formats each record as `REVISION.POSITION DELETED KEY VALUE`.
 fn records(file: &[u8], hashed: bool) -> Result<Vec<String>, SnapshotError> {
     let snapshot = Snapshot::open(file)?;
     let mut found = Vec::new();
     let mut visit = |record: coffer_store::snapshot::Record<'_>| {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (key, value) = (text(record.key), text(record.value));
+        let key = text(record.key);
+        let value = text(record.value);
         found.push(format!("{}.{} {} {key} {value}", record.revision, record.sub, record.deleted));
     };
     snapshot.records(&mut visit, &mut |_| {})?;
@@ -34,6 +35,7 @@ fn every_record_is_read() {
     assert_eq!(records(FILE, HASHED).expect("records"), expected);
     let snapshot = Snapshot::open(FILE).expect("a snapshot");
     assert_eq!((snapshot.has_hash(), snapshot.compacted()), (true, 0));
+
     // The data file of a member has no hash.
     let plain = &FILE[..FILE.len() - 32];
     assert_eq!(records(plain, HASHED).expect("records"), expected);
@@ -52,8 +54,9 @@ fn another_file_is_refused_with_its_reason() {
     check(&[0; 4096], not);
     check(&FILE[32..], not);
     check(&FILE[..12_288], "it is truncated: 20480 bytes of pages are expected, 12288 were found");
+
     let mut changed = FILE.to_vec();
-    // Within a free page, where nothing else would notice.
+    // The last byte belongs to the hash, so only the check of the hash notices the change.
     let hash = "its SHA-256 does not fit its content: the file was changed or is damaged";
     let last = changed.len() - 1;
     changed[last] ^= 1;
@@ -61,7 +64,7 @@ fn another_file_is_refused_with_its_reason() {
     assert!(records(&changed, !HASHED).is_ok());
 }
 
-/// Whatever bit is wrong: records or an error, and with the hash an error each time.
+/// A flipped bit never causes a panic, and the check of the hash detects it.
 #[test]
 fn no_flipped_bit_is_a_panic_or_goes_unnoticed() {
     for position in 0..FILE.len() {

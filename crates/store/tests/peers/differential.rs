@@ -1,4 +1,4 @@
-//! The same requests to etcd and to the embedded engine get the same answers.
+//! Sends the same random requests to etcd and to the embedded engine, and compares their responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +16,16 @@ const SEEDS: u64 = 12;
 const STEPS: usize = 250;
 const KEYS: u64 = 6;
 
-/// A request and the answers to it, as text.
+/// The two engines under comparison.
 struct Pair {
     ours: Embedded,
     theirs: coffer_store::etcd::EtcdKv,
-    /// The same lease on both sides.
+    /// The IDs of each lease in the embedded engine and in etcd.
     leases: Vec<(i64, i64)>,
 }
 
 fn show_range(range: &RangeResponse, lease: impl Fn(i64) -> String) -> String {
-    // When only keys are asked for, etcd 3.7 has lost the lease (etcd-io/etcd#22209).
+    // etcd 3.7 omits the lease from a read of keys only (etcd-io/etcd#22209).
     let lease = |kv: &KeyValue| if kv.value.is_empty() { "-".into() } else { lease(kv.lease) };
     let leases: Vec<_> = range.items.iter().map(lease).collect();
     format!("{} {} {} {:?} {leases:?}", range.revision, range.count, range.more, show(range))
@@ -34,7 +34,7 @@ fn show_range(range: &RangeResponse, lease: impl Fn(i64) -> String) -> String {
 fn show_txn(done: Result<TxnResponse, KvError>, lease: impl Fn(i64) -> String + Copy) -> String {
     let done = match done {
         Ok(done) => done,
-        // etcd does not say up to where it was compacted.
+        // etcd does not report the revision that it was compacted to.
         Err(KvError::Compacted(_)) => return "compacted".into(),
         Err(error) => return error.to_string(),
     };
@@ -51,12 +51,13 @@ fn show_txn(done: Result<TxnResponse, KvError>, lease: impl Fn(i64) -> String + 
     format!("{} {} {responses:?}", done.revision, done.succeeded)
 }
 
-struct Maker<'a> {
+/// Generates random requests for a store at `revision`.
+struct Generator<'a> {
     random: &'a SeededRandom,
     revision: i64,
 }
 
-impl Maker<'_> {
+impl Generator<'_> {
     fn key(&self) -> String {
         format!("/{}", (b'a' + self.random.below(KEYS) as u8) as char)
     }
@@ -80,7 +81,7 @@ impl Maker<'_> {
         }
     }
 
-    /// A step for us and the same for them.
+    /// Returns one step for the embedded engine and for etcd. They differ only in lease IDs.
     fn op(&self, leases: &[(i64, i64)]) -> (Op, Op) {
         let random = self.random;
         let same = |op: Op| (op.clone(), op);
@@ -88,7 +89,8 @@ impl Maker<'_> {
             0..4 => same(put_op(&self.key(), &random.below(1000).to_string())),
             4 if !leases.is_empty() => {
                 let (ours, theirs) = leases[random.below(leases.len() as u64) as usize];
-                let (key, value) = (self.key(), random.below(1000).to_string());
+                let key = self.key();
+                let value = random.below(1000).to_string();
                 (put_with_lease(&key, &value, ours), put_with_lease(&key, &value, theirs))
             }
             4..6 => same(delete_op(&self.key())),
@@ -110,6 +112,7 @@ impl Maker<'_> {
                 _ => Compare::ModRevision(bytes(self.key()), random.below(self.revision as u64 + 1) as i64),
             })
             .collect();
+
         let (our_success, their_success) = self.ops(leases);
         let (our_failure, their_failure) = self.ops(leases);
         (
@@ -120,8 +123,10 @@ impl Maker<'_> {
 }
 
 impl Pair {
+    /// Sends one random request to both engines. Returns the request, the embedded engine's response and
+    /// etcd's, as strings.
     async fn step(&mut self, random: &SeededRandom, revision: &mut i64) -> (String, String, String) {
-        let maker = Maker { random, revision: *revision };
+        let generator = Generator { random, revision: *revision };
         let leases = self.leases.clone();
         let name = |ours: bool| {
             let leases = &leases;
@@ -134,6 +139,7 @@ impl Pair {
                 }
             }
         };
+
         match random.below(20) {
             0 => {
                 let ttl = Duration::from_secs(3600);
@@ -145,7 +151,7 @@ impl Pair {
                 ("grant".into(), String::new(), String::new())
             }
             1 if !self.leases.is_empty() => {
-                // A revoked one is kept, to be used and revoked again.
+                // A revoked lease stays in the list, so that later steps use and revoke it again.
                 let (ours, theirs) = self.leases[random.below(self.leases.len() as u64) as usize];
                 let (ours, theirs) =
                     (self.ours.lease_revoke(ours).await, self.theirs.lease_revoke(theirs).await);
@@ -161,7 +167,7 @@ impl Pair {
                 (format!("compact {at}"), text(ours), text(theirs))
             }
             3..8 => {
-                let request = maker.range();
+                let request = generator.range();
                 let text = |read: Result<RangeResponse, KvError>, ours| match read {
                     Ok(read) => show_range(&read, name(ours)),
                     Err(KvError::Compacted(_)) => "compacted".into(),
@@ -172,7 +178,7 @@ impl Pair {
                 (format!("{request:?}"), text(ours, true), text(theirs, false))
             }
             _ => {
-                let (ours, theirs) = maker.txn(&self.leases);
+                let (ours, theirs) = generator.txn(&self.leases);
                 let shown = format!("{theirs:?}");
                 let (ours, theirs) = (self.ours.txn(ours).await, self.theirs.txn(theirs).await);
                 if let Ok(done) = &theirs {
@@ -192,21 +198,25 @@ async fn the_embedded_store_answers_as_etcd_does() {
         let ours = Embedded::in_memory(options).await.expect("opens");
         let mut pair = Pair { ours, theirs: server.client().await, leases: Vec::new() };
         let mut watches = (watch(&pair.ours, "/", 0).await, watch(&pair.theirs, "/", 0).await);
+
         let random = SeededRandom::new(seed);
         let mut revision = 1;
         for number in 0..STEPS {
             let (request, ours, theirs) = pair.step(&random, &mut revision).await;
             assert_eq!(ours, theirs, "seed {seed}, step {number}: {request}");
         }
+
         for kv in [&pair.ours as &dyn Kv, &pair.theirs] {
             kv.txn(Txn { success: vec![put_op("/end", "")], ..Default::default() }).await.expect("the end");
         }
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for (seen, watch) in [(&mut ours, &mut watches.0), (&mut theirs, &mut watches.1)] {
             while !seen.last().is_some_and(|event: &String| event.contains("/end")) {
                 seen.extend(events(watch, 1).await);
             }
         }
+
         assert_eq!(ours, theirs, "seed {seed}: the watches differ");
         assert!(STEPS / 4 < ours.len(), "the steps did something");
     }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::kv::helpers::Fixture;
 
-/// How long a server may take to answer for the first time.
+/// How long etcd may take to become ready.
 const START: Duration = Duration::from_secs(60);
 
 /// A running server. It is killed when this is dropped.
@@ -25,7 +25,7 @@ pub(crate) struct Etcd {
 }
 
 fn binary() -> PathBuf {
-    // Another version; `cargo xtask conformance etcd` names each in turn.
+    // `cargo xtask conformance etcd` sets this variable to each version in turn.
     program(&std::env::var("COFFER_ETCD").unwrap_or_else(|_| "etcd".to_owned()))
 }
 
@@ -79,7 +79,7 @@ impl Etcd {
         self.process.wait().expect("it ended");
     }
 
-    /// Starts it again on the same port and data.
+    /// Starts the server again with the same port and data.
     pub(crate) async fn restart(&mut self) {
         self.process = Self::spawn(&self.directory, self.port, self.scheme, &self.arguments);
         self.wait().await;

@@ -1,4 +1,4 @@
-//! What the client does about servers and connections that fail.
+//! Tests the etcd client against servers and connections that fail.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -21,8 +21,9 @@ struct Proxy {
     port: u16,
     connections: Arc<AtomicUsize>,
     silent: Arc<AtomicBool>,
-    /// Connections that were closed with an answer on the way.
+    /// The number of connections that were closed instead of forwarding a response.
     lost_answers: Arc<AtomicUsize>,
+    /// Makes the proxy close a connection as soon as the server sends anything.
     drop_answers: Arc<AtomicBool>,
 }
 
@@ -36,13 +37,17 @@ impl Proxy {
             lost_answers: Arc::default(),
             drop_answers: Arc::default(),
         };
-        let (silent, lost, dropping) =
-            (proxy.silent.clone(), proxy.lost_answers.clone(), proxy.drop_answers.clone());
+        let silent = proxy.silent.clone();
+        let lost = proxy.lost_answers.clone();
+        let dropping = proxy.drop_answers.clone();
         let connections = proxy.connections.clone();
+
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 connections.fetch_add(1, Ordering::SeqCst);
-                let (silent, lost, dropping) = (silent.clone(), lost.clone(), dropping.clone());
+                let silent = silent.clone();
+                let lost = lost.clone();
+                let dropping = dropping.clone();
                 tokio::spawn(async move {
                     let server = TcpStream::connect(("127.0.0.1", target)).await.expect("the server");
                     let (from_client, to_client) = client.into_split();
@@ -82,13 +87,15 @@ async fn pump(
 }
 
 #[tokio::test]
-async fn k37_a_watch_over_a_dead_connection_ends() {
+async fn a_watch_over_a_dead_connection_ends() {
     let server = Etcd::start().await;
     let proxy = Proxy::start(server.port).await;
     let mut config = config(vec![proxy.url()]);
-    // 40 seconds in production; the mechanism is the same.
-    (config.keepalive_time, config.keepalive_timeout) = (Duration::from_secs(1), Duration::from_secs(5));
+    // The defaults would take 40 seconds, with the same mechanism.
+    config.keepalive_time = Duration::from_secs(1);
+    config.keepalive_timeout = Duration::from_secs(5);
     let kv = EtcdKv::connect(config).await.expect("connects");
+
     let mut watch = watch(&kv, "/", 0).await;
     proxy.silent.store(true, Ordering::SeqCst);
     // `ends_with` gives up before the default keepalive would end the watch.
@@ -135,12 +142,13 @@ async fn calls_move_on_to_an_endpoint_that_answers() {
 
 #[tokio::test]
 async fn a_write_that_was_certainly_not_sent_moves_on() {
-    let (mut first, second) = (Etcd::start().await, Etcd::start().await);
-    // Two servers of their own, to see which one was written to.
+    let mut first = Etcd::start().await;
+    let second = Etcd::start().await;
+    // The servers are independent, so the revision shows which one received a write.
     let kv = EtcdKv::connect(config(vec![first.url(), second.url()])).await.expect("connects");
     put(&kv, "/a", "first").await;
     first.stop();
-    // The client learns of the closed connection in its own time; until then a write is lost with it.
+    // Until the client notices that the connection is closed, a write fails with an unknown outcome.
     let done = loop {
         let txn = Txn { success: vec![put_op("/a", "second")], ..Default::default() };
         match kv.txn(txn).await {
@@ -154,16 +162,18 @@ async fn a_write_that_was_certainly_not_sent_moves_on() {
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_is_not_sent_again() {
     let server = Etcd::start().await;
-    let (first, second) = (Proxy::start(server.port).await, Proxy::start(server.port).await);
+    let first = Proxy::start(server.port).await;
+    let second = Proxy::start(server.port).await;
     let kv = EtcdKv::connect(config(vec![first.url(), second.url()])).await.expect("connects");
     put(&kv, "/a", "1").await;
+
     first.drop_answers.store(true, Ordering::SeqCst);
     let txn = Txn { success: vec![put_op("/a", "2")], ..Default::default() };
     let error = kv.txn(txn).await.map(|_| ()).expect_err("no answer");
     assert!(matches!(&error, KvError::Unavailable(text) if text.contains(&first.url())), "{error:?}");
     assert_eq!(first.lost_answers.load(Ordering::SeqCst), 1);
-    // Reads move on. The write happened once, or (what was lost may have been a frame about the
-    // connection, before the write arrived) not at all; never twice.
+    // The read moves on to the second endpoint. The write happened at most once: the proxy may have closed
+    // the connection on an earlier frame, before the write arrived.
     let found = show(&read(&kv, single("/a")).await);
     assert!(found == ["/a=2@2.3.2"] || found == ["/a=1@2.2.1"], "{found:?}");
 }
@@ -174,11 +184,13 @@ async fn a_restarted_server_is_found_again() {
     let kv = server.client().await;
     put(&kv, "/a", "1").await;
     let mut watch = watch(&kv, "/", 0).await;
+
     server.stop();
     assert!(matches!(ends_with(&mut watch).await, KvError::Unavailable(_)));
     let error = kv.range(single("/a")).await.map(|_| ()).expect_err("down");
     let KvError::Unavailable(text) = &error else { panic!("{error:?}") };
     assert!(text.contains(&server.url()) && text.to_lowercase().contains("connection refused"), "{text}");
+
     server.restart().await;
     assert_eq!(show(&read(&kv, single("/a")).await), ["/a=1@2.2.1"]);
 }
@@ -195,9 +207,12 @@ async fn until_pause<T>(clock: &SimClock, call: impl Future<Output = T>) -> Opti
 
 #[tokio::test]
 async fn a_call_waits_for_the_return_of_the_server_but_only_for_its_limit() {
-    let (mut server, clock, wait) = (Etcd::start().await, SimClock::default(), Duration::from_secs(20));
+    let mut server = Etcd::start().await;
+    let clock = SimClock::default();
+    let wait = Duration::from_secs(20);
     let config = EtcdConfig::new(vec![server.url()], Arc::new(clock.clone()));
     let kv = EtcdKv::connect_with(config, Reconnect { wait, reload: None }).await.expect("connects");
+
     server.stop();
     // The read also shows the client that its connection is closed, so that the write is not lost with that.
     let mut range = kv.range(single("/a"));
@@ -228,6 +243,7 @@ async fn endpoints_that_make_no_sense_are_named() {
         (vec!["http://a b:1".into()], "invalid etcd endpoint http://a b:1: "),
         (vec![dead.clone()], &dead),
     ];
+
     for (endpoints, expected) in cases {
         let error = EtcdKv::connect(config(endpoints.clone())).await.map(|_| ()).expect_err(expected);
         assert!(error.to_string().contains(expected), "{error} should say {expected:?}");
@@ -235,7 +251,7 @@ async fn endpoints_that_make_no_sense_are_named() {
     }
 }
 
-/// A member that responds to `Status` with the first of these, and to every other call with the second.
+/// A mock member that responds to `Status` with `status`, and to every other call with `other`.
 fn member(status: Response, other: Response) -> MockServer<impl coffer_sim::mocks::Mock> {
     MockServer::https(move |request: &Request| {
         Some(if request.path.ends_with("/Status") { status.clone() } else { other.clone() })

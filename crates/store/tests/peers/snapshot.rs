@@ -1,4 +1,4 @@
-//! Snapshot files of a real etcd, held to what its watch tells of the same history.
+//! Compares the snapshot files of a real etcd with what its watch reports for the same history.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,10 +13,10 @@ use coffer_store::kv::{Kv, Op, Revision, SharedValue, Txn, WatchMessage, WatchRe
 use coffer_store::snapshot::{Record, Snapshot, SnapshotError};
 use futures::StreamExt;
 
-/// Transactions; with several changes each, enough for a tree of three levels.
+/// The number of transactions. With several changes each, they fill a tree of three levels.
 const TRANSACTIONS: usize = 1_500;
 
-/// Revision and place of a change, and all that is known of it.
+/// The description of each change, by its revision and key.
 type History = BTreeMap<(Revision, String), String>;
 
 async fn write_history(kv: &EtcdKv, transactions: usize) -> Revision {
@@ -36,7 +36,7 @@ async fn write_history(kv: &EtcdKv, transactions: usize) -> Revision {
             0 => steps.push(Op::Delete { key: Bytes::from(key("pods", 11)) }),
             _ => steps.push(put(key("pods", 11), vec![b'p'; 300])),
         }
-        // Values over several pages, and one as long as etcd takes.
+        // Some values span several pages, and one is near etcd's size limit.
         if number % 100 == 50 {
             steps.push(put(key("large", 3), vec![b'l'; 40_000]));
         }
@@ -49,8 +49,8 @@ async fn write_history(kv: &EtcdKv, transactions: usize) -> Revision {
     last
 }
 
-/// What etcd tells of every change up to `last`.
-async fn told(kv: &EtcdKv, last: Revision) -> History {
+/// Returns every change up to `last`, as etcd's watch reports it.
+async fn watched_history(kv: &EtcdKv, last: Revision) -> History {
     let request = WatchRequest {
         start: Bytes::from_static(b"/"),
         end: Bytes::from_static(b"0"),
@@ -58,20 +58,22 @@ async fn told(kv: &EtcdKv, last: Revision) -> History {
         ..WatchRequest::default()
     };
     let mut watch = kv.watch(request).await.expect("a watch");
-    let mut told = History::new();
-    while told.last_key_value().is_none_or(|((revision, _), _)| *revision < last) {
+
+    let mut history = History::new();
+    while history.last_key_value().is_none_or(|((revision, _), _)| *revision < last) {
         match watch.next().await.expect("more").expect("an answer") {
             WatchMessage::Events(events) => {
                 for event in events {
-                    let (key, kv) = (String::from_utf8_lossy(&event.kv.key).into_owned(), &event.kv);
+                    let key = String::from_utf8_lossy(&event.kv.key).into_owned();
+                    let kv = &event.kv;
                     let line = line(event.deleted, kv.create_revision, kv.version, kv.lease, &kv.value);
-                    told.insert((kv.mod_revision, key), line);
+                    history.insert((kv.mod_revision, key), line);
                 }
             }
             WatchMessage::Created(_) | WatchMessage::Progress(_) => {}
         }
     }
-    told
+    history
 }
 
 fn line(deleted: bool, created: Revision, version: i64, lease: i64, value: &[u8]) -> String {
@@ -79,14 +81,17 @@ fn line(deleted: bool, created: Revision, version: i64, lease: i64, value: &[u8]
     format!("{deleted} {created} {version} {lease} {first}*{}", value.len())
 }
 
-/// All records, read twice: one after the other, and again by their pages.
+/// Reads all records and the compacted revision, and checks that reading selected pages gives the same
+/// records.
 fn read(file: &Path) -> Result<(History, Revision), SnapshotError> {
     let snapshot = Snapshot::open(File::open(file)?)?;
+
     let mut found = History::new();
     let mut visit = |record: Record<'_>| {
         let key = String::from_utf8_lossy(record.key).into_owned();
-        let told = line(record.deleted, record.create_revision, record.version, record.lease, record.value);
-        assert_eq!(found.insert((record.revision, key), told), None, "a record came twice");
+        let description =
+            line(record.deleted, record.create_revision, record.version, record.lease, record.value);
+        assert_eq!(found.insert((record.revision, key), description), None, "a record came twice");
     };
     snapshot.records(&mut visit, &mut |_| {})?;
     snapshot.check_hash()?;
@@ -96,7 +101,7 @@ fn read(file: &Path) -> Result<(History, Revision), SnapshotError> {
     snapshot.records(&mut |record| *pages.entry(record.page).or_default() += 1, &mut |_| {})?;
     let some: BTreeMap<u64, usize> = pages.into_iter().step_by(3).collect();
     let mut again = BTreeMap::<u64, usize>::new();
-    // In any order, named twice, with a page that is none.
+    // The pages may come in any order, repeat, and include some that hold no records.
     let named = some.keys().rev().chain(some.keys()).copied().chain([0, u64::MAX]);
     snapshot.records_on(named, &mut |record| *again.entry(record.page).or_default() += 1, &mut |_| {})?;
     assert_eq!(again, some);
@@ -124,19 +129,19 @@ async fn a_snapshot_holds_what_etcd_tells() {
 
     let kv = client(&etcd).await;
     let last = write_history(&kv, TRANSACTIONS).await;
-    let expected = told(&kv, last).await;
+    let expected = watched_history(&kv, last).await;
     let whole = save(&etcd, "whole.db");
     let (found, compacted) = read(&whole).expect("records");
     assert!(found.len() > 4_000);
     assert_eq!(found, expected);
     assert_eq!(compacted, 0);
 
-    // Compaction frees pages within the file; what they held is not to be read any more.
+    // A compaction frees pages in the file, and their old records must not be read.
     kv.compact(last - 100).await.expect("compacted");
     let after = loop {
         let after = save(&etcd, "compacted.db");
         let (found, compacted) = read(&after).expect("records");
-        // etcd takes its time to do it.
+        // etcd compacts in the background.
         if compacted == last - 100 {
             break found;
         }
@@ -155,7 +160,7 @@ async fn a_snapshot_holds_what_etcd_tells() {
     assert_eq!(read(&data).expect("records").0, after);
 }
 
-/// Damage in any page of a large file is an error, never a panic, and the hash finds all of it.
+/// Damage to any page of a large file never causes a panic, and the hash detects it.
 #[tokio::test]
 async fn a_damaged_snapshot_is_an_error() {
     let etcd = Etcd::start();
@@ -168,9 +173,10 @@ async fn a_damaged_snapshot_is_an_error() {
     let read = |bytes: &[u8]| Snapshot::open(bytes)?.records(&mut |_| {}, &mut |_| {});
     let hash = |bytes: &[u8]| Snapshot::open(bytes)?.check_hash();
     read(&file).and(hash(&file)).expect("it is good");
+
     let mut noticed = 0;
     for page in 0..file.len() / 4096 {
-        // The head of a page, of its first element, and somewhere in it.
+        // These offsets hit the page's header, its first element's header, and its content.
         for offset in [8, 10, 12, 17, 20, 24, 28, 32, 2_000] {
             let position = page * 4096 + offset;
             file[position] ^= 0x41;

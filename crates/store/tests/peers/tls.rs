@@ -25,7 +25,7 @@ impl Authority {
         Self { issuer, directory: tempfile::tempdir().expect("a directory") }
     }
 
-    /// A certificate and its key, as PEM.
+    /// Issues a certificate for `names`, and returns it and its key as PEM.
     fn issue(&self, names: &[&str]) -> (String, String) {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
         let params = CertificateParams::new(names).expect("names");
@@ -49,8 +49,8 @@ fn flag(name: &str, path: &Path) -> String {
     format!("{name}={}", path.display())
 }
 
+/// This follows upstream's TestTLSConnection.
 #[tokio::test]
-// TestTLSConnection
 async fn tls_with_client_certificates() {
     let authority = Authority::new();
     let (certificate, key) = authority.issue(&["127.0.0.1"]);
@@ -61,6 +61,7 @@ async fn tls_with_client_certificates() {
         "--client-cert-auth".into(),
     ];
     let server = Etcd::start_with("https", &arguments).await;
+
     let (certificate, key) = authority.issue(&["client"]);
     let mut config = server.config();
     config.ca = Some(authority.pem().into_bytes());
@@ -71,25 +72,26 @@ async fn tls_with_client_certificates() {
     // Streams have a connection of their own.
     watch(&kv, "/", 1).await.next().await.expect("a message").expect("the watch works");
 
-    let refused = async |config| EtcdKv::connect(config).await.map(|_| ()).expect_err("it must not connect");
+    let connect_error =
+        async |config| EtcdKv::connect(config).await.map(|_| ()).expect_err("it must not connect");
     let mut anonymous = config.clone();
     anonymous.identity = None;
-    let error = refused(anonymous).await;
+    let error = connect_error(anonymous).await;
     assert!(matches!(&error, ConnectError::Unreachable(text) if text.contains(&server.url())), "{error}");
 
     let mut stranger = config.clone();
     stranger.ca = Some(Authority::new().pem().into_bytes());
-    let error = refused(stranger).await.to_string();
+    let error = connect_error(stranger).await.to_string();
     assert!(error.contains("invalid peer certificate"), "{error}");
 
     let mut system = config.clone();
     system.ca = None;
-    let error = refused(system).await.to_string();
+    let error = connect_error(system).await.to_string();
     assert!(error.contains("invalid peer certificate") || error.contains("certificates"), "{error}");
 
     let mut garbage = config;
     garbage.identity = Some((b"no certificate".to_vec(), SecretBytes::from("hunter2-key".to_owned())));
-    let error = refused(garbage).await;
+    let error = connect_error(garbage).await;
     assert!(matches!(&error, ConnectError::InvalidEndpoint { .. }), "{error:?}");
     assert!(!error.to_string().contains("hunter2") && !format!("{error:?}").contains("hunter2"), "{error:?}");
 }

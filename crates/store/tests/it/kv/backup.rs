@@ -28,18 +28,23 @@ async fn a_snapshot_restores_keys_and_leases_and_detects_any_damage() {
         put(&kv, key, "2").await;
     }
     delete(&kv, "/deleted").await;
-    let (expected, chunks) = (read(&kv, prefix("/")).await, kv.snapshot().await.expect("started"));
+
+    let expected = read(&kv, prefix("/")).await;
+    let chunks = kv.snapshot().await.expect("started");
     put(&kv, "/a", "too late").await;
     let good = chunks.try_collect::<Vec<_>>().await.expect("streamed").concat();
+
     let verify = |bytes: &[u8]| fs::write(&file, bytes).and_then(|()| SnapshotFile::open(File::open(&file)?));
     for at in 0..good.len() {
         let mut flipped = good.clone();
         flipped[at] ^= 1;
         assert!(verify(&flipped).is_err() && verify(&good[..at]).is_err(), "byte {at}");
     }
+
     let snapshot = verify(&good).expect("valid");
     assert_eq!(snapshot.restore(&target, 100).expect("restored"), expected.revision + 100);
     assert!(matches!(snapshot.restore(&target, 100), Err(OpenError::Exists { .. })));
+
     let kv = open(&target).await.expect("opened");
     assert_eq!(read(&kv, prefix("/")).await.items, expected.items);
     let lost = kv.range(RangeRequest { revision: expected.revision + 1, ..prefix("/") }).await;
@@ -56,6 +61,7 @@ async fn defragmenting_keeps_watches_and_later_writes_but_fails_an_overtaken_sna
     let overtaken = kv.snapshot().await.expect("started");
     put(&kv, "/a", "1").await;
     let mut watch = watch(&kv, "/", 0).await;
+
     assert_eq!(kv.defragment().await.expect("defragmented").revision, 3);
     assert!(overtaken.try_collect::<Vec<_>>().await.is_err());
     assert_eq!(position(&fs::read(directory.path().join(DATA_FILE)).expect("read"), b"old value"), None);
@@ -74,18 +80,21 @@ async fn defragmenting_keeps_watches_and_later_writes_but_fails_an_overtaken_sna
 async fn damage_to_the_last_commit_never_brings_the_previous_value_back() {
     for crashed in [false, true] {
         let directory = tempfile::tempdir().expect("a directory");
-        let (at, file) = (directory.path(), directory.path().join(DATA_FILE));
+        let at = directory.path();
+        let file = directory.path().join(DATA_FILE);
         let kv = open(at).await.expect("opened");
         put(&kv, "/a", "previous password").await;
         put(&kv, "/a", "current password").await;
         if !crashed {
             kv.close().await;
         }
+
         let mut bytes = fs::read(&file).expect("read");
         drop(kv);
         let damaged = position(&bytes, b"current password").expect("stored");
         bytes[damaged] ^= 1;
         fs::write(&file, bytes).expect("written");
+
         for error in [StoreFile::open(at).err(), open(at).await.err(), open(at).await.err()] {
             match (crashed, error) {
                 (false, Some(OpenError::Corrupt { .. }))

@@ -1,9 +1,9 @@
 //! The embedded engine on a disk that fails, fills up, and loses what was not synced.
 //!
-//! A workload of small transactions runs on a disk in memory that fails at one chosen step; every
-//! step of the workload gets its turn (in a plain test run every few steps, beside the real peers all).
-//! Then the power is cut and the store opened again. A failure names seed and step; `COFFER_SEED` and
-//! `COFFER_SEEDS` replay and extend the runs, then with all steps.
+//! A workload of small transactions runs on an in-memory disk that fails at one chosen step. The first tier
+//! of tests tries every few steps, and the tier with peers tries all. Then the power is cut and the store is
+//! opened again. A failure names its seed and step. `COFFER_SEED` and `COFFER_SEEDS` replay and extend the
+//! runs, with all steps.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,16 +19,18 @@ use futures::StreamExt;
 
 use super::helpers::{bytes, delete_op, prefix, put_op, single, watch};
 
-/// Transactions of a workload.
+/// The number of transactions in the workload.
 const WRITES: i64 = 14;
 
-/// A step between the tried ones in a plain test run. It is prime to the pattern of a commit's steps.
+/// The distance between the steps that the first tier tries. It is coprime to the number of steps in a
+/// commit.
 const STRIDE: usize = 11;
 
-/// Which seeds and steps are tried.
-fn turns(steps: u64) -> Vec<(u64, u64)> {
+/// Returns the seed and the failing step of each run, for a workload of `steps` disk operations.
+fn runs(steps: u64) -> Vec<(u64, u64)> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let (first, count) = (number("COFFER_SEED"), number("COFFER_SEEDS"));
+    let first = number("COFFER_SEED");
+    let count = number("COFFER_SEEDS");
     let stride = match (first, count) {
         // Both seeds together try every step once.
         (None, None) if env!("CARGO_CRATE_NAME") == "peers" => 2,
@@ -37,7 +39,7 @@ fn turns(steps: u64) -> Vec<(u64, u64)> {
     };
     let first = first.unwrap_or(0);
     let seeds = first..first + count.unwrap_or(2);
-    // Each seed begins elsewhere.
+    // Each seed starts at a different step.
     seeds
         .flat_map(|seed| (seed % stride as u64..steps).step_by(stride).map(move |step| (seed, step)))
         .collect()
@@ -63,7 +65,8 @@ fn model(count: i64) -> BTreeMap<String, String> {
     state
 }
 
-/// The steps of one transaction. Its number is in `/count`, so the state tells how many there were.
+/// The steps of transaction `number`. It writes its number to `/count`, so the state shows how many
+/// transactions have run.
 fn steps(number: i64) -> Vec<Op> {
     let large = "x".repeat(usize::try_from(number % 5).expect("small") * 3000);
     let mut steps = vec![
@@ -91,14 +94,15 @@ async fn open(disk: &FaultyDisk, clock: &SimClock) -> Embedded {
     Embedded::open_disk(Arc::new(disk.clone()), options).await.expect("opens")
 }
 
-/// An empty store, made once.
+/// Returns the disk image of an empty store.
 async fn empty() -> Vec<u8> {
     let disk = FaultyDisk::default();
     drop(open(&disk, &SimClock::default()).await);
     disk.contents()
 }
 
-/// How many transactions took effect; that none did so by half, and that the past is right too.
+/// Returns the number of transactions that took effect, after checking that each is complete and that earlier
+/// revisions read correctly.
 async fn check(kv: &dyn Kv, what: &str) -> i64 {
     let state = async |revision: Revision| {
         let found = kv.range(RangeRequest { revision, limit: 16, ..prefix("/") }).await;
@@ -108,6 +112,7 @@ async fn check(kv: &dyn Kv, what: &str) -> i64 {
         let state: BTreeMap<_, _> = found.items.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect();
         (state, found.revision)
     };
+
     let (now, revision) = state(0).await;
     let count = now.get("/count").map_or(0, |count| count.parse().expect("a number"));
     assert!(now == model(count), "{what}: no transaction is there by half");
@@ -119,15 +124,15 @@ async fn check(kv: &dyn Kv, what: &str) -> i64 {
     count
 }
 
-/// What the workload was told.
+/// The results that the workload has received from the store.
 #[derive(Default, Debug)]
-struct Told {
+struct Outcomes {
     acknowledged: i64,
-    /// The transaction that failed, and whether it was said that nothing was written.
+    /// The number of the transaction that failed, and whether its error promised that nothing was written.
     failed: Option<(i64, bool)>,
 }
 
-impl Told {
+impl Outcomes {
     fn note(&mut self, number: i64, error: &KvError, what: &str) {
         match error {
             KvError::Refused(_) => self.failed = Some((number, true)),
@@ -136,7 +141,7 @@ impl Told {
         }
     }
 
-    /// What may be found after this.
+    /// Whether these results permit a store with `found` transactions.
     fn allows(&self, found: i64) -> bool {
         let maybe = matches!(self.failed, Some((number, false)) if number == self.acknowledged + 1);
         found == self.acknowledged || (maybe && found == self.acknowledged + 1)
@@ -144,18 +149,18 @@ impl Told {
 }
 
 /// Runs the workload until something fails.
-async fn work(kv: &dyn Kv, told: &mut Told, what: &str) {
-    for number in told.acknowledged + 1..=WRITES {
+async fn run_workload(kv: &dyn Kv, outcomes: &mut Outcomes, what: &str) {
+    for number in outcomes.acknowledged + 1..=WRITES {
         match kv.txn(txn(number)).await {
             Ok(done) => {
                 assert!(done.succeeded, "{what}: transaction {number}");
                 assert_eq!(done.revision, number + 1, "{what}");
-                told.acknowledged = number;
+                outcomes.acknowledged = number;
             }
-            Err(error) => return told.note(number, &error, what),
+            Err(error) => return outcomes.note(number, &error, what),
         }
         if number == 6 {
-            // The rows that are then deleted make for commits of the engine's own.
+            // Deleting the compacted rows makes the engine commit on its own.
             match kv.compact(4).await {
                 Ok(()) | Err(KvError::Compacted(_) | KvError::Refused(_) | KvError::Unavailable(_)) => {}
                 Err(error) => panic!("{what}: {error}"),
@@ -168,9 +173,9 @@ async fn work(kv: &dyn Kv, told: &mut Told, what: &str) {
 async fn steps_of_workload(image: &[u8]) -> u64 {
     let disk = FaultyDisk::holding(image.to_vec());
     let kv = open(&disk, &SimClock::default()).await;
-    let mut told = Told::default();
-    work(&kv, &mut told, "a good disk").await;
-    assert_eq!(told.acknowledged, WRITES);
+    let mut outcomes = Outcomes::default();
+    run_workload(&kv, &mut outcomes, "a good disk").await;
+    assert_eq!(outcomes.acknowledged, WRITES);
     drop(kv);
     disk.steps()
 }
@@ -182,42 +187,48 @@ async fn power_cuts_lose_nothing_that_was_acknowledged() {
     let last = steps_of_workload(&image).await;
     assert!(100 < last, "{last} steps");
     let mut cut = 0;
-    for (seed, step) in turns(last) {
+    for (seed, step) in runs(last) {
         let what = format!("seed {seed}, step {step}");
-        let (disk, clock) = (FaultyDisk::holding(image.clone()), SimClock::default());
+        let disk = FaultyDisk::holding(image.clone());
+        let clock = SimClock::default();
         disk.set_seed(seed);
         let kv = open(&disk, &clock).await;
         disk.fail_at(step.max(disk.steps()), Fault::FromNowOn(ErrorKind::Other));
-        let mut told = Told::default();
-        work(&kv, &mut told, &what).await;
-        cut += usize::from(told.failed.is_some());
+
+        let mut outcomes = Outcomes::default();
+        run_workload(&kv, &mut outcomes, &what).await;
+        cut += usize::from(outcomes.failed.is_some());
+
         let random = SeededRandom::new(seed << 32 | step);
         let left = disk.crash(&random);
         drop(kv);
-        // Opening it is interrupted at some step as well, more often than not.
+
+        // Recovery is usually interrupted too, at a random step.
         let disk = FaultyDisk::holding(left);
         disk.fail_at(random.below(30), Fault::FromNowOn(ErrorKind::Other));
         let options = EmbeddedOptions::new(Arc::new(clock.clone()));
         drop(Embedded::open_disk(Arc::new(disk.clone()), options).await);
         let disk = FaultyDisk::holding(disk.crash(&random));
+
         let kv = open(&disk, &clock).await;
         let found = check(&kv, &what).await;
-        // After a power cut the one that was under way may be there, whatever the dead process thought.
-        let under_way = told.failed.is_some() && found == told.acknowledged + 1;
-        assert!(found == told.acknowledged || under_way, "{what}: found {found}, {told:?}");
-        told = Told { acknowledged: found, failed: None };
-        work(&kv, &mut told, &what).await;
+        // The transaction that was under way may have survived the power cut, whatever its error said.
+        let under_way = outcomes.failed.is_some() && found == outcomes.acknowledged + 1;
+        assert!(found == outcomes.acknowledged || under_way, "{what}: found {found}, {outcomes:?}");
+
+        outcomes = Outcomes { acknowledged: found, failed: None };
+        run_workload(&kv, &mut outcomes, &what).await;
         assert_eq!(check(&kv, &what).await, WRITES, "{what}: it goes on");
     }
-    // Some steps are the engine's own, after the last transaction.
-    assert!(turns(last).len() * 3 / 4 < cut, "only {cut} runs were cut off");
+    // The last steps follow the last transaction, so a failure there interrupts none.
+    assert!(runs(last).len() * 3 / 4 < cut, "only {cut} runs were cut off");
 }
 
-/// All that a watch has seen so far.
+/// Collects the events of a watch until it has reached the revision `upto`.
 pub(super) async fn seen(watch: &mut WatchStream, upto: Revision, what: &str) -> Vec<KvEvent> {
     let mut events = Vec::new();
     while events.last().map_or(1, |event: &KvEvent| event.kv.mod_revision) < upto {
-        match tokio::time::timeout(super::helpers::PATIENCE, watch.next()).await {
+        match tokio::time::timeout(super::helpers::TIMEOUT, watch.next()).await {
             Ok(Some(Ok(WatchMessage::Events(batch)))) => events.extend(batch),
             Ok(Some(Ok(_))) => {}
             other => panic!("{what}: {other:?}"),
@@ -226,39 +237,45 @@ pub(super) async fn seen(watch: &mut WatchStream, upto: Revision, what: &str) ->
     events
 }
 
-/// One step fails, and the disk works again.
+/// Fails the disk at `step`, once or with `lasting` until it is repaired, and checks that the store recovers.
 async fn survives(image: &[u8], seed: u64, step: u64, kind: ErrorKind, lasting: bool) {
     let what = format!("seed {seed}, step {step}, {kind:?}, lasting {lasting}");
-    let (disk, clock) = (FaultyDisk::holding(image.to_vec()), SimClock::default());
+    let disk = FaultyDisk::holding(image.to_vec());
+    let clock = SimClock::default();
     disk.set_seed(seed);
     let kv = open(&disk, &clock).await;
     let mut watch = watch(&kv, "/count", 0).await;
     let fault = if lasting { Fault::FromNowOn(kind) } else { Fault::Once(kind) };
     disk.fail_at(step.max(disk.steps()), fault);
-    let mut told = Told::default();
-    work(&kv, &mut told, &what).await;
-    // Reading goes on and shows what was acknowledged, and nothing else.
-    assert_eq!(check(&kv, &what).await, told.acknowledged, "{what}: reading goes on; {told:?}");
-    if lasting && told.failed.is_some() {
-        let again = kv.txn(txn(told.acknowledged + 1)).await.map(|_| ()).expect_err(&what);
+
+    let mut outcomes = Outcomes::default();
+    run_workload(&kv, &mut outcomes, &what).await;
+    // Reads continue, and show exactly the acknowledged writes.
+    assert_eq!(check(&kv, &what).await, outcomes.acknowledged, "{what}: reading goes on; {outcomes:?}");
+    if lasting && outcomes.failed.is_some() {
+        let again = kv.txn(txn(outcomes.acknowledged + 1)).await.map(|_| ()).expect_err(&what);
         assert!(matches!(again, KvError::Refused(_)), "{what}: {again}");
-        assert_eq!(check(&kv, &what).await, told.acknowledged, "{what}: still");
+        assert_eq!(check(&kv, &what).await, outcomes.acknowledged, "{what}: still");
     }
+
     if !lasting {
-        // What was refused is not there, even if the power is cut now.
+        // A rejected write is absent even if the power is cut now.
         let disk = FaultyDisk::holding(disk.crash(&SeededRandom::new(seed << 32 | step)));
         let kv = open(&disk, &clock).await;
         let found = check(&kv, &what).await;
-        assert!(told.allows(found), "{what}: found {found}, {told:?}");
+        assert!(outcomes.allows(found), "{what}: found {found}, {outcomes:?}");
     }
+
     disk.repair();
     clock.advance(Duration::from_secs(2));
-    work(&kv, &mut told, &what).await;
-    assert_eq!(told.acknowledged, WRITES, "{what}: writing goes on; {told:?}");
+    run_workload(&kv, &mut outcomes, &what).await;
+    assert_eq!(outcomes.acknowledged, WRITES, "{what}: writing goes on; {outcomes:?}");
     assert_eq!(check(&kv, &what).await, WRITES, "{what}");
+
     let events = seen(&mut watch, WRITES + 1, &what).await;
     let revisions: Vec<_> = events.iter().map(|event| event.kv.mod_revision).collect();
     assert_eq!(revisions, (2..=WRITES + 1).collect::<Vec<_>>(), "{what}: the watch saw each once");
+
     let disk = FaultyDisk::holding(disk.crash(&SeededRandom::new(seed)));
     drop(kv);
     let kv = open(&disk, &clock).await;
@@ -269,7 +286,7 @@ async fn survives(image: &[u8], seed: u64, step: u64, kind: ErrorKind, lasting: 
 async fn a_failed_step_is_an_error_and_nothing_of_it_remains() {
     let image = empty().await;
     let last = steps_of_workload(&image).await;
-    for (seed, step) in turns(last) {
+    for (seed, step) in runs(last) {
         let kind = if step % 2 == seed % 2 { ErrorKind::Other } else { ErrorKind::StorageFull };
         survives(&image, seed, step, kind, false).await;
     }
@@ -279,14 +296,15 @@ async fn a_failed_step_is_an_error_and_nothing_of_it_remains() {
 async fn a_disk_that_keeps_failing_is_read_on_and_written_again_later() {
     let image = empty().await;
     let last = steps_of_workload(&image).await;
-    for (seed, step) in turns(last) {
+    for (seed, step) in runs(last) {
         survives(&image, seed, step, ErrorKind::Other, true).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_writes_until_there_is_room() {
-    let (disk, clock) = (FaultyDisk::holding(empty().await), SimClock::default());
+    let disk = FaultyDisk::holding(empty().await);
+    let clock = SimClock::default();
     let kv = open(&disk, &clock).await;
     disk.set_capacity(Some(disk.blocks() + 60));
     let large = |number: i64| Txn {
@@ -297,6 +315,7 @@ async fn a_full_disk_refuses_writes_until_there_is_room() {
         }],
         ..Txn::default()
     };
+
     let mut written = 0;
     let error = loop {
         match kv.txn(large(written)).await {
@@ -308,27 +327,31 @@ async fn a_full_disk_refuses_writes_until_there_is_room() {
     assert!(0 < written);
     let KvError::Refused(reason) = &error else { panic!("{error:?}") };
     assert!(reason.contains("no storage space"), "{reason}");
+
     for _ in 0..3 {
         kv.txn(large(written)).await.map(|_| ()).expect_err("still full");
         clock.advance(Duration::from_secs(1));
     }
     let found = kv.range(prefix("/large/")).await.expect("reading goes on");
     assert_eq!((found.count, found.revision), (written, written + 1));
+
     disk.set_capacity(None);
     clock.advance(Duration::from_secs(2));
     let done = kv.txn(large(written)).await.expect("there is room again");
     assert_eq!(done.revision, written + 2, "refused writes left no trace");
+
     drop(kv);
     let kv = open(&FaultyDisk::holding(disk.crash(&SeededRandom::new(0))), &clock).await;
     assert_eq!(kv.range(prefix("/large/")).await.expect("readable").count, written + 1);
 }
 
-/// As etcd under its alarm NOSPACE: writes are refused, reads and deletions go on. Unlike etcd, it is over
-/// by itself: when others free space on the disk, or when enough was deleted and forgotten.
+/// As under etcd's alarm NOSPACE, writes are rejected while reads and deletions work. Unlike in etcd, the
+/// alarm clears by itself, when other programs free space or when enough has been deleted and compacted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_can_be_emptied_by_deleting() {
     for freed_by_others in [true, false] {
-        let (disk, clock) = (FaultyDisk::holding(empty().await), SimClock::default());
+        let disk = FaultyDisk::holding(empty().await);
+        let clock = SimClock::default();
         let options = EmbeddedOptions {
             cache_bytes: 64 * 1024,
             reserve_bytes: 256 * 4096,
@@ -338,6 +361,7 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
         let kv = Embedded::open_disks(Arc::new(disk.clone()), Some(reserve), options).await.expect("opens");
         let room = disk.blocks() + 300;
         disk.set_capacity(Some(room));
+
         let put = |number: i64| Txn {
             success: vec![Op::Put {
                 key: bytes(format!("/large/{number:04}")),
@@ -346,24 +370,27 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
             }],
             ..Txn::default()
         };
+
         let mut written = 0;
         while kv.txn(put(written)).await.is_ok() {
             written += 1;
             assert!(written < 1000, "it never fills up");
         }
         assert!(20 < written);
+
         assert_eq!(
             kv.alarm().await.as_deref(),
             Some("ALARM NOSPACE: etcdserver: mvcc: database space exceeded")
         );
-        let refused = |error: KvError| match error {
+        let assert_no_space = |error: KvError| match error {
             KvError::Refused(reason) => {
                 assert!(reason.starts_with("etcdserver: mvcc: database space exceeded"))
             }
             error => panic!("{error}"),
         };
-        refused(kv.txn(put(written)).await.map(drop).expect_err("full"));
-        refused(kv.lease_grant(Duration::from_secs(60)).await.map(drop).expect_err("full"));
+        assert_no_space(kv.txn(put(written)).await.map(drop).expect_err("full"));
+        assert_no_space(kv.lease_grant(Duration::from_secs(60)).await.map(drop).expect_err("full"));
+
         // Every object can be deleted, and is gone for good.
         for number in 0..written {
             let delete = Txn { success: vec![delete_op(&format!("/large/{number:04}"))], ..Txn::default() };
@@ -374,15 +401,17 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
         assert_eq!((found.count, found.revision), (0, 2 * written + 1));
         assert!(disk.blocks() <= room);
         assert!(kv.alarm().await.is_some(), "nothing has become free yet");
+
         if freed_by_others {
             disk.set_capacity(None);
         } else {
-            // The compactor's mark is let in, and history goes.
+            // The compactor may still write its key, and the history is compacted.
             let mark = put_op("compact_rev_key", "1");
             kv.txn(Txn { success: vec![mark], ..Txn::default() }).await.expect("the mark of the compactor");
             kv.compact(2 * written).await.expect("compacted");
         }
-        // The alarm ends, without a write that asks.
+
+        // The alarm clears without any write.
         let mut alarm = kv.alarm().await;
         for _ in 0..1000 {
             if alarm.is_none() {
@@ -393,8 +422,9 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
             alarm = kv.alarm().await;
         }
         assert_eq!(alarm, None, "freed by others: {freed_by_others}");
+
         for number in 0..10 {
-            // The database hands out freed pages some commits later.
+            // The database reuses freed pages only a few commits later.
             let mut done = kv.txn(put(number)).await;
             for _ in 0..10 {
                 if done.is_ok() {
@@ -405,6 +435,7 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
             }
             done.unwrap_or_else(|error| panic!("{freed_by_others}, write {number}: {error}"));
         }
+
         drop(kv);
         let disk = FaultyDisk::holding(disk.crash(&SeededRandom::new(0)));
         let kv = open(&disk, &clock).await;
@@ -414,9 +445,10 @@ async fn a_full_disk_can_be_emptied_by_deleting() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_read_is_tried_again_on_a_reopened_database() {
-    let (disk, clock) = (FaultyDisk::holding(empty().await), SimClock::default());
+    let disk = FaultyDisk::holding(empty().await);
+    let clock = SimClock::default();
     let kv = open(&disk, &clock).await;
-    work(&kv, &mut Told::default(), "a good disk").await;
+    run_workload(&kv, &mut Outcomes::default(), "a good disk").await;
     drop(kv);
     // Nothing is in the cache now.
     let kv = open(&disk, &clock).await;
@@ -428,7 +460,7 @@ async fn a_failed_read_is_tried_again_on_a_reopened_database() {
     }
 }
 
-/// A disk that is full or broken when the store opens is not called damaged.
+/// A full or failing disk is not reported as a corrupt store.
 #[tokio::test]
 async fn opening_on_a_failing_disk_says_so() {
     let clock = SimClock::default();
@@ -447,7 +479,7 @@ async fn opening_on_a_failing_disk_says_so() {
     }
 }
 
-/// One writer waits for one sync; many writers share it.
+/// A single writer needs one sync for each write, but concurrent writers share one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_share_syncs() {
     let disk = FaultyDisk::holding(empty().await);
@@ -459,18 +491,21 @@ async fn writers_share_syncs() {
             kv.txn(Txn { success: steps, ..Txn::default() }).await.expect("written").revision
         }
     };
+
     let before = disk.syncs();
     for number in 0..20 {
         put(number).await;
     }
     assert_eq!(disk.syncs() - before, 20, "one for each");
+
     let before = disk.syncs();
     let mut revisions = futures::future::join_all((0..500).map(put)).await;
     revisions.sort_unstable();
     assert_eq!(revisions, (22..522).collect::<Vec<_>>(), "each has a revision of its own");
     let syncs = disk.syncs() - before;
     assert!(syncs <= 50, "{syncs} syncs for 500 writers");
-    // What changes nothing needs none.
+
+    // A transaction that changes nothing needs no sync.
     let before = disk.syncs();
     let lost =
         Txn { compare: vec![Compare::Version(bytes("/1"), 77)], success: steps(1), failure: Vec::new() };
@@ -480,11 +515,13 @@ async fn writers_share_syncs() {
 
 #[tokio::test]
 async fn leases_and_compaction_survive_a_restart() {
-    let (disk, clock) = (FaultyDisk::default(), SimClock::default());
+    let disk = FaultyDisk::default();
+    let clock = SimClock::default();
     let kv = open(&disk, &clock).await;
     let lease = kv.lease_grant(Duration::from_secs(100)).await.expect("granted");
     let revoked = kv.lease_grant(Duration::from_secs(100)).await.expect("granted");
     kv.lease_revoke(revoked).await.expect("revoked");
+
     let attached = Op::Put { key: bytes("/leased"), value: SharedValue(bytes("1")), lease };
     kv.txn(Txn { success: vec![attached], ..Txn::default() }).await.expect("attached");
     for number in 0..4 {
@@ -495,13 +532,15 @@ async fn leases_and_compaction_survive_a_restart() {
     kv.compact(5).await.expect("compacted");
     clock.advance(Duration::from_secs(90));
     drop(kv);
+
     let kv = open(&disk, &clock).await;
     let old = kv.range(RangeRequest { revision: 4, ..single("/a") }).await;
     assert_eq!(old.map(|_| ()).expect_err("compacted"), KvError::Compacted(5));
     assert_eq!(kv.lease_keep_alive(revoked).await.expect_err("revoked"), KvError::LeaseNotFound);
     let fresh = kv.lease_grant(Duration::from_secs(1)).await.expect("granted");
     assert!(revoked < fresh, "no lease gets the number of an earlier one");
-    // As with etcd the lease begins anew.
+
+    // As in etcd, a restart gives the lease its full TTL again.
     clock.advance(Duration::from_secs(90));
     assert_eq!(kv.range(single("/leased")).await.expect("readable").count, 1);
     let mut watch = watch(&kv, "/leased", 0).await;

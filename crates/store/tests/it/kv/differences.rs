@@ -1,4 +1,4 @@
-//! Where the embedded engine answers otherwise than etcd, on purpose.
+//! The cases in which the embedded engine deliberately differs from etcd.
 
 use std::time::Duration;
 
@@ -8,28 +8,29 @@ use super::crash::seen;
 use super::embedded::fixture;
 use super::helpers::{prefix, put_with_lease, read, run, single, watch};
 
-/// How long the engine has to do what it should not.
+/// How long the test waits to see that the engine does not expire a lease early.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// etcd makes two seconds of it.
+/// etcd extends such a lease to two seconds.
 #[tokio::test]
 async fn a_lease_of_one_second_ends_after_one() {
-    for asked in [Duration::ZERO, Duration::from_millis(400), Duration::from_secs(1)] {
+    for ttl in [Duration::ZERO, Duration::from_millis(400), Duration::from_secs(1)] {
         let kv = fixture().await;
-        let lease = kv.lease_grant(asked).await.expect("granted");
-        assert_eq!(kv.lease_keep_alive(lease).await.expect("alive"), Duration::from_secs(1), "{asked:?}");
+        let lease = kv.lease_grant(ttl).await.expect("granted");
+        assert_eq!(kv.lease_keep_alive(lease).await.expect("alive"), Duration::from_secs(1), "{ttl:?}");
         run(kv.as_kv(), vec![put_with_lease("/short", "1", lease)]).await.expect("attached"); // 2
         let mut watch = watch(kv.as_kv(), "/short", 3).await;
+
         kv.pass(Duration::from_millis(999)).await;
         tokio::time::sleep(QUIET).await;
-        assert_eq!(read(kv.as_kv(), single("/short")).await.count, 1, "{asked:?}");
+        assert_eq!(read(kv.as_kv(), single("/short")).await.count, 1, "{ttl:?}");
         kv.pass(Duration::from_millis(1)).await;
         let events = seen(&mut watch, 3, "the lease is over").await;
-        assert!(events[0].deleted, "{asked:?}");
+        assert!(events[0].deleted, "{ttl:?}");
     }
 }
 
-/// etcd 3.7 has lost it (etcd-io/etcd#22209).
+/// etcd 3.7 omits the leases from such a read (etcd-io/etcd#22209).
 #[tokio::test]
 async fn a_read_of_keys_alone_tells_their_leases() {
     let kv = fixture().await;

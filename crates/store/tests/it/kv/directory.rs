@@ -31,6 +31,7 @@ async fn a_store_comes_back_and_is_private() {
     let kv = open(&directory).await.expect("made");
     put(&kv, "/a", "1").await;
     drop(kv);
+
     let kv = open(&directory).await.expect("opens");
     assert_eq!(show(&read(&kv, single("/a")).await), ["/a=1@2.2.1"]);
     assert_eq!(put(&kv, "/a", "2").await, 3);
@@ -40,7 +41,8 @@ async fn a_store_comes_back_and_is_private() {
         assert_eq!(mode(&path), 0o600, "{}", path.display());
     }
     drop(kv);
-    // Whoever opened them up has them closed again.
+
+    // Opening the store restricts permissions that have been widened.
     fs::set_permissions(&directory, Permissions::from_mode(0o755)).expect("set");
     fs::set_permissions(directory.join("store.db"), Permissions::from_mode(0o644)).expect("set");
     open(&directory).await.expect("opens");
@@ -59,7 +61,8 @@ async fn two_cannot_have_the_same_directory() {
     );
     assert_eq!(locked.to_string(), expected);
     put(&kv, "/a", "1").await;
-    // A watch that somebody still holds ends, and does not keep the directory.
+
+    // An open watch ends with the store, and does not keep the directory locked.
     let mut watch = watch(&kv, "/", 0).await;
     drop(kv);
     let kv = open(directory.path()).await.expect("it is free again");
@@ -90,6 +93,7 @@ async fn a_damaged_store_is_an_error_and_never_a_panic() {
         put(&kv, &format!("/{number}"), &"x".repeat(500)).await;
     }
     drop(kv);
+
     let file = directory.path().join("store.db");
     let good = fs::read(&file).expect("readable");
     let mut refused = 0;
@@ -98,6 +102,7 @@ async fn a_damaged_store_is_an_error_and_never_a_panic() {
         let error = error(directory.path()).await;
         assert!(matches!(error, OpenError::Corrupt { .. } | OpenError::Io { .. }), "{error:?}");
     }
+
     for page in 0..good.len() / 4096 {
         let mut bad = good.clone();
         bad[page * 4096 + 8..page * 4096 + 64].fill(0xa5);
@@ -127,6 +132,7 @@ async fn a_newer_format_is_left_to_newer_programs() {
             .expect("inserted");
         write.commit().expect("committed");
     }
+
     let newer = error(directory.path()).await;
     assert!(matches!(newer, OpenError::NewerFormat { found: 2, known: 1, .. }), "{newer:?}");
     let expected = format!(
@@ -148,7 +154,8 @@ async fn a_directory_that_cannot_be_one_is_named() {
             "{refused:?}"
         );
     }
-    // Root may write anywhere but here.
+
+    // Not even root can create a directory here.
     let refused = error(Path::new("/proc/coffer-data")).await;
     assert!(refused.to_string().contains("/proc/coffer-data"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Short words for what the promises are about.
+//! Helpers for the tests of the storage engines.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use coffer_store::kv::{
 use futures::StreamExt;
 
 /// How long anything may take before a test gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An engine under test and what keeps it alive.
 pub(crate) struct Fixture {
     pub(crate) kv: Box<dyn Kv>,
-    /// The engine's clock, or none if it has the machine's.
+    /// The engine's simulated clock, or `None` if it runs on real time.
     pub(crate) clock: Option<SimClock>,
-    /// Dropped last.
+    /// The engine's server, if it has one. It is dropped after the client.
     pub(crate) _server: Box<dyn std::any::Any + Send + Sync>,
 }
 
@@ -31,7 +31,7 @@ impl Fixture {
     pub(crate) async fn pass(&self, time: Duration) {
         match &self.clock {
             Some(clock) => {
-                // Whoever is about to sleep gets there first.
+                // A task that is about to sleep must start its timer before the clock moves.
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 clock.advance(time);
             }
@@ -87,7 +87,7 @@ pub(crate) async fn delete(kv: &dyn Kv, key: &str) -> (Revision, i64) {
     (done.revision, count)
 }
 
-/// Writes if the key's last change is the one given.
+/// Writes the key if it was last changed at `revision`, and otherwise reads it.
 pub(crate) async fn put_if(kv: &dyn Kv, key: &str, value: &str, revision: Revision) -> TxnResponse {
     kv.txn(Txn {
         compare: vec![Compare::ModRevision(bytes(key), revision)],
@@ -102,7 +102,7 @@ pub(crate) async fn read(kv: &dyn Kv, request: RangeRequest) -> RangeResponse {
     kv.range(request).await.expect("a read")
 }
 
-/// `key=value@create.mod.version` for each item.
+/// Formats each item as `KEY=VALUE@CREATE_REVISION.MOD_REVISION.VERSION`.
 pub(crate) fn show(response: &RangeResponse) -> Vec<String> {
     response.items.iter().map(show_kv).collect()
 }
@@ -112,14 +112,15 @@ pub(crate) fn show_kv(kv: &coffer_store::kv::KeyValue) -> String {
     format!("{}={}@{}.{}.{}", text(&kv.key), text(&kv.value), kv.create_revision, kv.mod_revision, kv.version)
 }
 
-/// `PUT k=v@1.2.3 was …` or `DEL k@7 was …`.
+/// Formats an event as `PUT ITEM` or `DEL ITEM`, followed by `was ITEM` if it has a previous value. See
+/// [`show`].
 pub(crate) fn show_event(event: &KvEvent) -> String {
     let previous = event.previous.as_ref().map(|kv| format!(" was {}", show_kv(kv))).unwrap_or_default();
     let kind = if event.deleted { "DEL" } else { "PUT" };
     format!("{kind} {}{previous}", show_kv(&event.kv))
 }
 
-/// A watch of all keys with a prefix, after its first message.
+/// Watches all keys with the prefix `start`, and consumes the message that confirms the watch.
 pub(crate) async fn watch(kv: &dyn Kv, start: &str, from: Revision) -> WatchStream {
     let request = WatchRequest {
         start: bytes(start),
@@ -140,10 +141,10 @@ pub(crate) async fn watch_with(kv: &dyn Kv, request: WatchRequest) -> WatchStrea
 
 /// The next message, whatever it is.
 pub(crate) async fn next(watch: &mut WatchStream) -> Result<WatchMessage, KvError> {
-    tokio::time::timeout(PATIENCE, watch.next()).await.expect("a message in time").expect("the watch goes on")
+    tokio::time::timeout(TIMEOUT, watch.next()).await.expect("a message in time").expect("the watch goes on")
 }
 
-/// The events of the next message that has some.
+/// Returns the next batch of events, skipping progress reports.
 pub(crate) async fn batch(watch: &mut WatchStream) -> Vec<KvEvent> {
     loop {
         match next(watch).await.expect("no error") {
@@ -154,7 +155,7 @@ pub(crate) async fn batch(watch: &mut WatchStream) -> Vec<KvEvent> {
     }
 }
 
-/// At least `count` events, in as many messages as they come.
+/// Collects and formats at least `count` events, from as many messages as that takes.
 pub(crate) async fn events(watch: &mut WatchStream, count: usize) -> Vec<String> {
     let mut shown = Vec::new();
     while shown.len() < count {

@@ -1,6 +1,7 @@
-//! What every engine promises, one function a promise. Each runs on a fresh, empty store.
+//! The guarantees that every engine must keep, with one function for each. Each runs on a new, empty store.
 //!
-//! Whoever includes this calls [`promises!`] with the way to make an engine.
+//! A test module calls [`promises!`] with a function that creates the engine. A number after a write is its
+//! revision, and [`show`] explains the notation `/a=1@2.2.1`.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use futures::future::join_all;
 
 use super::helpers::*;
 
-/// Makes a test of each promise.
+/// Defines a test for each guarantee.
 macro_rules! promises {
     ($make:path) => {
         $crate::kv::suite::promises!($make:
@@ -97,7 +98,8 @@ pub(crate) async fn keys_remember_creation_change_and_version(kv: &Fixture) {
 pub(crate) async fn conditions_hold_or_the_other_branch_runs(kv: &Fixture) {
     put(kv.as_kv(), "/a", "1").await;
     put(kv.as_kv(), "/a", "2").await;
-    let (key, missing) = (bytes("/a"), bytes("/missing"));
+    let key = bytes("/a");
+    let missing = bytes("/missing");
     let cases = [
         (vec![], true),
         (vec![Compare::ModRevision(key.clone(), 3)], true),
@@ -111,6 +113,7 @@ pub(crate) async fn conditions_hold_or_the_other_branch_runs(kv: &Fixture) {
         (vec![Compare::ModRevision(key.clone(), 3), Compare::Version(missing.clone(), 0)], true),
         (vec![Compare::ModRevision(key.clone(), 3), Compare::Version(missing, 1)], false),
     ];
+
     for (compare, expected) in cases {
         let txn = Txn {
             compare: compare.clone(),
@@ -121,6 +124,7 @@ pub(crate) async fn conditions_hold_or_the_other_branch_runs(kv: &Fixture) {
         assert_eq!(done.succeeded, expected, "{compare:?}");
         assert_eq!(done.responses.len(), if expected { 1 } else { 2 });
     }
+
     let lost = put_if(kv.as_kv(), "/a", "3", 2).await;
     let [OpResponse::Range(current)] = &lost.responses[..] else { panic!("{lost:?}") };
     assert_eq!(show(current), ["/a=2@2.3.2"], "the loser is given the present state");
@@ -136,18 +140,21 @@ pub(crate) async fn ranges_are_ordered_limited_and_counted(kv: &Fixture) {
     let keys = |response: &coffer_store::kv::RangeResponse| {
         response.items.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect::<Vec<_>>()
     };
+
     assert_eq!(keys(&all), ["/p/a", "/p/b", "/p/c", "/p/d"]);
     assert_eq!((all.count, all.more, all.revision), (4, false, 7));
     for (limit, expected, more) in [(1, 1, true), (3, 3, true), (4, 4, false), (5, 4, false), (0, 4, false)] {
         let page = read(kv.as_kv(), RangeRequest { limit, ..prefix("/p/") }).await;
         assert_eq!((page.items.len(), page.count, page.more), (expected, 4, more), "limit {limit}");
     }
+
     let counted = read(kv.as_kv(), RangeRequest { count_only: true, ..prefix("/p/") }).await;
     assert_eq!((counted.items.len(), counted.count, counted.more), (0, 4, false));
     let counted = read(kv.as_kv(), RangeRequest { count_only: true, limit: 2, ..prefix("/p/") }).await;
     assert_eq!((counted.items.len(), counted.count, counted.more), (0, 4, false));
     let counted = read(kv.as_kv(), RangeRequest { count_only: true, ..single("/q") }).await;
     assert_eq!((counted.items.len(), counted.count), (0, 1));
+
     let bare = read(kv.as_kv(), RangeRequest { keys_only: true, ..prefix("/p/") }).await;
     assert_eq!(show(&bare)[..2], ["/p/a=@3.3.1", "/p/b=@5.5.1"]);
     let serializable = read(kv.as_kv(), RangeRequest { serializable: true, ..single("/q") }).await;
@@ -169,6 +176,7 @@ pub(crate) async fn odd_ranges_are_empty_or_open(kv: &Fixture) {
         (bytes("c"), bytes("a"), 0),
         (bytes("a"), bytes("a\0"), 1),
     ];
+
     for (start, end, expected) in cases {
         let request = RangeRequest { start: start.clone(), end: end.clone(), ..Default::default() };
         let found = read(kv.as_kv(), request).await;
@@ -182,6 +190,7 @@ pub(crate) async fn old_revisions_stay_readable(kv: &Fixture) {
     put(kv.as_kv(), "/a", "2").await; // 4
     delete(kv.as_kv(), "/a").await; // 5
     put(kv.as_kv(), "/a", "3").await; // 6
+
     let expected: [(i64, &[&str]); 7] = [
         (1, &[]),
         (2, &["/a=1@2.2.1"]),
@@ -196,6 +205,7 @@ pub(crate) async fn old_revisions_stay_readable(kv: &Fixture) {
         assert_eq!(show(&found), expected, "at {revision}");
         assert_eq!(found.revision, 6, "the store's own revision, whatever was asked for");
     }
+
     let future = kv.range(RangeRequest { revision: 7, ..prefix("/") }).await;
     assert_eq!(future.expect_err("not yet"), KvError::FutureRevision);
     let steps = vec![put_op("/c", "1"), Op::Range(RangeRequest { revision: 7, ..prefix("/") })];
@@ -213,6 +223,7 @@ pub(crate) async fn reads_in_a_transaction_see_earlier_steps(kv: &Fixture) {
         Op::DeleteRange { start: bytes("/b"), end: bytes("/c") },
     ];
     let done = run(kv.as_kv(), steps).await.expect("done");
+
     let shown: Vec<_> = done
         .responses
         .iter()
@@ -229,6 +240,7 @@ pub(crate) async fn deletions_count_what_was_there(kv: &Fixture) {
     for key in ["/a", "/b", "/c", "/d"] {
         put(kv.as_kv(), key, "").await;
     }
+
     let mut watch = watch(kv.as_kv(), "/", 0).await;
     let delete = |start: &str, end: &str| Op::DeleteRange { start: bytes(start), end: bytes(end) };
     let steps = vec![delete("/b", "/d"), delete("/a", "/c"), delete_op("/missing")];
@@ -238,6 +250,7 @@ pub(crate) async fn deletions_count_what_was_there(kv: &Fixture) {
         [OpResponse::Deleted(2), OpResponse::Deleted(1), OpResponse::Deleted(0)]
     ));
     assert_eq!(done.revision, 6);
+
     let seen = batch(&mut watch).await;
     let seen: Vec<_> = seen.iter().map(show_event).collect();
     let expected =
@@ -263,6 +276,7 @@ pub(crate) async fn malformed_requests_are_refused_with_etcds_texts(kv: &Fixture
             "etcdserver: too many operations in txn request",
         ),
     ];
+
     for (steps, text) in cases {
         for in_failure in [false, true] {
             let (success, failure) =
@@ -272,12 +286,14 @@ pub(crate) async fn malformed_requests_are_refused_with_etcds_texts(kv: &Fixture
             assert_eq!(refused, KvError::Other(text.into()), "{steps:?}");
         }
     }
+
     assert_eq!(
         kv.range(RangeRequest::default()).await.map(|_| ()).expect_err("no key"),
         KvError::Other(no_key.into())
     );
-    // These are fine: a key past the deleted range, a range that ends before it begins, and, since
-    // etcd overlooks it, one without an end.
+
+    // These transactions are valid: a key past the deleted range, a range that ends before it starts, and a
+    // range without an end, which etcd's check overlooks.
     for steps in [
         vec![range("/", "\0"), put_op("/a", "1")],
         vec![range("/a", "/b"), put_op("/b", "1")],
@@ -287,6 +303,7 @@ pub(crate) async fn malformed_requests_are_refused_with_etcds_texts(kv: &Fixture
     ] {
         run(kv.as_kv(), steps).await.expect("well formed");
     }
+
     let open = vec![range("/", "\0"), put_op("/a", "new")];
     let revision = run(kv.as_kv(), open).await.expect("well formed").revision;
     let expected = format!("/a=new@{revision}.{revision}.1");
@@ -305,11 +322,13 @@ pub(crate) async fn large_requests_are_refused_and_large_answers_are_not(kv: &Fi
         assert_eq!(refused, KvError::TooLarge, "{len} bytes");
     }
     assert_eq!(read(kv.as_kv(), single("/big")).await.revision, 1);
+
     for number in 0..8 {
         let key = bytes(format!("/big/{number}"));
         let steps = vec![Op::Put { key, value: value(LIMIT - 512), lease: 0 }];
         run(kv.as_kv(), steps).await.expect("just fits");
     }
+
     let mut watch = watch(kv.as_kv(), "/big/", 2).await;
     let all = read(kv.as_kv(), prefix("/big/")).await;
     assert_eq!(all.items.iter().map(|kv| kv.value.len()).sum::<usize>(), 8 * (LIMIT - 512));
@@ -328,6 +347,7 @@ pub(crate) async fn compaction_keeps_the_newest_of_each_key(kv: &Fixture) {
     put(kv.as_kv(), "/b", "1").await; // 7
     put(kv.as_kv(), "/a", "4").await; // 8
     kv.compact(6).await.expect("compacted");
+
     for revision in [1, 2, 5] {
         let error =
             kv.range(RangeRequest { revision, ..prefix("/") }).await.map(|_| ()).expect_err("compacted");
@@ -336,12 +356,14 @@ pub(crate) async fn compaction_keeps_the_newest_of_each_key(kv: &Fixture) {
         let error = run(kv.as_kv(), steps).await.map(|_| ()).expect_err("compacted");
         assert!(matches!(error, KvError::Compacted(_)), "{error}");
     }
+
     let expected: [(i64, &[&str]); 3] =
         [(6, &["/a=3@2.6.3"]), (7, &["/a=3@2.6.3", "/b=1@7.7.1"]), (8, &["/a=4@2.8.4", "/b=1@7.7.1"])];
     for (revision, expected) in expected {
         let found = read(kv.as_kv(), RangeRequest { revision, ..prefix("/") }).await;
         assert_eq!(show(&found), expected, "at {revision}");
     }
+
     put(kv.as_kv(), "/gone", "2").await;
     kv.compact(9).await.expect("compacted to the present");
     let expected = ["/a=4@2.8.4", "/b=1@7.7.1", "/gone=2@9.9.1"];
@@ -367,10 +389,12 @@ pub(crate) async fn a_watch_reports_changes_with_what_was_before(kv: &Fixture) {
     let mut watch = kv.watch(request.clone()).await.expect("a watch");
     assert!(matches!(next(&mut watch).await, Ok(WatchMessage::Created(2))));
     let mut without = watch_with(kv.as_kv(), WatchRequest { previous: false, ..request }).await;
+
     put(kv.as_kv(), "/a", "1").await;
     put(kv.as_kv(), "/b", "1").await;
     delete(kv.as_kv(), "/a").await;
     put(kv.as_kv(), "/a", "2").await;
+
     let expected =
         ["PUT /a=1@2.3.2 was /a=0@2.2.1", "PUT /b=1@4.4.1", "DEL /a=@0.5.0 was /a=1@2.3.2", "PUT /a=2@6.6.1"];
     assert_eq!(events(&mut watch, 4).await, expected);
@@ -383,6 +407,7 @@ pub(crate) async fn a_watch_of_the_past_catches_up_and_goes_on(kv: &Fixture) {
     put(kv.as_kv(), "/a", "2").await;
     put(kv.as_kv(), "/other", "").await;
     delete(kv.as_kv(), "/a").await;
+
     let expected =
         ["PUT /a=1@2.2.1", "PUT /a=2@2.3.2 was /a=1@2.2.1", "DEL /a=@0.5.0 was /a=2@2.3.2", "PUT /a=3@6.6.1"];
     for (from, skipped) in [(1, 0), (2, 0), (3, 1), (4, 2), (5, 2), (6, 3)] {
@@ -414,12 +439,14 @@ pub(crate) async fn a_watch_of_compacted_history_ends(kv: &Fixture) {
     put(kv.as_kv(), "/b", "").await; // 7
     delete(kv.as_kv(), "/b").await; // 8
     kv.compact(5).await.expect("compacted");
+
     let mut late = watch(kv.as_kv(), "/", 3).await;
     assert_eq!(ends_with(&mut late).await, KvError::Compacted(5));
     let mut just = watch(kv.as_kv(), "/", 6).await;
     let expected = ["PUT /a=4@2.6.5 was /a=3@2.5.4", "PUT /b=@7.7.1", "DEL /b=@0.8.0 was /b=@7.7.1"];
     assert_eq!(events(&mut just, 3).await, expected);
-    // A watch that has caught up does not mind what happens behind it.
+
+    // A compaction does not affect a watch that has caught up.
     kv.compact(8).await.expect("compacted");
     put(kv.as_kv(), "/c", "").await;
     assert_eq!(events(&mut just, 1).await, ["PUT /c=@9.9.1"]);
@@ -431,6 +458,7 @@ pub(crate) async fn a_watch_sees_only_its_keys(kv: &Fixture) {
     let mut single = watch_with(kv.as_kv(), request("/b", b"")).await;
     let mut range = watch_with(kv.as_kv(), request("/b", b"/d")).await;
     let mut open = watch_with(kv.as_kv(), request("/c", &[0])).await;
+
     for key in ["/a", "/b", "/bb", "/c", "/d", "/b"] {
         put(kv.as_kv(), key, "").await;
     }
@@ -447,6 +475,7 @@ pub(crate) async fn a_watch_never_tears_a_revision(kv: &Fixture) {
         let steps = (0..STEPS).map(|step| put_op(&format!("/{round}/{step}"), "x")).collect();
         run(kv.as_kv(), steps).await.expect("done");
     }
+
     let mut past = watch(kv.as_kv(), "/", 2).await;
     for watch in [&mut live, &mut past] {
         let mut next = 2;
@@ -463,7 +492,7 @@ pub(crate) async fn a_watch_never_tears_a_revision(kv: &Fixture) {
     }
 }
 
-// TestOptionalTestProgressNotify
+// This follows upstream's TestOptionalTestProgressNotify.
 pub(crate) async fn progress_is_reported_on_request(kv: &Fixture) {
     let mut first = watch(kv.as_kv(), "/watched", 0).await;
     if !kv.supports_progress() {
@@ -472,12 +501,15 @@ pub(crate) async fn progress_is_reported_on_request(kv: &Fixture) {
         assert!(message.is_err(), "a report that cannot be trusted: {message:?}");
         return;
     }
+
     let mut second = watch(kv.as_kv(), "/other", 0).await;
     let silent = WatchRequest { start: bytes("/silent"), progress: false, ..Default::default() };
     let mut silent = watch_with(kv.as_kv(), silent).await;
     let reached = put(kv.as_kv(), "/elsewhere", "1").await;
+
     for (watch, start) in [(&mut first, "/watched"), (&mut second, "/other")] {
-        // etcd drops a request while a watch is not in step yet, so it is repeated, as upstream does.
+        // etcd drops a progress request until the watch has caught up, so the request is repeated, as
+        // upstream does.
         let progress = loop {
             kv.request_progress(&bytes(start)).await.expect("asked");
             let wait = tokio::time::timeout(Duration::from_millis(100), next(watch));
@@ -488,7 +520,8 @@ pub(crate) async fn progress_is_reported_on_request(kv: &Fixture) {
         let Ok(WatchMessage::Progress(revision)) = progress else { panic!("{progress:?}") };
         assert!(reached <= revision, "{reached} <= {revision}");
     }
-    // Only the watch that is asked reports.
+
+    // Only the watch that receives the request reports its progress.
     let reached = put(kv.as_kv(), "/elsewhere", "2").await;
     loop {
         kv.request_progress(&bytes("/watched")).await.expect("asked");
@@ -498,14 +531,17 @@ pub(crate) async fn progress_is_reported_on_request(kv: &Fixture) {
             message => panic!("{message:?}"),
         }
     }
+
     while let Some(message) = futures::FutureExt::now_or_never(next(&mut second)) {
         let Ok(WatchMessage::Progress(revision)) = message else { panic!("{message:?}") };
         assert!(revision < reached, "it was not asked, and reports {revision}");
     }
+
     kv.request_progress(&bytes("/silent")).await.expect("asked");
     put(kv.as_kv(), "/silent", "1").await;
     let message = next(&mut silent).await;
     assert!(matches!(message, Ok(WatchMessage::Events(_))), "it did not ask for progress: {message:?}");
+
     // Progress never overtakes events.
     let reached = put(kv.as_kv(), "/watched", "1").await;
     kv.request_progress(&bytes("/watched")).await.expect("asked");
@@ -526,15 +562,18 @@ pub(crate) async fn a_watch_that_is_not_read_slows_nobody_and_loses_nothing(kv: 
     let mut lazy = watch(kv.as_kv(), "/", 0).await;
     let mut eager = watch(kv.as_kv(), "/", 0).await;
     let value = "x".repeat(2000);
+
     let write = async {
         for chunk in 0..WRITES / 100 {
             let writes = (0..100).map(|number| {
-                let (key, value) = (format!("/{}", chunk * 100 + number), &value);
+                let key = format!("/{}", chunk * 100 + number);
+                let value = &value;
                 async move { put(kv.as_kv(), &key, value).await }
             });
             join_all(writes).await;
         }
     };
+
     let read_all = async |watch: &mut coffer_store::kv::WatchStream| {
         let mut revision = 1;
         while revision < 1 + WRITES as i64 {
@@ -544,8 +583,9 @@ pub(crate) async fn a_watch_that_is_not_read_slows_nobody_and_loses_nothing(kv: 
             }
         }
     };
+
     futures::future::join(write, read_all(&mut eager)).await;
-    // Everything was written, and seen by the other, before this one was read at all.
+    // The writes and the eager watch have finished before the lazy watch is read at all.
     read_all(&mut lazy).await;
     put(kv.as_kv(), "/last", "").await;
     assert_eq!(batch(&mut lazy).await.len(), 1, "and it is live again");
@@ -559,15 +599,18 @@ pub(crate) async fn leases_end_their_keys_when_revoked(kv: &Fixture) {
     run(kv.as_kv(), steps.into()).await.expect("attached"); // 2
     put(kv.as_kv(), "/detached", "2").await; // 3
     run(kv.as_kv(), vec![put_with_lease("/moved", "2", other)]).await.expect("moved"); // 4
+
     assert_eq!(read(kv.as_kv(), single("/a")).await.items[0].lease, lease);
     assert_eq!(read(kv.as_kv(), single("/detached")).await.items[0].lease, 0);
     assert_eq!(kv.lease_keep_alive(lease).await.expect("alive"), Duration::from_secs(600));
+
     let mut watch = watch(kv.as_kv(), "/", 0).await;
     kv.lease_revoke(lease).await.expect("revoked");
     let seen = batch(&mut watch).await;
     let seen: Vec<_> = seen.iter().map(show_event).collect();
     assert_eq!(seen, ["DEL /a=@0.5.0 was /a=1@2.2.1", "DEL /b=@0.5.0 was /b=1@2.2.1"]);
     assert_eq!(show(&read(kv.as_kv(), prefix("/")).await), ["/detached=2@2.3.2", "/moved=2@2.4.2"]);
+
     let empty = kv.lease_grant(Duration::from_secs(600)).await.expect("granted");
     kv.lease_revoke(empty).await.expect("revoked");
     assert_eq!(
@@ -584,6 +627,7 @@ pub(crate) async fn leases_end_their_keys_when_their_time_is_over(kv: &Fixture) 
     let steps = vec![put_with_lease("/short", "1", short), put_with_lease("/long", "1", long)];
     run(kv.as_kv(), steps).await.expect("attached");
     let mut watch = watch(kv.as_kv(), "/", 0).await;
+
     kv.pass(Duration::from_secs(8)).await;
     kv.lease_keep_alive(short).await.expect("alive");
     kv.pass(Duration::from_secs(8)).await;
@@ -625,6 +669,7 @@ pub(crate) async fn concurrent_writers_lose_no_update(kv: &Fixture) {
         }
     });
     join_all(writers).await;
+
     let total = WRITERS as i64 * EACH;
     let expected = format!("/counter={total}@2.{}.{}", total + 2, total + 1);
     assert_eq!(show(&read(kv.as_kv(), single("/counter")).await), [expected]);

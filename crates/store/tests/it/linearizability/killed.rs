@@ -1,5 +1,5 @@
-//! The embedded engine in a process that is killed again and again. A watcher is killed with it, and goes on in
-//! the next process where it was: nothing that it was told may be undone by the crash.
+//! The embedded engine in a process that is killed repeatedly. A watcher is killed with it, and resumes in
+//! the next process. No event that it has received may be undone by a crash.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -16,12 +16,13 @@ use coffer_sim::history::{
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, Revision, WatchMessage};
 
-use super::{CLIENTS, Length, seed, verify};
+use super::{CLIENTS, RunLength, seed, verify};
 
-/// Tells the child the seed, from where to watch and where to work; nobody else sets it.
+/// The environment variable that makes this test run as the child. It holds the seed, the revision to watch
+/// from and the directory.
 const CHILD: &str = "COFFER_HISTORY_TEST_CHILD";
 
-/// Clients that are killed at once, at the end of a round.
+/// The number of times that the child is killed in an ordinary run.
 const ROUNDS: usize = 12;
 const MAX_ROUNDS: u64 = 1000;
 const MIN_CALLS: usize = 20 * ROUNDS;
@@ -35,12 +36,12 @@ fn load(seed: u64) -> Load {
     Load { prefix: "/h/".into(), clients: CLIENTS, seed, ..Load::default() }
 }
 
-/// Runs clients until it is killed. The test runs itself again as this process.
+/// Runs clients until it is killed. The test binary runs this when it starts itself as the child.
 #[allow(clippy::print_stdout, reason = "it speaks to the test that started it")]
 async fn child(text: &str) {
     let (seed, from, directory): (u64, Revision, String) = serde_json::from_str(text).expect("three parts");
     let kv = open(Path::new(&directory)).await;
-    // The test harness has begun a line.
+    // End the line that the test harness has started.
     println!();
     let recorder = Arc::new(Recorder::telling(Lines::new(std::io::stdout())));
     let load = Arc::new(load(seed));
@@ -50,7 +51,7 @@ async fn child(text: &str) {
     );
 }
 
-/// The lines of a child that was killed.
+/// Starts the child, kills it once it has run for `after`, and returns the lines of its history.
 fn run_and_kill(directory: &Path, seed: u64, from: Revision, after: Duration) -> Vec<String> {
     let mut child = Command::new(std::env::current_exe().expect("this test"))
         .args([
@@ -65,19 +66,22 @@ fn run_and_kill(directory: &Path, seed: u64, from: Revision, after: Duration) ->
         .stderr(Stdio::null())
         .spawn()
         .expect("starts");
+
     let mut lines = BufReader::new(child.stdout.take().expect("piped"));
-    // The test harness speaks first.
+    // Skip the output of the test harness.
     let mut line = String::new();
     while !line.starts_with('[') {
         line.clear();
         assert_ne!(lines.read_line(&mut line).expect("readable"), 0, "the child ended by itself");
     }
-    // The pipe must not fill up meanwhile.
+
+    // A thread keeps reading, so that the child never blocks on a full pipe.
     let first = line.trim_end().to_owned();
     let reader = std::thread::spawn(move || {
         let rest = lines.lines().map(|line| line.expect("readable"));
         std::iter::once(first).chain(rest).collect()
     });
+
     std::thread::sleep(after);
     child.kill().expect("it was running");
     child.wait().expect("it ended");
@@ -89,28 +93,36 @@ async fn embedded_process_killed_under_load() {
     if let Ok(text) = std::env::var(CHILD) {
         return child(&text).await;
     }
-    let (seed, length) = (seed(), Length::new(ROUNDS));
+
+    let seed = seed();
+    let length = RunLength::new(ROUNDS);
     let random = SeededRandom::new(seed);
     let directory = tempfile::tempdir().expect("a directory");
     let start = open(directory.path()).await.range(load(0).range()).await.expect("readable").revision;
-    let (mut calls, mut time, mut rounds): (Vec<Call>, u64, u64) = (Vec::new(), 0, 0);
-    let (mut killed, mut from) = (Vec::new(), start + 1);
+    let mut calls: Vec<Call> = Vec::new();
+    let mut time: u64 = 0;
+    let mut rounds: u64 = 0;
+    let mut killed = Vec::new();
+    let mut from = start + 1;
+
     // A slow machine needs more rounds for the same amount of history.
-    while length.goes_on(rounds as usize)
+    while length.should_continue(rounds as usize)
         || (rounds < MAX_ROUNDS && (calls.len() < MIN_CALLS || from == start + 1))
     {
         let after = Duration::from_micros(random.below(150_000));
-        // Each round has other values.
+        // Each round has its own seed, and so writes other values.
         let lines = run_and_kill(directory.path(), seed * 1_000 + rounds, from, after);
         let mut part = WatchRecord { request: load(0).watch(from), messages: Vec::new(), until: None };
         time = read_lines(&lines, time, &mut calls, &mut part.messages);
-        let told = part.messages.iter().filter_map(|(_, message)| match message {
+
+        let reported = part.messages.iter().filter_map(|(_, message)| match message {
             WatchMessage::Created(_) => None,
             WatchMessage::Progress(revision) => Some(*revision),
             WatchMessage::Events(events) => events.last().map(|event| event.kv.mod_revision),
         });
-        from = told.fold(from, |from, told| from.max(told + 1));
+        from = reported.fold(from, |from, reported| from.max(reported + 1));
         killed.push(part);
+
         let kv = open(directory.path()).await;
         let found = kv.range(load(0).range()).await.expect("readable");
         let request = Request::Range(load(0).range());
@@ -124,7 +136,8 @@ async fn embedded_process_killed_under_load() {
         time += 2;
         rounds += 1;
     }
-    // The whole history is there to be watched.
+
+    // The store must still have the whole history.
     let kv = open(directory.path()).await;
     let last = kv.range(load(0).range()).await.expect("readable").revision;
     let recorder = Arc::new(Recorder::starting(time));
@@ -135,6 +148,7 @@ async fn embedded_process_killed_under_load() {
     for from in [start + 1, start + 1 + random.below((last - start).max(1) as u64) as i64] {
         watches.push(follow(recorder.clone(), kv.clone(), load.clone(), from, seed).await);
     }
+
     assert!(MIN_CALLS <= calls.len(), "only {} calls in {rounds} rounds", calls.len());
     verify(&format!("embedded, its process killed {rounds} times"), seed, start, &calls, &watches);
 }

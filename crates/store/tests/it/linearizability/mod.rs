@@ -1,10 +1,9 @@
-//! Histories of concurrent clients on each engine while things fail, checked against a model:
-//! every answer must be explained by one order of all calls that agrees with their times, and every
-//! watch must have told what happened.
+//! Records concurrent clients on each engine during failures, and checks the history against a model. One
+//! order of all calls must explain every response and agree with the calls' times, and every watch must have
+//! reported that order.
 //!
-//! A test run takes some seconds; `cargo xtask conformance linearizability` takes minutes. The seed
-//! is printed with each result; `COFFER_SEED` replays what the clients want to do, though not how
-//! their calls meet.
+//! An ordinary run takes seconds, and `cargo xtask conformance linearizability` takes minutes. Each result
+//! prints its seed. `COFFER_SEED` replays the clients' requests, though not how they interleave.
 
 pub(crate) mod disks;
 pub(crate) mod embedded;
@@ -26,25 +25,25 @@ use coffer_store::kv::{Kv, Revision};
 const CLIENTS: usize = 8;
 /// How many watches follow from the beginning.
 const WATCHERS: u64 = 3;
-/// How many watches begin in the past when all is over.
+/// The number of watches that start at a past revision after the clients have stopped.
 const LATE_WATCHERS: u64 = 8;
-/// Calls between two faults, at most.
+/// The range of the random part of the number of calls between two faults.
 const BETWEEN: u64 = 400;
 
-/// How long things go on: faults in a test run, a time in a long run.
-pub(crate) struct Length {
+/// The length of a run: a number of faults, or in a long run, a deadline.
+pub(crate) struct RunLength {
     faults: usize,
     until: Option<Instant>,
 }
 
-impl Length {
+impl RunLength {
     pub(crate) fn new(faults: usize) -> Self {
         let seconds = std::env::var("COFFER_LINEARIZABILITY_SECONDS").ok();
         let seconds = seconds.map(|text| text.parse().expect("COFFER_LINEARIZABILITY_SECONDS is a number"));
         Self { faults, until: seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds)) }
     }
 
-    pub(crate) fn goes_on(&self, faults: usize) -> bool {
+    pub(crate) fn should_continue(&self, faults: usize) -> bool {
         self.until.map_or(faults < self.faults, |until| Instant::now() < until)
     }
 }
@@ -54,7 +53,7 @@ pub(crate) fn seed() -> u64 {
     named.unwrap_or(1)
 }
 
-/// A history that is being made.
+/// Running clients and watchers, whose history is being recorded.
 pub(crate) struct Run {
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) load: Arc<Load>,
@@ -70,15 +69,19 @@ impl Run {
         let recorder = Arc::new(Recorder::default());
         let load = Arc::new(Load { prefix: "/h/".into(), clients: CLIENTS, seed, ..Load::default() });
         let start = kv.range(load.range()).await.expect("the store answers").revision;
+
         let watchers = (0..WATCHERS)
             .map(|number| {
-                // One from now on, the others from a revision.
+                // The first watch starts at the present, and the others at an explicit revision.
                 let from = if number == 0 { 0 } else { start + 1 };
                 tokio::spawn(follow(recorder.clone(), kv.clone(), load.clone(), from, seed + number))
             })
             .collect();
+
         let clients = {
-            let (recorder, kv, load) = (recorder.clone(), kv.clone(), load.clone());
+            let recorder = recorder.clone();
+            let kv = kv.clone();
+            let load = load.clone();
             tokio::spawn(async move { run_clients(&recorder, &kv, &load).await })
         };
         Self { recorder, load, kv, start, clients, watchers }
@@ -99,10 +102,12 @@ impl Run {
         let last = self.recorder.call(&*self.kv, CLIENTS, Request::Range(self.load.range())).await;
         let Outcome::Range(last) = last else { panic!("{what}: {last:?}") };
         self.load.last.store(last.revision, Ordering::SeqCst);
+
         let mut watches = Vec::new();
         for watcher in self.watchers {
             watches.push(watcher.await.expect("the watcher"));
         }
+
         // Watches can begin at any revision.
         let random = SeededRandom::new(self.load.seed);
         for _ in 0..LATE_WATCHERS {
@@ -115,7 +120,7 @@ impl Run {
     }
 }
 
-/// Checks a history and says in one line what it was.
+/// Checks a history, and prints a summary in one line.
 #[allow(clippy::print_stdout, reason = "the result of a run is its line")]
 pub(crate) fn verify(
     what: &str,
@@ -130,6 +135,7 @@ pub(crate) fn verify(
     for watch in watches {
         check_watches(&log, watch).unwrap_or_else(|violation| panic!("{what}: {violation}"));
     }
+
     let lost = |call: &&Call| call.outcome == Outcome::Unknown && matches!(call.request, Request::Txn(_));
     let lost = calls.iter().filter(lost).count();
     println!(

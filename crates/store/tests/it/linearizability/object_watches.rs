@@ -1,4 +1,5 @@
-//! Watches of the cache beside the clients of [`super::objects`], held against the history that those have made.
+//! Watches on the cache that run alongside the clients of [`super::objects`], and are checked against their
+//! history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::registry::world::{World, list, watch};
 /// The name of the object that is written last.
 pub(super) const LAST: &str = "last";
 
-/// One watch, which was dropped or has failed in the end.
+/// The events of one watch, until it was dropped or failed.
 pub(super) struct Part {
     from: Revision,
     /// The revision of each event, with its key and its value unless deleted. A bookmark has neither.
@@ -26,16 +27,19 @@ pub(super) struct Part {
 
 type Change = (Bytes, Option<Bytes>);
 
-/// Watches as an informer does until it knows of [`LAST`]: resumes where it was, and lists when that is too old.
+/// Watches as an informer does, until it has seen [`LAST`]. It resumes from its last revision, and lists
+/// again if that is too old.
 pub(super) async fn follow(world: Arc<World>, mut from: Revision, random: SeededRandom) -> Vec<Part> {
-    let (mut parts, mut done) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut done = false;
     while !done {
-        // The bookmark before a watch's end comes in the middle of its events.
+        // With this timeout, the final bookmark falls among the watch's events.
         let timeout = Some(BOOKMARK_BEFORE_END + Duration::from_millis(1 + random.below(30)));
         let options = WatchOptions { bookmarks: true, timeout, ..watch(NAMESPACE, Some(from)) };
         let stream = world.store.watch(options).await;
         let stream = stream.unwrap_or_else(|error| futures::stream::iter([Err(error)]).boxed());
         let mut stream = stream.take(1 + random.below(40) as usize);
+
         let mut part = Part { from, events: Vec::new() };
         while !done && let Some(event) = stream.next().await {
             match event {
@@ -61,11 +65,13 @@ pub(super) async fn follow(world: Arc<World>, mut from: Revision, random: Seeded
     parts
 }
 
-/// What was seen, for the search to choose among writes without an answer.
+/// Converts the observed events to a record that helps `linearize` decide which unacknowledged writes took
+/// effect.
 fn sightings(parts: &[Part]) -> WatchRecord {
     let events = parts.iter().flat_map(|part| part.events.clone()).filter_map(|(mod_revision, change)| {
         let (key, value) = change?;
-        let (deleted, value) = (value.is_none(), value.unwrap_or_default());
+        let deleted = value.is_none();
+        let value = value.unwrap_or_default();
         let kv = KeyValue { key, value, mod_revision, create_revision: 0, version: 0, lease: 0 };
         Some(KvEvent { kv, previous: None, deleted })
     });
@@ -73,11 +79,13 @@ fn sightings(parts: &[Part]) -> WatchRecord {
     WatchRecord { request: WatchRequest::default(), messages, until: None }
 }
 
-/// Every revision is a change that the watches see: each event is the next one, and no bookmark is ahead of them.
+/// Checks the watches against the history. Every revision is a change to a watched object, so each event must
+/// have the next revision, and no bookmark may be ahead of the events.
 #[expect(clippy::print_stdout, reason = "long runs are quoted by this line")]
 pub(super) fn check(what: &str, start: Revision, calls: &[Call], parts: &[Part]) {
     let log = linearize(start, calls, &[sightings(parts)])
         .unwrap_or_else(|violation| panic!("{what}: {violation}"));
+
     for part in parts {
         let mut last = part.from;
         for (revision, change) in &part.events {
@@ -89,6 +97,7 @@ pub(super) fn check(what: &str, start: Revision, calls: &[Call], parts: &[Part])
             assert_eq!((key, value.as_ref()), (&happened.kv.key, written), "{what}: at {last}");
         }
     }
+
     let events: usize = parts.iter().map(|part| part.events.len()).sum();
     assert!(log.changes.len() / 4 < events, "{what}: only {events} events");
     let bookmarks = parts.iter().flat_map(|part| &part.events).filter(|(_, change)| change.is_none()).count();

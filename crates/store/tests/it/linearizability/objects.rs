@@ -1,8 +1,8 @@
-//! What API clients see: objects in a registry store and its watch cache, over an engine.
+//! The linearizability of what API clients see: objects in a registry store with its watch cache.
 //!
-//! A GET tells no revision of the store, so that it may have happened at any at which the object
-//! was as it was told; a LIST tells one. Both must be as recent as whatever was acknowledged to
-//! anyone before they were asked for.
+//! A GET does not return the store's revision, so it may have happened at any revision at which the object
+//! had the returned state. A LIST returns one. Both must include every write that was acknowledged before
+//! they started.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -30,7 +30,7 @@ struct Clients {
     calls: AtomicUsize,
 }
 
-/// Runs clients on `world` while `disturb` goes on, then checks what they were told.
+/// Runs clients on `world` until `disturb` returns, and then checks their results.
 pub(crate) async fn run<F: Future>(world: World, what: &str, disturb: impl FnOnce(Arc<AtomicUsize>) -> F) {
     let seed = seed();
     let world = Arc::new(world);
@@ -42,29 +42,34 @@ pub(crate) async fn run<F: Future>(world: World, what: &str, disturb: impl FnOnc
         stop: AtomicBool::new(false),
         calls: AtomicUsize::new(0),
     });
+
     let tasks: Vec<_> = (0..CLIENTS)
         .map(|number| {
-            let (clients, counter) = (clients.clone(), counter.clone());
+            let clients = clients.clone();
+            let counter = counter.clone();
             tokio::spawn(async move {
                 let random = SeededRandom::new(seed * 100 + number as u64);
                 while !clients.stop.load(Ordering::SeqCst) {
-                    clients.one(number, &random).await;
+                    clients.random_call(number, &random).await;
                     counter.fetch_add(1, Ordering::SeqCst);
                 }
             })
         })
         .collect();
+
     let watcher = tokio::spawn(object_watches::follow(world.clone(), start, SeededRandom::new(seed)));
-    // What it gives must live while the last reads are made.
+    // `disturb` may return the server, which must stay alive for the final reads.
     let _server = disturb(counter).await;
     clients.stop.store(true, Ordering::SeqCst);
     for task in tasks {
         task.await.expect("the client");
     }
+
     let made = clients.calls.load(Ordering::SeqCst);
     while !(clients.create(CLIENTS, LAST).await && clients.list(CLIENTS).await) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     let log = verify(what, seed, start, &clients.recorder.calls(), &[]);
     object_watches::check(what, start, &clients.recorder.calls(), &watcher.await.expect("the watcher"));
     assert!(made / 10 < log.changes.len(), "too little happened: {}", log.changes.len());
@@ -74,7 +79,7 @@ pub(super) fn key(name: &str) -> Bytes {
     Bytes::from(format!("/registry/pods/{NAMESPACE}/{name}"))
 }
 
-/// What tells one write from another: the label that every object has.
+/// The label `app`, which is different in each write and so identifies it.
 pub(super) fn value(stored: &Stored) -> Bytes {
     let label = stored.attributes.labels.iter().find(|(key, _)| key == "app");
     Bytes::from(label.expect("every object is labelled").1.clone())
@@ -90,7 +95,7 @@ fn put(name: &str, label: &str, expected: Revision) -> Request {
 }
 
 impl Clients {
-    fn note(&self, client: usize, invoked: u64, request: Request, outcome: Outcome) {
+    fn record_call(&self, client: usize, invoked: u64, request: Request, outcome: Outcome) {
         let returned = self.recorder.now();
         self.recorder.note(Call { client, invoked, returned, request, outcome });
         self.calls.fetch_add(1, Ordering::SeqCst);
@@ -100,7 +105,8 @@ impl Clients {
         with(pod(NAMESPACE, name), &["metadata", "labels", "app"], label)
     }
 
-    async fn one(&self, client: usize, random: &SeededRandom) {
+    /// Makes one random call. Each kind of call returns whether its outcome is known.
+    async fn random_call(&self, client: usize, random: &SeededRandom) {
         let name = format!("pod-{}", random.below(NAMES));
         let known = match random.below(8) {
             0 => self.create(client, &name).await,
@@ -109,7 +115,8 @@ impl Clients {
             4 => self.list(client).await,
             _ => self.get(client, &name).await,
         };
-        // No storm of writes while the store is away: first it must answer.
+        // After a failure, the client waits until the store responds, so that there is no flood of writes
+        // with unknown outcomes.
         while !known && !self.stop.load(Ordering::SeqCst) {
             tokio::time::sleep(Duration::from_millis(5)).await;
             if self.list(client).await {
@@ -124,12 +131,12 @@ impl Clients {
         let object = self.object(name, &label);
         match self.world.store.create(NAMESPACE, name, &object, 0).await {
             Ok(stored) => {
-                self.note(client, invoked, put(name, &label, 0), Outcome::Committed(stored.revision));
+                self.record_call(client, invoked, put(name, &label, 0), Outcome::Committed(stored.revision));
             }
             Err(error) if error.code == 409 => {
-                self.note(client, invoked, Request::Peek(key(name)), Outcome::Exists(true));
+                self.record_call(client, invoked, Request::Peek(key(name)), Outcome::Exists(true));
             }
-            Err(error) => return self.lost(client, invoked, put(name, &label, 0), &error),
+            Err(error) => return self.record_unknown(client, invoked, put(name, &label, 0), &error),
         }
         true
     }
@@ -145,10 +152,15 @@ impl Clients {
         });
         match updated.await {
             Ok(stored) => {
-                self.note(client, invoked, put(name, &label, seen), Outcome::Committed(stored.revision));
+                self.record_call(
+                    client,
+                    invoked,
+                    put(name, &label, seen),
+                    Outcome::Committed(stored.revision),
+                );
                 true
             }
-            Err(error) => self.lost(client, invoked, put(name, &label, seen), &error),
+            Err(error) => self.record_unknown(client, invoked, put(name, &label, seen), &error),
         }
     }
 
@@ -163,24 +175,25 @@ impl Clients {
                 Ok(())
             })
             .await;
+
         let request = Request::Txn(Txn {
             compare: vec![Compare::ModRevision(key(name), seen)],
             success: vec![Op::Delete { key: key(name) }],
             failure: Vec::new(),
         });
         match deleted {
-            Ok(stored) => self.note(client, invoked, request, Outcome::Committed(stored.revision)),
+            Ok(stored) => self.record_call(client, invoked, request, Outcome::Committed(stored.revision)),
             Err(error) if error.code == 404 => {
-                self.note(client, invoked, Request::Peek(key(name)), Outcome::Exists(false));
+                self.record_call(client, invoked, Request::Peek(key(name)), Outcome::Exists(false));
             }
-            Err(error) => return self.lost(client, invoked, request, &error),
+            Err(error) => return self.record_unknown(client, invoked, request, &error),
         }
         true
     }
 
-    fn lost(&self, client: usize, invoked: u64, request: Request, error: &Status) -> bool {
+    fn record_unknown(&self, client: usize, invoked: u64, request: Request, error: &Status) -> bool {
         assert!(500 <= error.code || error.code == 429, "{error}");
-        self.note(client, invoked, request, Outcome::Unknown);
+        self.record_call(client, invoked, request, Outcome::Unknown);
         false
     }
 
@@ -191,7 +204,7 @@ impl Clients {
             Err(error) if error.code == 404 => None,
             Err(_) => return false,
         };
-        self.note(client, invoked, Request::Peek(key(name)), Outcome::Peek(found));
+        self.record_call(client, invoked, Request::Peek(key(name)), Outcome::Peek(found));
         true
     }
 
@@ -202,7 +215,7 @@ impl Clients {
         let outcome = Outcome::Listed(found.revision, items.collect());
         let start = Bytes::from(format!("/registry/pods/{NAMESPACE}/"));
         let range = RangeRequest { end: prefix_end(&start), start, ..RangeRequest::default() };
-        self.note(client, invoked, Request::Range(range), outcome);
+        self.record_call(client, invoked, Request::Range(range), outcome);
         true
     }
 }

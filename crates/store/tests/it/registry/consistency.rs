@@ -1,4 +1,5 @@
-//! A cache that does not hold what the store holds: TestConsistencyCheckerDigest, TestMarkConsistent.
+//! Caches that differ from the store. These follow upstream's TestConsistencyCheckerDigest and
+//! TestMarkConsistent.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,8 +10,8 @@ use coffer_store::statistics::Consistency;
 
 use super::world::*;
 
-/// Does something of which the cache hears nothing.
-async fn unheard(world: &World, change: impl Future) {
+/// Runs `change` while the cache's watch loses all events.
+async fn with_lost_events(world: &World, change: impl Future) {
     world.cached(world.current().await).await;
     world.probe.loses_events.store(true, Ordering::SeqCst);
     change.await;
@@ -22,7 +23,7 @@ pub(crate) async fn a_cache_that_differs_is_filled_anew(world: World) {
     let object = pod("ns", "a");
     for label in [Some("created"), Some("changed"), None] {
         let mut expected = Vec::new();
-        unheard(&world, async {
+        with_lost_events(&world, async {
             match label {
                 Some(label) => expected
                     .push(show_stored(&*world.put(&with(object.clone(), &["spec", "a"], label)).await)),
@@ -30,6 +31,7 @@ pub(crate) async fn a_cache_that_differs_is_filled_anew(world: World) {
             }
         })
         .await;
+
         assert_ne!(show_list(&world.list("").await), expected);
         let mut watching = world.watch(watch("", Some(world.current().await))).await;
         assert_eq!(world.store.check_cache().await, Consistency::Failure, "{label:?}");
@@ -37,19 +39,20 @@ pub(crate) async fn a_cache_that_differs_is_filled_anew(world: World) {
         watching.ended().await;
         assert_eq!(world.store.check_cache().await, Consistency::Success);
     }
+
     world.probe.unavailable.store(true, Ordering::SeqCst);
     assert_eq!(world.store.check_cache().await, Consistency::Error);
     assert_eq!(world.store.statistics().consistency_checks.map(|(_, count)| count), [3, 3, 1]);
 }
 
 pub(crate) async fn a_cache_is_checked_when_its_watch_broke_and_by_the_clock(world: World) {
-    unheard(&world, world.create(&pod("ns", "a"))).await;
+    with_lost_events(&world, world.create(&pod("ns", "a"))).await;
     let mut watching = world.watch(watch("", Some(world.current().await))).await;
     world.probe.break_watches(KvError::Unavailable("as the test wants it".to_owned())).await;
     world.in_time(watching.ended()).await;
     assert_eq!(world.list("").await.items.len(), 1);
 
-    unheard(&world, world.create(&pod("ns", "b"))).await;
+    with_lost_events(&world, world.create(&pod("ns", "b"))).await;
     let mut watching = world.watch(watch("", Some(world.current().await))).await;
     let mut maintaining = Box::pin(world.storage.clone().maintain(Duration::ZERO, Default::default()));
     assert!(futures::poll!(&mut maintaining).is_pending());

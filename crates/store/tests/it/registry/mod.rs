@@ -1,7 +1,7 @@
 //! The registry store and its watch cache: one suite for every engine.
 //!
-//! Whoever includes this calls [`suite!`] with the way to make an engine. The
-//! names are those of upstream's shared storage tests where there is one.
+//! A test module calls [`suite!`] with a function that creates the engine. A test that has a counterpart
+//! among upstream's shared storage tests has its name.
 
 pub(crate) mod consistency;
 pub(crate) mod corrupt;
@@ -18,7 +18,7 @@ pub(crate) mod watch;
 pub(crate) mod world;
 pub(crate) mod write;
 
-/// Makes a test of each function, each on a fresh, empty engine.
+/// Defines a test for each function, which runs on a new, empty engine.
 macro_rules! suite {
     ($make:path) => {
         $crate::registry::suite!($make => world:
@@ -29,7 +29,7 @@ macro_rules! suite {
                 preconditional_delete_with_suggestion, preconditional_delete_with_only_suggestion_pass,
                 guaranteed_update, guaranteed_update_checks_stored_data, guaranteed_update_with_conflict,
                 guaranteed_update_with_suggestion_and_conflict, writes_that_cannot_be_encrypted_are_refused,
-                s3_hostile_names_never_reach_the_store, invalid_keys, object_versioner, leases_are_shared,
+                names_with_path_parts_never_reach_the_store, invalid_keys, object_versioner, leases_are_shared,
                 a_lease_serves_a_limited_number_of_objects;
             counting: list_metrics, stats_cache, each_request_to_the_engine_is_counted,
                 objects_waits_and_failures_are_counted, changes_are_timed_until_a_watch_takes_them;
@@ -37,7 +37,7 @@ macro_rules! suite {
                 watches_are_always_answered_by_the_cache;
             list_table: list_cases, list_cases_uncached;
             list: consistent_list, consistent_read_fallback, conditional_progress_requester,
-                get_list_non_recursive, s1_no_list_or_watch_reaches_a_sibling, list_paging,
+                get_list_non_recursive, no_list_or_watch_reaches_a_sibling, list_paging,
                 list_pagination_rare_object, list_continuation_with_filter, list_inconsistent_continuation,
                 consistent_reads_share_round_trips, get_cache_bypass,
                 a_cache_is_filled_in_pages_of_bounded_size;

@@ -1,10 +1,8 @@
-//! Many clients at once, against the engine's own log of what happened.
+//! Checks many concurrent clients against the engine's own log of changes.
 //!
-//! Every list must be the state at its revision, and not older than what was
-//! acknowledged before it was asked for. Every watch, however often it is
-//! dropped and resumed, must yield exactly the changes of its selection: in
-//! order, no gap, no duplicate; and when a bookmark says that everything up to a
-//! revision has been sent, it has.
+//! Every list must be the state at its revision, and include what was acknowledged before it started. Every
+//! watch, however often it is dropped and resumed, must yield exactly the changes of its selection, in order
+//! and without gaps or duplicates. A bookmark must not come before an event that it covers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,11 +30,11 @@ struct Logged {
     revision: Revision,
     /// `namespace/name`.
     key: String,
-    /// The label; `None` when the object is gone.
+    /// The label `app`, or `None` if the object was deleted.
     label: Option<String>,
 }
 
-/// `namespace/name` to label.
+/// The label `app` of each object, by `namespace/name`.
 type State = BTreeMap<String, String>;
 
 fn selects(namespace: &str, select: Select, key: &str, label: Option<&String>) -> bool {
@@ -48,7 +46,7 @@ fn selects(namespace: &str, select: Select, key: &str, label: Option<&String>) -
         }
 }
 
-/// What a watcher of everything after `from` must see up to `to`.
+/// The events that a watch with this namespace and selector must see after `from` and up to `to`.
 fn expected(log: &[Logged], namespace: &str, select: Select, from: Revision, to: Revision) -> Vec<String> {
     let mut state = State::new();
     let mut events = Vec::new();
@@ -61,6 +59,7 @@ fn expected(log: &[Logged], namespace: &str, select: Select, from: Revision, to:
         if change.revision <= from {
             continue;
         }
+
         let kind = match (
             selects(namespace, select, &change.key, old.as_ref()),
             selects(namespace, select, &change.key, change.label.as_ref()),
@@ -75,7 +74,7 @@ fn expected(log: &[Logged], namespace: &str, select: Select, from: Revision, to:
     events
 }
 
-/// What is there at `revision`, each with the revision of its last change.
+/// The selected objects at `revision`, each with the revision of its last change.
 fn state_at(log: &[Logged], namespace: &str, select: Select, revision: Revision) -> Vec<String> {
     let mut state = BTreeMap::new();
     for change in log.iter().take_while(|change| change.revision <= revision) {
@@ -84,7 +83,7 @@ fn state_at(log: &[Logged], namespace: &str, select: Select, revision: Revision)
             None => state.remove(&change.key),
         };
     }
-    // The order of keys is that of their bytes.
+    // The map iterates in byte order, as the store does.
     state
         .into_iter()
         .filter(|(key, (label, _))| selects(namespace, select, key, Some(label)))
@@ -96,11 +95,11 @@ fn state_at(log: &[Logged], namespace: &str, select: Select, revision: Revision)
 struct Seen {
     namespace: &'static str,
     select: Select,
-    /// The state that it began with and its revision, if it asked for it.
+    /// The initial events and their revision, if the watcher requested them.
     initial: Option<(Vec<String>, Revision)>,
     from: Revision,
     events: Vec<String>,
-    /// How many events had come when a bookmark came, and its revision.
+    /// For each bookmark, the number of events before it, and its revision.
     bookmarks: Vec<(usize, Revision)>,
 }
 
@@ -108,7 +107,7 @@ struct Listed {
     namespace: &'static str,
     select: Select,
     at: ReadAt,
-    /// What had been acknowledged before the list was asked for.
+    /// The highest revision that had been acknowledged when the list started.
     acknowledged: Revision,
     items: Vec<String>,
     revision: Revision,
@@ -124,17 +123,20 @@ pub(crate) async fn concurrent_clients_agree_with_the_log(world: World) {
     let seed = std::env::var("COFFER_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(20_261_130);
     let start = world.current().await;
     let run = Arc::new(Run { world, acknowledged: AtomicI64::new(0), done: AtomicBool::new(false) });
+
     let watchers: Vec<_> =
         (0..WATCHERS).map(|number| tokio::spawn(watcher(run.clone(), seed + 100 + number))).collect();
     let lister = tokio::spawn(lister(run.clone(), seed + 200));
     let writers: Vec<_> =
         (0..WRITERS).map(|number| tokio::spawn(writer(run.clone(), seed + number))).collect();
+
     for writer in writers {
         writer.await.expect("the writer");
     }
     let last = run.world.current().await;
     run.world.cached(last).await;
     run.done.store(true, Ordering::SeqCst);
+
     let log = log(&run.world, start, last).await;
     assert!(WRITES < log.len(), "too little happened: {}", log.len());
     let lists = lister.await.expect("the lister");
@@ -155,6 +157,7 @@ async fn writer(run: Arc<Run>, seed: u64) {
         let object =
             with(pod(pick(&NAMESPACES), &name), &["metadata", "labels", "app"], pick(&["web", "db"]));
         let marked = with(object.clone(), &["spec", "nodeName"], &random.below(4).to_string());
+
         let world = &run.world;
         let written = match random.below(4) {
             0 => world.delete(&object).await,
@@ -165,6 +168,7 @@ async fn writer(run: Arc<Run>, seed: u64) {
             Ok(stored) => drop(run.acknowledged.fetch_max(stored.revision, Ordering::SeqCst)),
             Err(error) => assert!(matches!(error.code, 404 | 409), "{error}"),
         }
+
         if random.one_in(8) {
             world.increase_revision().await;
         }
@@ -188,6 +192,7 @@ async fn lister(run: Arc<Run>, seed: u64) -> Vec<Listed> {
             2 => ReadAt::Any,
             _ => ReadAt::Latest,
         };
+
         let limit = random.below(4) as usize;
         let mut request = ListRequest { at, limit, predicate: Arc::new(select), ..list(namespace) };
         let mut items = Vec::new();
@@ -209,6 +214,7 @@ async fn lister(run: Arc<Run>, seed: u64) -> Vec<Listed> {
             };
             tokio::task::yield_now().await;
         };
+
         known = revision;
         lists.push(Listed { namespace, select, at, acknowledged, items, revision });
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -221,12 +227,14 @@ async fn watcher(run: Arc<Run>, seed: u64) -> Seen {
     let namespace = ["", "a", "a-b", "b"][random.below(4) as usize];
     let select = SELECTIONS[random.below(3) as usize];
     tokio::time::sleep(Duration::from_millis(random.below(30))).await;
+
     let options = |from, initial| WatchOptions {
         send_initial_events: Some(initial),
         bookmarks: true,
         predicate: Arc::new(select),
         ..watch(namespace, from)
     };
+
     let initial = random.one_in(2);
     let mut seen =
         Seen { namespace, select, initial: None, from: 0, events: Vec::new(), bookmarks: Vec::new() };
@@ -247,9 +255,10 @@ async fn watcher(run: Arc<Run>, seed: u64) -> Seen {
         seen.from = run.world.list("").await.revision;
         run.world.watch(options(Some(seen.from), false)).await
     };
+
     let mut last = seen.from;
     let mut quiet = 0;
-    // Until nothing has come for a while after the last write.
+    // The watcher stops when nothing has arrived for a while after the last write.
     while quiet < 3 {
         match tokio::time::timeout(QUIET, watching.0.next()).await {
             Ok(event) => {
@@ -267,8 +276,9 @@ async fn watcher(run: Arc<Run>, seed: u64) -> Seen {
             }
             Err(_) => run.world.clock.advance(BOOKMARK_PERIOD),
         }
+
         if random.one_in(10) {
-            // Lost and taken up again where it was.
+            // Drop the watch, and resume it from the last event.
             watching = run.world.watch(options(Some(last), false)).await;
         }
         if random.one_in(20) {
@@ -278,7 +288,7 @@ async fn watcher(run: Arc<Run>, seed: u64) -> Seen {
     seen
 }
 
-/// Everything that happened to pods, from the engine itself.
+/// Reads every change to pods directly from the engine.
 async fn log(world: &World, start: Revision, last: Revision) -> Vec<Logged> {
     let prefix = "/registry/pods/";
     let request = WatchRequest {
@@ -289,6 +299,7 @@ async fn log(world: &World, start: Revision, last: Revision) -> Vec<Logged> {
         progress: true,
     };
     let mut stream = world.probe.inner().watch(request).await.expect("a watch");
+
     let mut log = Vec::new();
     let codec = Json;
     let mut reached = 0;

@@ -14,28 +14,28 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use super::world::PATIENCE;
+use super::world::TIMEOUT;
 
 pub(crate) struct Probe {
     inner: Arc<dyn Kv>,
     ranges: Mutex<Vec<RangeRequest>>,
-    /// Transactions that only read.
+    /// The number of read-only transactions.
     reads: AtomicUsize,
     leases: AtomicUsize,
     held: watch::Sender<bool>,
     /// For each watch, the channel that breaks it. It closes when the watch ends.
     breakers: watch::Sender<Vec<mpsc::UnboundedSender<KvError>>>,
-    /// Progress is not to be relied on.
+    /// Makes the engine claim that it does not support progress requests.
     pub(crate) no_progress: AtomicBool,
-    /// Watches tell of progress, and of no change.
+    /// Makes watches drop their events, and deliver only progress reports.
     pub(crate) loses_events: Arc<AtomicBool>,
-    /// Reads fail.
+    /// Makes reads fail.
     pub(crate) unavailable: AtomicBool,
-    /// Whom progress was asked of.
+    /// The start key of each progress request.
     progress_asked: Mutex<Vec<Bytes>>,
-    /// So many reads panic.
+    /// The number of upcoming reads that panic.
     pub(crate) panics: AtomicUsize,
-    /// Reads wait until it is lifted.
+    /// While this is true, reads wait.
     gate: watch::Sender<bool>,
 }
 
@@ -76,12 +76,12 @@ impl Probe {
         self.leases.load(Ordering::SeqCst)
     }
 
-    /// Whose progress was asked for since the last call, by their watches' first keys.
+    /// The start keys of the progress requests since the last call.
     pub(crate) fn take_progress_asked(&self) -> Vec<Bytes> {
         std::mem::take(&mut self.progress_asked.lock())
     }
 
-    /// While held, the cache learns nothing of what happens.
+    /// Holds back or releases the messages of all watches. While they are held, the cache falls behind.
     pub(crate) fn hold_watches(&self, hold: bool) {
         self.held.send_replace(hold);
     }
@@ -99,7 +99,7 @@ impl Probe {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, breaking).await.expect("a watch is broken in time");
+        tokio::time::timeout(TIMEOUT, breaking).await.expect("a watch is broken in time");
     }
 
     async fn admitted(&self) -> Result<(), KvError> {
@@ -110,7 +110,7 @@ impl Probe {
         }
     }
 
-    /// While closed, reads wait.
+    /// Closes or opens the gate. Reads wait while it is closed.
     pub(crate) fn close_gate(&self, closed: bool) {
         self.gate.send_replace(closed);
     }
@@ -141,9 +141,11 @@ impl Kv for Probe {
                 !(matches!(message, Ok(WatchMessage::Events(_))) && loses.load(Ordering::SeqCst)),
             )
         });
+
         let held = self.held.subscribe();
         let (breaker, broken) = mpsc::unbounded_channel::<KvError>();
         self.breakers.send_modify(|all| all.push(breaker));
+
         let stream = futures::stream::unfold(Some((inner, held, broken)), |state| async move {
             let (mut inner, mut held, mut broken) = state?;
             tokio::select! {
@@ -151,7 +153,7 @@ impl Kv for Probe {
                 Some(error) = broken.recv() => Some((Err(error), None)),
                 message = async {
                     let message = inner.next().await;
-                    // What is under way when the watch is held stays under way.
+                    // A message that arrives while watches are held is delivered after their release.
                     let _ = held.wait_for(|held| !held).await;
                     message
                 } => message.map(|message| (message, Some((inner, held, broken)))),

@@ -1,4 +1,4 @@
-//! What reads say of the store's revision, and at which revision they read.
+//! The revisions at which reads are served, and those that they report.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,8 @@ use coffer_store::registry::{List, ListRequest, ReadAt, Registry};
 
 use super::world::*;
 
-// TestLinearizedReadRevisionInvariant: a read is no change, be it a linearizable one.
+// Not even a linearizable read changes the revision. This follows upstream's
+// TestLinearizedReadRevisionInvariant.
 pub(crate) async fn linearized_read_revision_invariant(world: World) {
     let object = pod("ns", "testkey");
     let created = world.create(&object).await;
@@ -23,11 +24,11 @@ pub(crate) async fn linearized_read_revision_invariant(world: World) {
     }
 }
 
-// TestGetCurrentResourceVersion
+// This follows upstream's TestGetCurrentResourceVersion.
 pub(crate) async fn get_current_resource_version(world: World) {
     let object = pod("ns", "pod-1");
     let created = world.create(&object).await;
-    // An empty list tells nothing but the revision.
+    // An empty list still reports the store's revision.
     assert_eq!(world.list("empty").await.revision, created.revision);
     let unrelated = world.write_raw("compact_rev_key", created.revision.to_string().as_bytes()).await;
     assert!(created.revision < unrelated);
@@ -38,7 +39,7 @@ pub(crate) async fn get_current_resource_version(world: World) {
     }
 }
 
-// RunTestCompactRevision
+// This follows upstream's RunTestCompactRevision.
 pub(crate) async fn compact_revision(world: World) {
     world.create(&pod("ns", "a")).await;
     for uncached in [false, true] {
@@ -56,7 +57,8 @@ pub(crate) async fn compact_revision(world: World) {
     }
 }
 
-/// RunTestListResourceVersionMatch: whatever is written during a list, it can be had again at its revision.
+/// A list can be repeated at its revision, whatever is written meanwhile. This follows upstream's
+/// RunTestListResourceVersionMatch.
 pub(crate) async fn list_resource_version_match(world: World) {
     let world = Arc::new(world);
     let even = |index: usize| {
@@ -66,9 +68,11 @@ pub(crate) async fn list_resource_version_match(world: World) {
     for index in 0..5 {
         world.create(&even(index)).await;
     }
+
     let stop = Arc::new(AtomicBool::new(false));
     let writer = {
-        let (world, stop) = (world.clone(), stop.clone());
+        let world = world.clone();
+        let stop = stop.clone();
         tokio::spawn(async move {
             for index in 5.. {
                 if stop.load(Ordering::SeqCst) {
@@ -78,6 +82,7 @@ pub(crate) async fn list_resource_version_match(world: World) {
             }
         })
     };
+
     let shown = |list: &List| (show_list(list), list.revision, list.continue_token.clone());
     for round in 0..20 {
         world.probe.no_progress.store(round % 2 == 1, Ordering::SeqCst);
@@ -92,23 +97,27 @@ pub(crate) async fn list_resource_version_match(world: World) {
         assert!(first.revision <= newer.revision);
         assert_eq!(shown(&read(ReadAt::Exact(newer.revision)).await), shown(&newer));
     }
+
     stop.store(true, Ordering::SeqCst);
     writer.await.expect("written");
 }
 
-/// TestValidateListOptions, as far as a store decides; the rest is decided where the query is read.
+/// The cases of upstream's TestValidateListOptions that the store decides. The server validates the rest when
+/// it parses the query.
 pub(crate) async fn validate_list_options(world: World) {
     let mut revisions = Vec::new();
     for name in ["a", "continue", "d"] {
         revisions.push(world.create(&pod("ns", name)).await.revision);
     }
     let last = revisions[2];
+
     let token = |revision: i64| {
         let json = format!(r#"{{"v":"meta.k8s.io/v1","rv":{revision},"start":"ns/continue"}}"#);
         URL_SAFE_NO_PAD.encode(json)
     };
     world.delete(&pod("ns", "d")).await.expect("deleted");
     let gone = world.current().await;
+
     for (case, at, continue_token, expected) in [
         (
             "specifying resource version when using continue",

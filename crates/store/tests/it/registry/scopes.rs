@@ -1,5 +1,5 @@
-//! Lists and watches of one object, one namespace or all, with selectors on top: every combination of
-//! upstream's tables, held against what a plain comparison says.
+//! Lists and watches of one object, one namespace or all, with and without selectors. Every combination of
+//! upstream's tables is checked against a simple model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use coffer_types::meta::Meta;
 
 use super::world::*;
 
-/// What is wanted: `metadata.namespace`, `metadata.name`, and `spec.nodeName` being `bar` or not.
+/// A selection by `metadata.namespace`, by `metadata.name`, and by whether `spec.nodeName` is `bar`.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
-    /// The request's, rather than a selector's.
+    /// Whether the namespace is in the request's path, instead of a field selector.
     in_path: bool,
     namespace: Option<&'static str>,
     name: Option<&'static str>,
@@ -40,7 +40,7 @@ impl Predicate for Wanted {
     }
 }
 
-/// Namespace, name and node of each write; `None` deletes.
+/// The namespace, name and node of each write. A node of `None` deletes the object.
 const WRITES: &[(&str, &str, Option<&str>)] = &[
     ("ns1", "foo1", Some("")),
     ("ns2", "foo1", Some("")),
@@ -55,18 +55,19 @@ const WRITES: &[(&str, &str, Option<&str>)] = &[
 ];
 
 async fn check(store: &Arc<Store>, namespaced: bool, wanted: Wanted) {
-    let place = |namespace: &'static str| if namespaced { namespace } else { "" };
+    let scoped = |namespace: &'static str| if namespaced { namespace } else { "" };
     let path = if wanted.in_path { wanted.namespace.unwrap_or_default() } else { "" };
     let name = wanted.name.map(str::to_owned);
     let from = store.list(list("")).await.expect("a list").revision;
     let options = WatchOptions { name: name.clone(), predicate: Arc::new(wanted), ..watch(path, Some(from)) };
     let mut watching = Watching(store.watch(options).await.expect("a watch"));
+
     let mut present: BTreeMap<(&str, &str), String> = BTreeMap::new();
     for (namespace, object_name, node) in WRITES {
         if !namespaced && *namespace != "ns1" {
             continue;
         }
-        let namespace = place(namespace);
+        let namespace = scoped(namespace);
         let before = present.get(&(namespace, *object_name)).cloned();
         let revision = match node {
             Some(node) => {
@@ -83,6 +84,7 @@ async fn check(store: &Arc<Store>, namespaced: bool, wanted: Wanted) {
                 deleted.expect("deleted").revision
             }
         };
+
         let wants = |node: Option<&str>| node.is_some_and(|node| wanted.wants(namespace, object_name, node));
         let expected = match (wants(before.as_deref()), wants(*node)) {
             (false, false) => None,
@@ -94,6 +96,7 @@ async fn check(store: &Arc<Store>, namespaced: bool, wanted: Wanted) {
             let shown = watching.shown(1).await;
             assert_eq!(shown, [format!("{kind} {namespace}/{object_name}@{revision}")], "{wanted:?}");
         }
+
         let request = ListRequest { name: name.clone(), predicate: Arc::new(wanted), ..list(path) };
         let found = store.list(request).await.expect("a list");
         let found: Vec<(&str, &str)> =
@@ -101,7 +104,8 @@ async fn check(store: &Arc<Store>, namespaced: bool, wanted: Wanted) {
         let expected = present.iter().filter(|((namespace, name), node)| wanted.wants(namespace, name, node));
         assert_eq!(found, expected.map(|(key, _)| *key).collect::<Vec<_>>(), "{wanted:?}");
     }
-    // Nothing else was sent: the next change is the next event.
+
+    // Leave the store empty for the next selection.
     for ((namespace, name), _) in present {
         let none = Preconditions::default();
         store.delete(namespace, name, &none, &mut Always).await.expect("deleted");
@@ -109,7 +113,8 @@ async fn check(store: &Arc<Store>, namespaced: bool, wanted: Wanted) {
 }
 
 async fn put(store: &Store, object: Value) -> i64 {
-    let (namespace, name) = (object.namespace().to_owned(), object.name().to_owned());
+    let namespace = object.namespace().to_owned();
+    let name = object.name().to_owned();
     let mut replace = Replace(object);
     let none = Preconditions::default();
     store.update(&namespace, &name, &none, true, &mut replace).await.expect("written").revision
@@ -117,7 +122,7 @@ async fn put(store: &Store, object: Value) -> i64 {
 
 const SELECTED: [Option<bool>; 3] = [None, Some(true), Some(false)];
 
-// TestClusterScopedWatch
+// This follows upstream's TestClusterScopedWatch.
 pub(crate) async fn cluster_scoped_watch(world: World) {
     let nodes = world.storage.open(config("", "nodes", Origin::BuiltIn, false)).expect("a store");
     for name in [None, Some("foo1")] {
@@ -127,7 +132,7 @@ pub(crate) async fn cluster_scoped_watch(world: World) {
     }
 }
 
-// TestNamespaceScopedWatch, TestNamespaceScopedList
+// This follows upstream's TestNamespaceScopedWatch and TestNamespaceScopedList.
 pub(crate) async fn namespace_scoped_watch_and_list(world: World) {
     for (in_path, namespace) in [(false, None), (true, Some("ns1")), (false, Some("ns1")), (true, Some("ns"))]
     {

@@ -23,13 +23,13 @@ async fn readable_at(world: &World, revision: Revision) -> bool {
     }
 }
 
-fn compactor(world: &World, told: &Arc<AtomicI64>) -> Compactor {
-    let told = told.clone();
+fn compactor(world: &World, compacted: &Arc<AtomicI64>) -> Compactor {
+    let compacted = compacted.clone();
     Compactor::new(
         world.probe.clone(),
         Arc::new(world.clock.clone()),
         Duration::from_secs(60),
-        Box::new(move |revision| told.store(revision, Ordering::SeqCst)),
+        Box::new(move |revision| compacted.store(revision, Ordering::SeqCst)),
     )
 }
 
@@ -37,77 +37,86 @@ pub(crate) async fn an_engine_that_panics_leaves_nobody_waiting(world: World) {
     let object = pod("ns", "a");
     let created = world.create(&object).await;
     world.cached(created.revision).await;
-    // A read of the present.
+
+    // The engine panics during a consistent read.
     world.probe.panics.store(1, Ordering::SeqCst);
-    let told = world.in_time(world.get(&object, ReadAt::Latest)).await;
-    assert_eq!(told.expect_err("the engine has panicked").code, 500);
+    let result = world.in_time(world.get(&object, ReadAt::Latest)).await;
+    assert_eq!(result.expect_err("the engine has panicked").code, 500);
     assert_eq!(world.get(&object, ReadAt::Latest).await.expect("read").revision, created.revision);
-    // Filling the cache anew.
+
+    // The engine panics while the cache is rebuilt.
     world.probe.panics.store(1, Ordering::SeqCst);
     world.probe.break_watches(KvError::Compacted(0)).await;
     world
         .in_time(async {
-            // One for the watch, one for the panic.
+            // The broken watch and the panic each count as one error.
             while world.store.statistics().initialization_errors < 2 || !world.store.ready() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         })
         .await;
+
     let second = world.create(&pod("ns", "b")).await;
     assert_eq!(show_list(&world.list("ns").await), [show_stored(&created), show_stored(&second)]);
 }
 
-// TestCompact: what is current at a round survives one whole interval.
+// A revision that is current at a round survives one whole interval. This follows upstream's TestCompact.
 pub(crate) async fn compaction_follows_one_interval_behind(world: World) {
-    let told = Arc::new(AtomicI64::new(0));
-    let mut compactor = compactor(&world, &told);
+    let compacted = Arc::new(AtomicI64::new(0));
+    let mut compactor = compactor(&world, &compacted);
     let first = world.create(&pod("ns", "a")).await.revision;
     compactor.round().await.expect("a round");
     let round_one = world.current().await;
-    assert_eq!(told.load(Ordering::SeqCst), 0);
+    assert_eq!(compacted.load(Ordering::SeqCst), 0);
+
     let second = world.create(&pod("ns", "b")).await.revision;
     assert!(readable_at(&world, first).await);
     compactor.round().await.expect("a round");
-    assert_eq!(told.load(Ordering::SeqCst), round_one);
+    assert_eq!(compacted.load(Ordering::SeqCst), round_one);
     assert!(!readable_at(&world, first).await);
     assert!(readable_at(&world, second).await);
     assert_eq!(world.read_raw("compact_rev_key").await.as_deref(), Some(round_one.to_string().as_bytes()));
 }
 
-// TestCompactConflict: two servers, one compaction an interval.
+// Two servers compact only once in an interval. This follows upstream's TestCompactConflict.
 pub(crate) async fn compactors_of_two_servers_take_turns(world: World) {
-    let (told_a, told_b) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicI64::new(0)));
-    let (mut a, mut b) = (compactor(&world, &told_a), compactor(&world, &told_b));
+    let compacted_a = Arc::new(AtomicI64::new(0));
+    let compacted_b = Arc::new(AtomicI64::new(0));
+    let mut a = compactor(&world, &compacted_a);
+    let mut b = compactor(&world, &compacted_b);
     world.create(&pod("ns", "a")).await;
     a.round().await.expect("a round");
     let round_one = world.current().await;
     b.round().await.expect("a round");
+
     world.create(&pod("ns", "b")).await;
     a.round().await.expect("a round");
-    assert_eq!(told_a.load(Ordering::SeqCst), round_one);
+    assert_eq!(compacted_a.load(Ordering::SeqCst), round_one);
+
     let before = world.current().await;
     b.round().await.expect("a round");
-    // The other has been faster: this one only learns.
-    assert_eq!(told_b.load(Ordering::SeqCst), round_one);
+    // The other server has taken the turn, so this one only learns the compacted revision.
+    assert_eq!(compacted_b.load(Ordering::SeqCst), round_one);
     assert_eq!(world.current().await, before);
     assert_eq!(COMPACT_KEY, b"compact_rev_key");
 }
 
-// TestCompactIntervalZero
+// This follows upstream's TestCompactIntervalZero.
 pub(crate) async fn compaction_runs_by_the_clock_until_stopped(world: World) {
-    let told = Arc::new(AtomicI64::new(0));
+    let compacted = Arc::new(AtomicI64::new(0));
     let stop = tokio_util::sync::CancellationToken::new();
-    let running = tokio::spawn(compactor(&world, &told).run(stop.clone()));
+    let running = tokio::spawn(compactor(&world, &compacted).run(stop.clone()));
     world.create(&pod("ns", "a")).await;
     world
         .in_time(async {
-            while told.load(Ordering::SeqCst) == 0 {
+            while compacted.load(Ordering::SeqCst) == 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         })
         .await;
     stop.cancel();
     running.await.expect("it stops");
+
     let never = Compactor::new(
         world.probe.clone(),
         Arc::new(world.clock.clone()),
@@ -117,7 +126,7 @@ pub(crate) async fn compaction_runs_by_the_clock_until_stopped(world: World) {
     never.run(tokio_util::sync::CancellationToken::new()).await;
 }
 
-// TestEtcdHealthCheck, TestRateLimitHealthcheck, TestTimeTravelHealthcheck
+// This follows upstream's TestEtcdHealthCheck, TestRateLimitHealthcheck and TestTimeTravelHealthcheck.
 pub(crate) async fn health_is_asked_for_at_most_twice_in_its_timeout(world: World) {
     // With etcd, the world's clock follows real time.
     let clock = SimClock::default();
@@ -128,12 +137,14 @@ pub(crate) async fn health_is_asked_for_at_most_twice_in_its_timeout(world: Worl
     let asked = world.probe.take_ranges();
     assert_eq!(asked.len(), 1);
     assert_eq!(&asked[0].start[..], b"/registry/health");
+
     world.probe.unavailable.store(true, Ordering::SeqCst);
-    // The last result stands for a second.
+    // The last result is reused for half a timeout.
     assert_eq!(check.check().await, Ok(()));
     clock.advance(DEFAULT_TIMEOUT / 2);
     let error = check.check().await.expect_err("unavailable");
     assert!(error.starts_with("error getting data from etcd: "), "{error}");
+
     clock.advance(DEFAULT_TIMEOUT / 2);
     world.probe.unavailable.store(false, Ordering::SeqCst);
     world.probe.close_gate(true);
@@ -142,12 +153,13 @@ pub(crate) async fn health_is_asked_for_at_most_twice_in_its_timeout(world: Worl
     clock.advance(DEFAULT_TIMEOUT);
     let error = world.in_time(checking).await.expect_err("too slow");
     assert_eq!(error, "error getting data from etcd: context deadline exceeded");
+
     world.probe.close_gate(false);
     clock.advance(DEFAULT_TIMEOUT);
     assert_eq!(check.check().await, Ok(()));
 }
 
-/// TestCreateHealthcheck and TestCreateReadycheck: a check takes no longer than it may.
+/// A check ends at its timeout. This follows upstream's TestCreateHealthcheck and TestCreateReadycheck.
 pub(crate) async fn a_check_waits_as_long_as_it_may(world: World) {
     let late = || Err("error getting data from etcd: context deadline exceeded".to_owned());
     let custom = |seconds| Some(Duration::from_secs(seconds));
@@ -158,6 +170,7 @@ pub(crate) async fn a_check_waits_as_long_as_it_may(world: World) {
         let clock = SimClock::default();
         let may_take = may_take.unwrap_or(DEFAULT_TIMEOUT);
         let check = HealthCheck::new(world.probe.clone(), Arc::new(clock.clone()), "/registry", may_take);
+
         world.probe.close_gate(true);
         world.probe.take_ranges();
         let mut checking = pin!(check.check());

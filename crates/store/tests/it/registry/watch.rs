@@ -1,4 +1,4 @@
-//! Watches: upstream's shared watch tests, and what this cache promises beyond.
+//! Upstream's shared watch tests, and the further guarantees of this cache.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use futures::StreamExt;
 
 use super::world::*;
 
-/// One step of a `RunTestWatch` case and what the watcher sees of it.
+/// One step of a `RunTestWatch` case: the object to write, or `None` to delete it, and the type of the event,
+/// if any.
 type Step = (Option<Value>, &'static str);
 
 pub(crate) async fn watch_selects_and_follows(world: World) {
@@ -53,6 +54,7 @@ pub(crate) async fn watch_selects_and_follows(world: World) {
                 ],
             ),
         ];
+
         for (name, namespace, select, steps) in cases {
             let from = world.list(&namespace).await.revision;
             let mut watching = world
@@ -62,8 +64,9 @@ pub(crate) async fn watch_selects_and_follows(world: World) {
                     ..watch(&namespace, Some(from))
                 })
                 .await;
-            // Another namespace whose name begins with this one's.
+            // The watch must not see a namespace whose name starts with its own.
             world.put(&selected(assigned(&format!("{namespace}-bad")))).await;
+
             let mut previous = None;
             for (object, expected) in steps {
                 let written = match &object {
@@ -74,7 +77,7 @@ pub(crate) async fn watch_selects_and_follows(world: World) {
                     let event = watching.event().await;
                     assert_eq!(show(&event), format!("{expected} {}", show_stored(&written)), "{name}");
                     let shown = &event.object.as_ref().expect("an object").bytes;
-                    // DELETED shows what the watcher had, not what the object has become.
+                    // A DELETED event holds the last state that matched the selector.
                     let content =
                         if expected == "DELETED" { &previous } else { &Some(written.bytes.clone()) };
                     assert_eq!(Some(shown), content.as_ref(), "{name}");
@@ -94,7 +97,8 @@ pub(crate) async fn watch_from_zero(world: World) {
     assert_eq!(watching.shown(1).await, [format!("ADDED {}", show_stored(&created))]);
     let updated = world.put(&with(object.clone(), &["spec", "nodeName"], "n")).await;
     assert_eq!(watching.shown(1).await, [format!("MODIFIED {}", show_stored(&updated))]);
-    // What was there before the compaction is shown as it is now.
+
+    // After a compaction, a watch from 0 still starts with the current state.
     world.compact(updated.revision).await;
     let mut watching = world.watch(watch("test-ns", Some(0))).await;
     assert_eq!(watching.shown(1).await, [format!("ADDED {}", show_stored(&updated))]);
@@ -109,7 +113,7 @@ pub(crate) async fn watch_from_non_zero(world: World) {
     assert_eq!(watching.shown(1).await, [format!("MODIFIED {}", show_stored(&updated))]);
 }
 
-// TestDeleteTriggerWatch
+// This follows upstream's TestDeleteTriggerWatch.
 pub(crate) async fn watch_delete_event_object_have_latest_rv(world: World) {
     let object = pod("test-ns", "foo");
     let created = world.create(&object).await;
@@ -131,27 +135,30 @@ pub(crate) async fn delayed_watch_delivery(world: World) {
         expected.push(format!("ADDED {}", show_stored(&stored)));
     }
     tokio::time::sleep(QUIET).await;
-    // More than its queue holds: the rest comes from the history.
+    // There are more events than the watch's queue holds, so the rest come from the history.
     assert_eq!(watching.shown(expected.len()).await, expected);
     watching.nothing().await;
 }
 
-/// TestWatcherTimeout: a watcher that never reads is ended once the history has left it behind, and slows nobody.
+/// A watcher that never reads slows no other, and is ended once the history no longer has its next change.
+/// This follows upstream's TestWatcherTimeout.
 pub(crate) async fn a_slow_watcher_is_ended_and_slows_nobody(world: World) {
     let first = world.create(&pod("ns", "a")).await;
     let mut slow = world.watch(watch("", Some(first.revision))).await;
     let mut fast = world.watch(watch("", Some(first.revision))).await;
     slow.live(&world, "ns").await;
     fast.event().await;
+
     for index in 0..MIN_HISTORY + 2 * MAX_QUEUED {
         // Time passes, so that the history does not grow.
         world.clock.advance(Duration::from_secs(2));
         let stored = world.put(&with(pod("ns", "a"), &["spec", "nodeName"], &index.to_string())).await;
         assert_eq!(fast.shown(1).await, [format!("MODIFIED {}", show_stored(&stored))]);
     }
-    // It gets what was queued for it, in order and without a gap, and then no error but an end.
+
+    // The slow watcher gets its queued events without a gap, and then the stream ends without an error.
     let mut last = first.revision + 1;
-    let wait = || tokio::time::sleep(PATIENCE);
+    let wait = || tokio::time::sleep(TIMEOUT);
     while let Some(event) = tokio::select! { event = slow.0.next() => event, () = wait() => panic!("no end") }
     {
         let event = event.expect("no error");
@@ -161,7 +168,8 @@ pub(crate) async fn a_slow_watcher_is_ended_and_slows_nobody(world: World) {
     assert!(last < world.current().await);
     let statistics = world.store.statistics();
     assert_eq!((statistics.terminated_watchers, statistics.capacity), (1, MIN_HISTORY));
-    // Begin where it was it cannot go on.
+
+    // A new watch cannot start where the slow one did.
     let mut again = world.watch(watch("", Some(first.revision))).await;
     let error = again.next().await.expect_err("too old");
     assert_eq!((error.code, &*error.reason), (410, "Expired"));
@@ -176,9 +184,9 @@ struct Semantics {
     bookmarks: bool,
     initial: Option<bool>,
     from: Begin,
-    /// Whether the present state comes first.
+    /// Whether the watch starts with events for the existing objects.
     state: bool,
-    /// Whether its end is marked.
+    /// Whether a bookmark marks the end of those events.
     end: bool,
 }
 
@@ -190,14 +198,16 @@ enum Begin {
     Current,
 }
 
-/// RunWatchSemantics, TestSendInitialEventsBackwardCompatibility, TestInitialEventsEndBookmark.
+/// This follows upstream's RunWatchSemantics, TestSendInitialEventsBackwardCompatibility and
+/// TestInitialEventsEndBookmark.
 pub(crate) async fn watch_semantics(world: World) {
     use Begin::{Current, First, Unset, Zero};
     let mut cases = Vec::new();
     for from in [Unset, Zero, First, Current] {
         for bookmarks in [true, false] {
             for initial in [true, false] {
-                // Begin the first revision without the state, the history shows the creations.
+                // A watch from the first revision sees the creations in the history, even without initial
+                // events.
                 let state = initial || matches!(from, First);
                 cases.push(Semantics {
                     bookmarks,
@@ -211,6 +221,7 @@ pub(crate) async fn watch_semantics(world: World) {
     }
     cases.push(Semantics { bookmarks: false, initial: None, from: Zero, state: true, end: false });
     cases.push(Semantics { bookmarks: false, initial: None, from: Unset, state: true, end: false });
+
     for (index, case) in cases.into_iter().enumerate() {
         let namespace = format!("ns-{index}");
         let mut created = Vec::new();
@@ -219,6 +230,7 @@ pub(crate) async fn watch_semantics(world: World) {
         }
         let current = world.current().await;
         world.cached(current).await;
+
         let from = match case.from {
             Unset => None,
             Zero => Some(0),
@@ -232,6 +244,7 @@ pub(crate) async fn watch_semantics(world: World) {
                 ..watch(&namespace, from)
             })
             .await;
+
         if case.state {
             assert_eq!(watching.shown(3).await, created, "case {index}");
         }
@@ -241,6 +254,7 @@ pub(crate) async fn watch_semantics(world: World) {
             assert!(event.object.is_none() && current <= event.revision, "case {index}");
         }
         watching.nothing().await;
+
         let mut later = Vec::new();
         for name in ["4", "5"] {
             later.push(format!("ADDED {}", show_stored(&*world.create(&pod(&namespace, name)).await)));
@@ -255,7 +269,7 @@ pub(crate) async fn watch_semantic_initial_events_extended(world: World) {
     for name in ["1", "2", "3", "4", "5"] {
         expected.push(format!("ADDED {}", show_stored(&*world.create(&pod("ns-foo", name)).await)));
     }
-    // Another namespace moves the revision on: the mark carries it.
+    // A write to another namespace advances the revision of the final bookmark.
     let other = world.create(&pod("other-ns-foo", "1")).await;
     expected.push(format!("END {}", other.revision));
     let options = WatchOptions { send_initial_events: Some(true), bookmarks: true, ..watch("ns-foo", None) };
@@ -283,7 +297,7 @@ pub(crate) async fn watch_list_match_single(world: World) {
     watching.nothing().await;
 }
 
-// TestTooLargeResourceVersionErrorForWatchList
+// This follows upstream's TestTooLargeResourceVersionErrorForWatchList.
 pub(crate) async fn too_large_resource_version_for_watch_list(world: World) {
     let current = world.create(&pod("ns", "a")).await.revision;
     let options =
@@ -294,7 +308,7 @@ pub(crate) async fn too_large_resource_version_for_watch_list(world: World) {
     watching.ended().await;
 }
 
-/// A watch from a revision that is not reached yet sees what comes after it.
+/// A watch from a future revision sees only the changes after that revision.
 pub(crate) async fn watcher_not_going_back_in_time(world: World) {
     let current = world.create(&pod("ns", "a")).await.revision;
     let options = WatchOptions { bookmarks: true, ..watch("", Some(current + 2)) };
@@ -311,7 +325,7 @@ pub(crate) async fn watcher_not_going_back_in_time(world: World) {
     }
 }
 
-// TestWatchDispatchBookmarkEvents, TestCacherSendBookmarkEvents
+// This follows upstream's TestWatchDispatchBookmarkEvents and TestCacherSendBookmarkEvents.
 pub(crate) async fn bookmarks_come_each_minute_and_before_the_end(world: World) {
     let created = world.create(&pod("ns", "a")).await;
     let timeout = BOOKMARK_PERIOD + Duration::from_secs(10);
@@ -319,13 +333,15 @@ pub(crate) async fn bookmarks_come_each_minute_and_before_the_end(world: World) 
         WatchOptions { bookmarks: true, timeout: Some(timeout), ..watch("ns", Some(created.revision)) };
     let mut watching = world.watch(options).await;
     let mut without = world.watch(watch("ns", Some(created.revision))).await;
-    // Changes that are not the watcher's move its bookmark on.
+
+    // A change outside the watch's scope advances its bookmark.
     let other = world.create(&pod("other", "x")).await;
     world.cached(other.revision).await;
     world.clock.advance(BOOKMARK_PERIOD - Duration::from_secs(1));
     watching.nothing().await;
     world.clock.advance(Duration::from_secs(1));
     assert_eq!(watching.shown(1).await, [format!("BOOKMARK {}", other.revision)]);
+
     let left = timeout - BOOKMARK_PERIOD - BOOKMARK_BEFORE_END;
     world.clock.advance(left - Duration::from_secs(1));
     watching.nothing().await;
@@ -335,12 +351,13 @@ pub(crate) async fn bookmarks_come_each_minute_and_before_the_end(world: World) 
     without.nothing().await;
 }
 
-// RunOptionalTestWatchBookmarksWithCorrectResourceVersion
+// This follows upstream's RunOptionalTestWatchBookmarksWithCorrectResourceVersion.
 pub(crate) async fn bookmarks_are_never_ahead_of_events(world: World) {
     let world = Arc::new(world);
     let start = world.create(&pod("ns", "start")).await.revision;
     let options = WatchOptions { bookmarks: true, ..watch("ns", Some(start)) };
     let mut watching = world.watch(options).await;
+
     let writer = {
         let world = world.clone();
         tokio::spawn(async move {
@@ -349,7 +366,9 @@ pub(crate) async fn bookmarks_are_never_ahead_of_events(world: World) {
             }
         })
     };
-    let (mut last, mut events) = (start, 0);
+
+    let mut last = start;
+    let mut events = 0;
     let mut ticks = tokio::time::interval(Duration::from_millis(1));
     while events < 200 {
         tokio::select! {
@@ -368,7 +387,8 @@ pub(crate) async fn bookmarks_are_never_ahead_of_events(world: World) {
     writer.await.expect("written");
 }
 
-/// TestCachingDeleteEvents: all who watch everything get the same event, so that it is encoded once.
+/// All watchers without a selector share each event, so that it is encoded once. This follows upstream's
+/// TestCachingDeleteEvents.
 pub(crate) async fn watchers_share_events(world: World) {
     let from = world.create(&pod("ns", "a")).await.revision;
     let mut watches = Vec::new();
@@ -386,18 +406,20 @@ pub(crate) async fn watchers_share_events(world: World) {
     assert_eq!(world.store.watch_count(), 0);
 }
 
-// TestCacherDontMissEventsOnReinitialization
+// This follows upstream's TestCacherDontMissEventsOnReinitialization.
 pub(crate) async fn a_broken_watch_of_the_engine_loses_nothing(world: World) {
     let first = world.create(&pod("ns", "a")).await;
     world.cached(first.revision).await;
     let mut watching = world.watch(watch("", Some(first.revision))).await;
+
     world.probe.break_watches(KvError::Unavailable("as the test wants it".to_owned())).await;
     let second = world.create(&pod("ns", "b")).await;
-    // What was cached is served meanwhile.
+    // The cache stays ready while its watch is resumed.
     assert!(world.store.ready());
     let shown = world.in_time(watching.shown(1)).await;
     assert_eq!(shown, [format!("ADDED {}", show_stored(&second))]);
-    // When the engine no longer knows what happened, watches end and the cache is filled anew.
+
+    // If the engine has compacted the missed changes, watches end and the cache is rebuilt.
     world.probe.break_watches(KvError::Compacted(second.revision)).await;
     world.in_time(watching.ended()).await;
     world.in_time(world.wait_ready()).await;
@@ -406,7 +428,7 @@ pub(crate) async fn a_broken_watch_of_the_engine_loses_nothing(world: World) {
     assert_eq!(watching.shown(1).await, [format!("ADDED {}", show_stored(&third))]);
 }
 
-/// The watches of a resource end when it goes (a CRD is deleted).
+/// Closing a resource, as the deletion of its CRD does, ends its watches.
 pub(crate) async fn closing_a_resource_ends_its_watches(world: World) {
     let mut watching = world.watch(watch("", None)).await;
     world.storage.close("", "pods");

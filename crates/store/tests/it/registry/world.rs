@@ -1,4 +1,5 @@
-//! A store of pods over an engine, with everything around it that a test wants to turn.
+//! The fixture of the registry tests: a store of pods on an engine, with controls for its clock, its engine
+//! and its encryption.
 
 use std::any::Any;
 use std::future::Future;
@@ -24,21 +25,21 @@ use futures::StreamExt;
 use super::probe::Probe;
 
 /// How long anything may take before a test gives up.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// The step of time for engines that do not share our clock.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// The step by which the simulated clock follows real time, for an engine that does not use it.
 const TICK: Duration = Duration::from_millis(10);
-/// How long nothing must happen for a test to believe that nothing will.
+/// How long a test waits before it concludes that nothing will happen.
 pub(crate) const QUIET: Duration = Duration::from_millis(50);
 
 /// An engine under test and what keeps it alive.
 pub(crate) struct Engine {
     pub(crate) kv: Arc<dyn Kv>,
-    /// The engine's clock, or none if it has the machine's.
+    /// The engine's simulated clock, or `None` if it runs on real time.
     pub(crate) clock: Option<SimClock>,
     pub(crate) server: Box<dyn Any + Send + Sync>,
 }
 
-/// A store of pods and what lies around it.
+/// A store of pods, and the parts through which a test controls it.
 pub(crate) struct World {
     pub(crate) storage: Arc<Storage>,
     pub(crate) store: Arc<Store>,
@@ -49,7 +50,7 @@ pub(crate) struct World {
     _server: (Box<dyn Any + Send + Sync>, Ticking),
 }
 
-/// Time goes on while this lives.
+/// The task that advances the simulated clock, which stops when this is dropped.
 struct Ticking(Option<tokio::task::AbortHandle>);
 
 impl Drop for Ticking {
@@ -73,7 +74,7 @@ impl World {
         Self::over(probe, engine.clock, engine.server, ttl_seconds)
     }
 
-    /// The same over an engine that is already probed.
+    /// Like [`World::unready`], for an engine that already has its [`Probe`].
     pub(crate) fn over(
         probe: Arc<Probe>,
         clock: Option<SimClock>,
@@ -83,7 +84,7 @@ impl World {
         let engine_has_our_clock = clock.is_some();
         let clock = clock.unwrap_or_default();
         let ticking = (!engine_has_our_clock).then(|| {
-            // An engine with the machine's clock may need the retries that come with time.
+            // An engine on real time may need the store's retries, which wait for the simulated clock.
             let clock = clock.clone();
             tokio::spawn(async move {
                 loop {
@@ -93,6 +94,7 @@ impl World {
             })
             .abort_handle()
         });
+
         let transformer = Arc::new(PrefixTransformer::default());
         let shared = transformer.clone();
         let storage = Storage::new(
@@ -101,6 +103,7 @@ impl World {
             "/registry",
             Box::new(move |_, _| shared.clone()),
         );
+
         let config = ResourceConfig { ttl_seconds, ..config("", "pods", Origin::BuiltIn, true) };
         let store = storage.open(config).expect("a store");
         Self {
@@ -124,7 +127,7 @@ impl World {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, wait).await.expect("the cache is filled");
+        tokio::time::timeout(TIMEOUT, wait).await.expect("the cache is filled");
     }
 
     /// Waits for `future` while the clock runs fast.
@@ -139,7 +142,7 @@ impl World {
         tokio::select! {
             done = future => done,
             () = run => unreachable!("the clock runs for ever"),
-            () = tokio::time::sleep(PATIENCE) => panic!("it takes too long"),
+            () = tokio::time::sleep(TIMEOUT) => panic!("it takes too long"),
         }
     }
 
@@ -156,7 +159,7 @@ impl World {
         self.store.create(object.namespace(), object.name(), object, 0).await.expect("created")
     }
 
-    /// Replaces (or makes) the object.
+    /// Replaces the object, or creates it if it is missing.
     pub(crate) async fn put(&self, object: &Value) -> Arc<Stored> {
         let new = object.clone();
         self.update_with(object, true, move |_| Ok(new.clone())).await.expect("updated")
@@ -197,7 +200,7 @@ impl World {
     /// Waits until the cache has a revision.
     pub(crate) async fn cached(&self, revision: Revision) {
         let request = ListRequest { at: ReadAt::NotOlderThan(revision), ..list("") };
-        // Unreadable objects fail the list, and the wait is over all the same.
+        // The list may fail on an unreadable object, but only after it has waited for the revision.
         let _ = self.store.list(request).await;
     }
 
@@ -206,7 +209,7 @@ impl World {
         self.probe.inner().range(request).await.expect("the revision").revision
     }
 
-    /// Writes a value past the store.
+    /// Writes a value directly to the engine, without encoding or encrypting it.
     pub(crate) async fn write_raw(&self, key: &str, value: &[u8]) -> Revision {
         let put = Op::Put {
             key: Bytes::copy_from_slice(key.as_bytes()),
@@ -217,7 +220,7 @@ impl World {
         self.probe.inner().txn(txn).await.expect("written").revision
     }
 
-    /// The bytes in the engine.
+    /// Reads a stored value directly from the engine.
     pub(crate) async fn read_raw(&self, key: &str) -> Option<Bytes> {
         let request =
             RangeRequest { start: Bytes::copy_from_slice(key.as_bytes()), ..RangeRequest::default() };
@@ -225,12 +228,12 @@ impl World {
         response.items.into_iter().next().map(|kv| kv.value)
     }
 
-    /// Something else happens in the engine.
+    /// Advances the revision with a write to another resource.
     pub(crate) async fn increase_revision(&self) -> Revision {
         self.write_raw("/registry/other/thing", b"x").await
     }
 
-    /// Forgets the engine's history as the compactor would, and tells the caches.
+    /// Compacts the engine's history and notifies the caches, as the compactor does.
     pub(crate) async fn compact(&self, revision: Revision) {
         self.probe.inner().compact(revision).await.expect("compacted");
         self.storage.note_compacted(revision);
@@ -262,7 +265,7 @@ pub(crate) struct Watching(pub(crate) EventStream);
 impl Watching {
     /// The next event or error; panics when there is none in time.
     pub(crate) async fn next(&mut self) -> Result<Arc<Event>, Status> {
-        let next = tokio::time::timeout(PATIENCE, self.0.next()).await.expect("an event in time");
+        let next = tokio::time::timeout(TIMEOUT, self.0.next()).await.expect("an event in time");
         next.expect("the watch goes on")
     }
 
@@ -270,7 +273,7 @@ impl Watching {
         self.next().await.expect("an event")
     }
 
-    /// `ADDED ns/name@revision` for the next events.
+    /// Formats the next `count` events, each as `TYPE NAMESPACE/NAME@REVISION`.
     pub(crate) async fn shown(&mut self, count: usize) -> Vec<String> {
         let mut all = Vec::new();
         for _ in 0..count {
@@ -279,13 +282,15 @@ impl Watching {
         all
     }
 
-    /// Gets one event, so that from here on changes are handed to the watch as they come.
+    /// Creates a pod and waits for its event. The watch has then caught up, and receives changes through its
+    /// queue.
     pub(crate) async fn live(&mut self, world: &World, namespace: &str) {
         let made = world.create(&pod(namespace, "live")).await;
         assert_eq!(self.shown(1).await, [format!("ADDED {}", show_stored(&made))]);
         self.nothing().await;
     }
 
+    /// Asserts that no event arrives for a while.
     pub(crate) async fn nothing(&mut self) {
         if let Ok(found) = tokio::time::timeout(QUIET, self.0.next()).await {
             panic!("unexpected: {found:?}");
@@ -293,7 +298,7 @@ impl Watching {
     }
 
     pub(crate) async fn ended(&mut self) {
-        let next = tokio::time::timeout(PATIENCE, self.0.next()).await.expect("an end in time");
+        let next = tokio::time::timeout(TIMEOUT, self.0.next()).await.expect("an end in time");
         assert!(next.is_none(), "{next:?}");
     }
 }
@@ -331,7 +336,7 @@ pub(crate) fn pod(namespace: &str, name: &str) -> Value {
     pod
 }
 
-/// The same with one more text field, such as `["metadata", "labels", "app"]`.
+/// Returns `object` with the string field at `path` set to `text`.
 pub(crate) fn with(mut object: Value, path: &[&str], text: &str) -> Value {
     object.set_str(path, text);
     object
@@ -452,13 +457,14 @@ impl ObjectCodec for Json {
     }
 }
 
-/// "Encrypts" by writing a prefix; can be told that everything is stale.
+/// A transformer that "encrypts" by adding a prefix.
 #[derive(Default)]
 pub(crate) struct PrefixTransformer {
+    /// Makes it report every value as stale.
     pub(crate) stale: AtomicBool,
-    /// Accepts (and writes) another prefix.
+    /// Makes it read and write with another prefix, as if its key had been replaced.
     pub(crate) other_key: AtomicBool,
-    /// Cannot write.
+    /// Makes encryption fail.
     pub(crate) broken: AtomicBool,
 }
 

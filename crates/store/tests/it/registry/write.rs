@@ -1,4 +1,5 @@
-//! Create, get, update and delete: upstream's shared storage tests of these names.
+//! Create, get, update and delete. Most tests have the name of their counterpart among upstream's shared
+//! storage tests, where a *suggestion* is the cached object that a write starts from.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +21,8 @@ pub(crate) async fn create(world: World) {
     assert_eq!(show_stored(&stored), format!("test-ns/foo@{current}"));
     let object = world.decode(&stored);
     assert_eq!(object.resource_version(), current.to_string());
-    // What lies in the store is transformed and has no resourceVersion.
+
+    // The stored value is encrypted and has no resourceVersion.
     let raw = world.read_raw("/registry/pods/test-ns/foo").await.expect("a key");
     assert_eq!(
         std::str::from_utf8(&raw).expect("JSON").trim_end(),
@@ -52,6 +54,7 @@ pub(crate) async fn create_with_key_exist(world: World) {
     let error = world.store.create("test-ns", "foo", &object, 0).await.expect_err("exists");
     assert_eq!((error.code, &*error.reason), (409, "AlreadyExists"));
     assert_eq!(error.message, r#"pods "foo" already exists"#);
+
     let dying = with(pod("test-ns", "dying"), &["metadata", "deletionTimestamp"], "2026-01-01T00:00:00Z");
     world.create(&dying).await;
     let error = world.store.create("test-ns", "dying", &dying, 0).await.expect_err("exists");
@@ -64,6 +67,7 @@ pub(crate) async fn get(world: World) {
     let updated = world.put(&with(object.clone(), &["metadata", "annotations", "a"], "1")).await;
     let last = world.create(&pod("test-ns", "bar")).await;
     let missing = pod("test-ns", "missing");
+
     let shown = |result: Result<Arc<_>, Status>| result.map(|stored| show_stored(&stored));
     let new = Ok(show_stored(&updated));
     assert_eq!(shown(world.get(&object, ReadAt::Latest).await), new);
@@ -74,10 +78,12 @@ pub(crate) async fn get(world: World) {
     assert!(any == new || any == old, "{any:?}");
     let not_older = shown(world.get(&object, ReadAt::NotOlderThan(created.revision)).await);
     assert!(not_older == new || not_older == old, "{not_older:?}");
+
     for at in [ReadAt::Latest, ReadAt::NotOlderThan(last.revision)] {
         let error = world.get(&missing, at).await.expect_err("missing");
         assert_eq!((error.code, error.message.as_str()), (404, r#"pods "missing" not found"#));
     }
+
     let too_high = ReadAt::NotOlderThan(i64::MAX);
     let error = world.in_time(world.get(&object, too_high)).await.expect_err("too high");
     assert_eq!((error.code, &*error.reason), (504, "Timeout"));
@@ -97,7 +103,7 @@ pub(crate) async fn unconditional_delete(world: World) {
     let error = world.delete(&pod("test-ns", "other")).await.expect_err("missing");
     assert_eq!(error.code, 404);
     let deleted = world.delete(&object).await.expect("deleted");
-    // The last state, with the revision of the deletion.
+    // A deletion returns the object's last state, with the revision of the deletion.
     assert_eq!(show_stored(&deleted), format!("test-ns/foo@{}", created.revision + 1));
     assert_eq!(deleted.bytes, created.bytes);
     assert_eq!(world.get(&object, ReadAt::Latest).await.expect_err("gone").code, 404);
@@ -118,6 +124,7 @@ pub(crate) async fn conditional_delete(world: World) {
          /registry/pods/test-ns/foo, ResourceVersion: 0, AdditionalErrorMsg: Precondition failed: UID in \
          precondition: B, UID in object meta: A"
     );
+
     let version = |revision: i64| Preconditions { uid: None, resource_version: Some(revision.to_string()) };
     let error = world.delete_with(&object, &version(999), |_| Ok(())).await.expect_err("RV mismatch");
     let text =
@@ -128,7 +135,8 @@ pub(crate) async fn conditional_delete(world: World) {
     world.delete_with(&object, &uid("A"), |_| Ok(())).await.expect("UID match");
 }
 
-/// The cache does not know of the update: its suggestion is outdated.
+/// Creates `old` and replaces it with `new` while the cache is held back, so that the cache is outdated.
+/// Returns the revision of the update.
 async fn outdated(world: &World, old: &Value, new: &Value) -> i64 {
     let created = world.create(old).await;
     world.cached(created.revision).await;
@@ -146,7 +154,7 @@ pub(crate) async fn delete_with_suggestion_and_conflict(world: World) {
     assert_eq!(world.get(&object, ReadAt::Latest).await.expect_err("gone").code, 404);
 }
 
-/// Does its work, and the first time lets someone else change the object in the middle of it.
+/// An updater or deletion check during whose first call another client writes `meanwhile`.
 struct Interrupted<'a> {
     world: &'a World,
     meanwhile: Value,
@@ -203,6 +211,7 @@ pub(crate) async fn validate_deletion_with_suggestion(world: World) {
     let object = pod("test-ns", "foo");
     let created = world.create(&object).await;
     world.cached(created.revision).await;
+
     let mut calls = 0;
     let refusal = Status::bad_request("validation error");
     let none = Preconditions::default();
@@ -214,7 +223,8 @@ pub(crate) async fn validate_deletion_with_suggestion(world: World) {
         .await
         .expect_err("refused");
     assert_eq!((calls, error), (1, refusal));
-    // The suggestion is outdated from here on: the refusal of it does not count.
+
+    // Once the cached object is outdated, its rejection leads to a retry with the current one.
     world.probe.hold_watches(true);
     world.put(&with(object.clone(), &["metadata", "labels", "foo"], "bar")).await;
     let mut calls = 0;
@@ -269,7 +279,7 @@ pub(crate) async fn guaranteed_update(world: World) {
         exists: bool,
         create_missing: bool,
         precondition: Option<&'static str>,
-        /// Status code, or whether something is written.
+        /// Whether the update writes anything, or the status code of its error.
         expected: Result<bool, u16>,
         annotation: &'static str,
         stale: bool,
@@ -285,6 +295,7 @@ pub(crate) async fn guaranteed_update(world: World) {
         stale: false,
         self_link: "",
     };
+
     for (index, case) in [
         Case { name: "non-existing key, ignoreNotFound=false", exists: false, expected: Err(404), ..same },
         Case {
@@ -294,7 +305,7 @@ pub(crate) async fn guaranteed_update(world: World) {
             expected: Ok(true),
             ..same
         },
-        // TestPreconditionsCheckWithNilObject: what is not there meets no precondition.
+        // As in upstream's TestPreconditionsCheckWithNilObject, a missing object meets no precondition.
         Case {
             name: "non-existing key, ignoreNotFound=true, a UID",
             exists: false,
@@ -315,9 +326,10 @@ pub(crate) async fn guaranteed_update(world: World) {
     {
         let object = with(pod("test-ns", &format!("foo-{index}")), &["metadata", "uid"], "A");
         let before = if case.exists { world.create(&object).await.revision } else { 0 };
-        // Once with a suggestion from the cache, where there can be one.
+        // The update starts from the cached object, if there is one.
         world.cached(before).await;
         world.transformer.stale.store(case.stale, Ordering::SeqCst);
+
         let preconditions = case.precondition.map_or_else(Preconditions::default, uid);
         let mut updater = Closure(|present: Option<Value>| {
             assert_eq!(present.is_some(), case.exists, "{}", case.name);
@@ -329,6 +341,7 @@ pub(crate) async fn guaranteed_update(world: World) {
             .update("test-ns", object.name(), &preconditions, case.create_missing, &mut updater)
             .await;
         world.transformer.stale.store(false, Ordering::SeqCst);
+
         match (result, case.expected) {
             (Ok(stored), Ok(written)) => {
                 assert_eq!(stored.revision != before, written, "{}", case.name);
@@ -382,6 +395,7 @@ pub(crate) async fn guaranteed_update_with_suggestion_and_conflict(world: World)
     let object = pod("test-ns", "foo");
     let second = with(object.clone(), &["metadata", "labels", "n"], "2");
     outdated(&world, &object, &second).await;
+
     let mut conflicts = 0;
     let third = world
         .update_with(&object, false, |current| {
@@ -396,9 +410,10 @@ pub(crate) async fn guaranteed_update_with_suggestion_and_conflict(world: World)
         .await
         .expect("updated");
     assert_eq!(conflicts, 1);
+
     world.probe.hold_watches(false);
     world.cached(third.revision).await;
-    // A suggestion that is right: the refusal counts at once.
+    // If the cached object is current, its rejection is final.
     let mut attempts = 0;
     let error = world
         .update_with(&object, false, |_| {
@@ -419,8 +434,7 @@ pub(crate) async fn writes_that_cannot_be_encrypted_are_refused(world: World) {
     assert_eq!(world.read_raw("/registry/pods/test-ns/foo").await, None);
 }
 
-// S3
-pub(crate) async fn s3_hostile_names_never_reach_the_store(world: World) {
+pub(crate) async fn names_with_path_parts_never_reach_the_store(world: World) {
     let mut names: Vec<String> =
         ["", ".", "..", "a/b", "/", "%2e%2e", "%", "a%2fb", "../x", "a\0b"].map(str::to_owned).into();
     for inner in ["..", ".", "x", "%2f", "\0"] {
@@ -429,6 +443,7 @@ pub(crate) async fn s3_hostile_names_never_reach_the_store(world: World) {
         }
     }
     assert!(200 <= names.len());
+
     world.probe.take_ranges();
     for name in &names {
         let code = |result: Result<Arc<_>, Status>| result.map(|_| ()).map_err(|status| status.code);
@@ -446,8 +461,8 @@ pub(crate) async fn s3_hostile_names_never_reach_the_store(world: World) {
     assert!(world.probe.take_ranges().is_empty());
 }
 
-/// TestKeySchema, TestPrepareKey and TestInvalidKeys: keys are made of namespace and name here, and what would
-/// make another key of them is refused by every method.
+/// Every method rejects a namespace or name that would lead to another key. This follows upstream's
+/// TestKeySchema, TestPrepareKey and TestInvalidKeys.
 pub(crate) async fn invalid_keys(world: World) {
     for (namespace, name) in [
         ("foo", ""),
@@ -470,15 +485,14 @@ pub(crate) async fn invalid_keys(world: World) {
     ] {
         let object = pod(namespace, name);
         let code = |result: Result<Arc<_>, Status>| result.map(drop).map_err(|status| status.code);
-        let (create, update) = (
-            world.store.create(namespace, name, &object, 0),
-            world.update_with(&object, true, |_| Ok(Value::object())),
-        );
+        let create = world.store.create(namespace, name, &object, 0);
+        let update = world.update_with(&object, true, |_| Ok(Value::object()));
         assert_eq!(code(create.await), Err(400), "create {namespace:?} {name:?}");
         assert_eq!(code(update.await), Err(400), "update {namespace:?} {name:?}");
         assert_eq!(code(world.delete(&object).await), Err(400), "delete {namespace:?} {name:?}");
         assert_eq!(code(world.get(&object, ReadAt::Latest).await), Err(400), "get {namespace:?} {name:?}");
-        // A name in all namespaces is a selector, and no name is all names.
+
+        // A list or watch may omit the namespace or the name.
         if namespace.is_empty() || name.is_empty() {
             continue;
         }
@@ -488,13 +502,15 @@ pub(crate) async fn invalid_keys(world: World) {
         let error = world.watch(one).await.next().await.expect_err(name);
         assert_eq!(error.code, 400, "watch {namespace:?} {name:?}");
     }
+
     for (namespace, name) in [("foo", "bar..baz"), ("foo", "bar.."), ("foo", "a.b.c"), ("foo", "..bar")] {
         world.create(&pod(namespace, name)).await;
         assert!(world.read_raw(&format!("/registry/pods/{namespace}/{name}")).await.is_some(), "{name}");
     }
 }
 
-/// TestObjectVersioner: the revision of the store is an object's version, whatever the object says itself.
+/// An object's resourceVersion is the store's revision, whatever was written in that field. This follows
+/// upstream's TestObjectVersioner.
 pub(crate) async fn object_versioner(world: World) {
     let object = pod("test-ns", "foo");
     let created = world.create(&object).await;
@@ -514,13 +530,14 @@ pub(crate) async fn leases_are_shared(world: World) {
         world.store.create("test-ns", pod.name(), &pod, 3600).await.expect("created");
     }
     assert_eq!(world.probe.leases(), 1);
-    // 5 % of an hour is more than the minute that a lease is reused at most.
+
+    // A lease is reused for at most a minute, which is less than 5% of this TTL.
     world.clock.advance(Duration::from_secs(61));
     world.store.create("test-ns", "late", &pod("test-ns", "late"), 3600).await.expect("created");
     assert_eq!(world.probe.leases(), 2);
 }
 
-// TestLeaseMaxObjectCount
+// This follows upstream's TestLeaseMaxObjectCount.
 pub(crate) async fn a_lease_serves_a_limited_number_of_objects(world: World) {
     for index in 0..=coffer_store::registry::MAX_OBJECTS_PER_LEASE {
         let pod = pod("test-ns", &format!("pod-{index}"));
@@ -528,13 +545,15 @@ pub(crate) async fn a_lease_serves_a_limited_number_of_objects(world: World) {
         let full = index == coffer_store::registry::MAX_OBJECTS_PER_LEASE;
         assert_eq!(world.probe.leases(), if full { 2 } else { 1 }, "{index}");
     }
-    // The first is noted when it is asked for, and each when it is replaced, with the one too many.
+
+    // The first lease is observed with 1. Its replacement observes the maximum plus the object that no longer
+    // fitted.
     let shared_by = world.storage.lease_objects();
     let most = f64::from(coffer_store::registry::MAX_OBJECTS_PER_LEASE);
     assert_eq!((shared_by.count, shared_by.sum), (2, 1.0 + most + 1.0));
 }
 
-/// Events: every write gives the object its whole time again.
+/// Every write of an expiring object, such as an Event, restarts its TTL.
 pub(crate) async fn guaranteed_update_with_ttl(engine: Engine) {
     // etcd's leases run on real time, so each step leaves 6 seconds for a stall.
     let world = World::unready(engine, 14);
@@ -542,6 +561,7 @@ pub(crate) async fn guaranteed_update_with_ttl(engine: Engine) {
     let object = pod("test-ns", "foo");
     let created = world.put(&object).await;
     let mut watch = world.watch(watch("test-ns", Some(created.revision))).await;
+
     world.pass(Duration::from_secs(8)).await;
     let updated = world.put(&with(object, &["spec", "nodeName"], "n")).await;
     assert_eq!(watch.shown(1).await, [format!("MODIFIED {}", show_stored(&updated))]);

@@ -1,81 +1,83 @@
-//! A map with a bound that forgets what was put in, or used, longest ago.
+//! A cache of bounded size that evicts the entry that was inserted or renewed longest ago.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-/// A hash of what is looked up.
+/// A SHA-256 hash of the encrypted key that is looked up.
 pub(super) type Key = [u8; 32];
 
-/// At most so many entries; the oldest goes first.
+/// A cache of at most `bound` entries.
 #[derive(Debug)]
 pub(super) struct Bounded<V> {
     entries: HashMap<Key, Entry<V>>,
-    /// From the oldest to the newest. The numbers only count.
+    /// The keys by sequence number, from the oldest entry to the newest.
     order: BTreeMap<u64, Key>,
-    next: u64,
+    next_sequence: u64,
     bound: usize,
 }
 
 #[derive(Debug)]
 struct Entry<V> {
     value: V,
-    place: u64,
-    since: Duration,
+    sequence: u64,
+    inserted_at: Duration,
 }
 
 impl<V: Clone> Bounded<V> {
     pub(super) fn new(bound: usize) -> Self {
-        Self { entries: HashMap::new(), order: BTreeMap::new(), next: 0, bound }
+        Self { entries: HashMap::new(), order: BTreeMap::new(), next_sequence: 0, bound }
     }
 
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Looks up without making it newer.
+    /// Looks up a value without changing the order of eviction.
     pub(super) fn get(&self, key: &Key) -> Option<V> {
         self.entries.get(key).map(|entry| entry.value.clone())
     }
 
-    /// When it was put in or made newer last.
-    pub(super) fn since(&self, key: &Key) -> Option<Duration> {
-        self.entries.get(key).map(|entry| entry.since)
+    /// Returns when the entry was last set. Renewing an entry does not change this time.
+    pub(super) fn inserted_at(&self, key: &Key) -> Option<Duration> {
+        self.entries.get(key).map(|entry| entry.inserted_at)
     }
 
-    /// Looks up and makes it the newest.
+    /// Looks up a value and makes its entry the last to be evicted.
     pub(super) fn get_and_renew(&mut self, key: &Key) -> Option<V> {
         let entry = self.entries.get_mut(key)?;
-        self.order.remove(&entry.place);
-        entry.place = self.next;
-        self.order.insert(self.next, *key);
-        self.next += 1;
+        self.order.remove(&entry.sequence);
+        entry.sequence = self.next_sequence;
+        self.order.insert(self.next_sequence, *key);
+        self.next_sequence += 1;
         Some(entry.value.clone())
     }
 
-    /// Puts in as the newest; what is over the bound goes.
+    /// Inserts or replaces an entry as the newest, and evicts the oldest entries beyond the bound.
     pub(super) fn set(&mut self, key: Key, value: V, now: Duration) {
-        let entry = Entry { value, place: self.next, since: now };
+        let entry = Entry { value, sequence: self.next_sequence, inserted_at: now };
         if let Some(replaced) = self.entries.insert(key, entry) {
-            self.order.remove(&replaced.place);
+            self.order.remove(&replaced.sequence);
         }
-        self.order.insert(self.next, key);
-        self.next += 1;
+        self.order.insert(self.next_sequence, key);
+        self.next_sequence += 1;
         while self.bound < self.entries.len() && self.drop_oldest(|_| true) {}
     }
 
-    /// Drops what was put in `limit` ago or earlier. For maps whose entries are never renewed.
+    /// Evicts entries that were set at least `limit` ago. This assumes that no entry is ever renewed.
     pub(super) fn drop_older_than(&mut self, limit: Duration, now: Duration) {
-        while self.drop_oldest(|since| since + limit <= now) {}
+        while self.drop_oldest(|inserted_at| inserted_at + limit <= now) {}
     }
 
+    /// Evicts the oldest entry if its insertion time meets `condition`, and returns whether it did.
     fn drop_oldest(&mut self, condition: impl Fn(Duration) -> bool) -> bool {
-        let Some((place, key)) = self.order.first_key_value().map(|(place, key)| (*place, *key)) else {
+        let Some((sequence, key)) = self.order.first_key_value().map(|(sequence, key)| (*sequence, *key))
+        else {
             return false;
         };
-        if !self.entries.get(&key).is_some_and(|entry| condition(entry.since)) {
+        if !self.entries.get(&key).is_some_and(|entry| condition(entry.inserted_at)) {
             return false;
         }
-        self.order.remove(&place);
+        self.order.remove(&sequence);
         self.entries.remove(&key);
         true
     }
@@ -119,6 +121,6 @@ mod tests {
         cache.set(key(0), 0, SECOND * 4);
         cache.drop_older_than(SECOND * 3, SECOND * 5);
         assert_eq!(held(&cache), [0, 3, 4]);
-        assert_eq!(cache.since(&key(0)), Some(SECOND * 4));
+        assert_eq!(cache.inserted_at(&key(0)), Some(SECOND * 4));
     }
 }

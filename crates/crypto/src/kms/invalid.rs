@@ -1,55 +1,55 @@
-//! Why a stored object of version 2, or the name of a key, is refused.
+//! Why a stored KMS v2 object or a key ID is invalid.
 
-/// The most bytes of a key's name.
+/// The maximum length of a key ID in bytes.
 const LONGEST_KEY_ID: usize = 1024;
-/// The most bytes of an encrypted seed.
+/// The maximum length of an encrypted seed or data key in bytes.
 pub(super) const LARGEST_SOURCE: usize = 1024;
 
-/// Why an object is refused, in upstream's words.
+/// Why a stored KMS v2 object is invalid. The messages are upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidObject {
-    /// It is no message.
+    /// The bytes are not a protobuf message.
     #[error("proto: cannot parse invalid wire-format data")]
     Wire,
-    /// A text in it is none.
+    /// A string field is not UTF-8.
     #[error("string field contains invalid UTF-8")]
     Text,
-    /// Its source is of no known type.
+    /// The type of the data key's source is unknown.
     #[error("unknown encryptedDEKSourceType: {0}")]
     SourceType(i32),
-    /// There is no value in it.
+    /// The encrypted value is empty.
     #[error("encrypted data is empty")]
     NoData,
-    /// There is no source in it.
+    /// The encrypted seed or data key is empty.
     #[error("failed to validate encrypted DEK source: encrypted DEK source is empty")]
     NoSource,
-    /// The source is too large.
+    /// The encrypted seed or data key is too large.
     #[error(
         "failed to validate encrypted DEK source: encrypted DEK source is {0} bytes, which exceeds the max size of \
          {LARGEST_SOURCE}"
     )]
     Source(usize),
-    /// The key's name is refused.
+    /// The key ID is invalid.
     #[error("failed to validate key id: {0}")]
     KeyId(#[from] InvalidKeyId),
-    /// The annotations are refused.
+    /// An annotation has an invalid name, or the annotations are too large.
     #[error("failed to validate annotations: {0}")]
     Annotations(String),
 }
 
-/// Why a key's name is refused.
+/// Why a key ID is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidKeyId {
-    /// There is none.
+    /// The key ID is empty.
     #[error("keyID is empty")]
     Empty,
-    /// It is too long.
+    /// The key ID is too long.
     #[error("keyID is {0} bytes, which exceeds the max size of {LONGEST_KEY_ID}")]
     TooLong(usize),
 }
 
 impl InvalidKeyId {
-    /// As metrics name it.
+    /// Returns the label for this error in metrics.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Empty => "empty",
@@ -58,7 +58,7 @@ impl InvalidKeyId {
     }
 }
 
-/// Whether a key may be called so.
+/// Checks that a key ID is neither empty nor too long.
 pub fn validate_key_id(key_id: &str) -> Result<(), InvalidKeyId> {
     match key_id.len() {
         0 => Err(InvalidKeyId::Empty),

@@ -1,8 +1,8 @@
-//! Envelope encryption by a KMS plugin: what is stored, and when which key writes.
+//! Envelope encryption with a KMS plugin: the stored formats, and the choice of the write key.
 //!
 //! A plugin encrypts data keys ([`KmsV1`]) or the seed that data keys are derived from
-//! ([`KmsV2`]). How it is reached is none of this module's business: the ports
-//! [`KmsV1Service`] and [`KmsV2Service`] are calls that wait for their answer.
+//! ([`KmsV2`]). This module has no transport: it calls the plugin through the blocking traits
+//! [`KmsV1Service`] and [`KmsV2Service`].
 
 mod cache;
 mod invalid;
@@ -26,10 +26,10 @@ pub use object::{EncryptedObject, Source, SourceType};
 pub use v1::{KmsV1, split_v1};
 pub use v2::{KmsV2, KmsV2Parts, ProbeError};
 
-/// Annotations of a plugin, opaque to us and handed back to it.
+/// Opaque metadata that a plugin returns with a ciphertext and needs again to decrypt it.
 pub type Annotations = BTreeMap<String, Vec<u8>>;
 
-/// A failed call, in the words of the gRPC client that upstream uses.
+/// A failed call to a plugin, formatted as Go's gRPC client formats it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct CallError {
@@ -38,63 +38,63 @@ pub struct CallError {
 }
 
 impl CallError {
-    /// With the name of its code and its description.
+    /// Formats the error from the name of a gRPC status code and a description.
     pub fn new(code: &str, description: &str) -> Self {
         Self { text: format!("rpc error: code = {code} desc = {description}") }
     }
 }
 
-/// What a plugin of version 2 says of itself.
+/// The response of a KMS v2 plugin to a status request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KmsStatus {
     /// `v2` or `v2beta1`.
     pub version: String,
-    /// `ok`, or why not.
+    /// `ok`, or the reason why the plugin is unhealthy.
     pub healthz: String,
-    /// The key that would encrypt now.
+    /// The ID of the key that the plugin currently encrypts with.
     pub key_id: String,
 }
 
-/// What a plugin of version 2 made of a plaintext.
+/// The response of a KMS v2 plugin to an encryption request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KmsEncrypted {
     /// The ciphertext.
     pub ciphertext: Vec<u8>,
-    /// The key that encrypted it.
+    /// The ID of the key that encrypted the plaintext.
     pub key_id: String,
-    /// What the plugin wants to see again.
+    /// Metadata that must be sent back to decrypt the ciphertext.
     pub annotations: Annotations,
 }
 
-/// A plugin of version 2. Every call waits for its answer, at most for the configured time.
+/// A KMS v2 plugin. Every call blocks until the response arrives or the configured timeout passes.
 pub trait KmsV2Service: Send + Sync + 'static {
-    /// Its version, health and key.
+    /// Returns the plugin's API version, health and current key ID.
     fn status(&self) -> Result<KmsStatus, CallError>;
-    /// Encrypts.
+    /// Encrypts a seed. `uid` identifies the request in the plugin's logs.
     fn encrypt(&self, uid: &str, plaintext: &SecretBytes) -> Result<KmsEncrypted, CallError>;
     /// Decrypts what an earlier call encrypted.
     fn decrypt(&self, uid: &str, encrypted: &KmsEncrypted) -> Result<SecretBytes, CallError>;
 }
 
-/// A plugin of version 1. Every call waits for its answer, at most for the configured time.
+/// A KMS v1 plugin. Every call blocks until the response arrives or the configured timeout passes.
 pub trait KmsV1Service: Send + Sync + 'static {
-    /// Encrypts.
+    /// Encrypts a data key.
     fn encrypt(&self, plaintext: &SecretBytes) -> Result<Vec<u8>, CallError>;
-    /// Decrypts.
+    /// Decrypts a data key.
     fn decrypt(&self, ciphertext: &[u8]) -> Result<SecretBytes, CallError>;
 }
 
-/// Which way a value went.
+/// Whether a value was read from storage or written to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Direction {
-    /// It was read.
+    /// The value was read and decrypted.
     FromStorage,
-    /// It was written.
+    /// The value was encrypted to be written.
     ToStorage,
 }
 
 impl Direction {
-    /// As metrics name it.
+    /// Returns the label for this direction in metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::FromStorage => "from_storage",
@@ -103,33 +103,33 @@ impl Direction {
     }
 }
 
-/// Who is told what happens, for metrics. No method ever gets a secret.
+/// Receives the events of KMS providers for metrics. No method receives a secret.
 pub trait KmsObserver: Send + Sync + 'static {
     /// A data key had to be decrypted by the plugin.
     fn cache_missed(&self) {}
-    /// A data key or seed was made, or not.
+    /// An attempt to generate a data key or seed has finished.
     fn key_generated(&self, _took: Duration, _success: bool) {}
-    /// A value went through a key of the plugin.
+    /// A value was encrypted or decrypted under the plugin's key with this hash.
     fn key_used(&self, _direction: Direction, _provider: &str, _key_id_hash: &str) {}
-    /// The plugin named this key as the one that encrypts now.
+    /// The plugin's status reported this key as its current one.
     fn key_in_status(&self, _provider: &str, _key_id_hash: &str) {}
-    /// The plugin named a key that cannot be: `empty` or `too_long`.
+    /// The plugin's status reported an invalid key ID. The reason is `empty` or `too_long`.
     fn key_id_refused(&self, _provider: &str, _why: &str) {}
-    /// So many seeds are held decrypted.
+    /// The KMS v2 cache now holds this many decrypted seeds and data keys.
     fn sources_held(&self, _provider: &str, _count: usize) {}
-    /// The part of the cache of version 1 that is in use.
+    /// This fraction of the KMS v1 cache is now in use.
     fn keys_held(&self, _fraction: f64) {}
-    /// The time since the cache of version 1 was last asked.
+    /// The KMS v1 cache was accessed, this long after the previous access in the same direction.
     fn key_asked(&self, _direction: Direction, _since_last: Duration) {}
 }
 
-/// Tells nobody.
+/// An observer that ignores all events.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unobserved;
 
 impl KmsObserver for Unobserved {}
 
-/// What stands for a key's name in texts and labels; "" for no name.
+/// Returns the hash that replaces a key ID in messages and metric labels. An empty ID stays empty.
 pub fn key_id_hash(key_id: &str) -> String {
     if key_id.is_empty() {
         return String::new();

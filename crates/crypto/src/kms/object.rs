@@ -1,4 +1,4 @@
-//! The stored object of version 2: its rules, its bytes, and what tells two of its keys apart.
+//! The stored object of KMS v2: its validation, its encoding and its cache key.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use coffer_types::names::{is_dns1123_label, is_dns1123_subdomain};
@@ -10,10 +10,10 @@ use super::invalid::{InvalidObject, LARGEST_SOURCE, validate_key_id};
 use super::scan::Fields;
 use super::{Annotations, wire};
 
-/// The most bytes of all annotations, names and values.
+/// The maximum total size of the annotations' names and values in bytes.
 const LARGEST_ANNOTATIONS: usize = 32 * 1024;
 
-/// What the plugin's plaintext is.
+/// The kind of key material that the plugin encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SourceType {
     /// The data key itself: written by Kubernetes before 1.29.
@@ -23,7 +23,7 @@ pub enum SourceType {
 }
 
 impl SourceType {
-    /// Its number on the wire.
+    /// Returns the value of the protobuf enum.
     pub const fn number(self) -> i32 {
         match self {
             Self::AesGcmKey => 0,
@@ -36,30 +36,30 @@ impl SourceType {
     }
 }
 
-/// What a value's key is, apart from the value: how the plugin encrypted the seed.
+/// The encrypted key material of a value, with everything that the plugin needs to decrypt it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    /// What the plaintext is.
+    /// Whether the key material is a seed or a data key.
     pub source_type: SourceType,
     /// The plugin's ciphertext.
     pub encrypted: Vec<u8>,
-    /// Of the plugin's key.
+    /// The ID of the plugin's key that encrypted the key material.
     pub key_id: String,
-    /// Of the plugin.
+    /// The metadata that the plugin returned with the ciphertext.
     pub annotations: Annotations,
 }
 
-/// An object that keeps the rules.
+/// A stored KMS v2 object that has passed validation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncryptedObject<'a> {
-    /// The value under its data key.
+    /// The value, encrypted with its data key.
     pub data: &'a [u8],
     /// Where the data key comes from.
     pub source: Source,
 }
 
 impl<'a> EncryptedObject<'a> {
-    /// Reads and checks. Fields that are not known are skipped.
+    /// Parses and validates a stored object. Unknown fields are skipped.
     pub fn decode(stored: &'a [u8]) -> Result<Self, InvalidObject> {
         let Fields { data, key_id, source, annotations, source_type: number } = Fields::scan(stored)?;
         let source_type = SourceType::of(number).ok_or(InvalidObject::SourceType(number))?;
@@ -70,7 +70,7 @@ impl<'a> EncryptedObject<'a> {
     }
 }
 
-/// Upstream's rules, in their order.
+/// Validates an object in upstream's order, so that the same error is reported first.
 pub(super) fn validate(data: &[u8], source: &Source) -> Result<(), InvalidObject> {
     if data.is_empty() {
         return Err(InvalidObject::NoData);
@@ -84,7 +84,7 @@ pub(super) fn validate(data: &[u8], source: &Source) -> Result<(), InvalidObject
     validate_annotations(&source.annotations)
 }
 
-/// Every name must be a domain; the sum of all bytes is limited.
+/// Checks that every name is a fully qualified domain name and that the total size is within the limit.
 fn validate_annotations(annotations: &Annotations) -> Result<(), InvalidObject> {
     let mut problems = Vec::new();
     let mut total = 0_usize;
@@ -109,27 +109,29 @@ fn domain_problems(name: &str) -> Vec<String> {
     if name.is_empty() {
         return vec!["annotations: Required value".to_owned()];
     }
-    let refused = |value: &str, details: &[String]| {
+    let invalid = |value: &str, details: &[String]| {
         vec![format!("annotations: Invalid value: {}: {}", go_quote(value), details.join(","))]
     };
+
     let name = name.strip_suffix('.').unwrap_or(name);
     let details = is_dns1123_subdomain(name);
     if !details.is_empty() {
-        return refused(name, &details);
+        return invalid(name, &details);
     }
     if !name.contains('.') {
-        return refused(
+        return invalid(
             name,
             &["should be a domain with at least two segments separated by dots".to_owned()],
         );
     }
+
     let labels = name.split('.').map(|label| (label, is_dns1123_label(label)));
-    let mut long = labels.filter(|(_, details)| !details.is_empty());
-    long.next().map(|(label, details)| refused(label, &details)).unwrap_or_default()
+    let mut invalid_labels = labels.filter(|(_, details)| !details.is_empty());
+    invalid_labels.next().map(|(label, details)| invalid(label, &details)).unwrap_or_default()
 }
 
 impl Source {
-    /// What stands behind the value in the stored object; the same for every value of a source.
+    /// Encodes the fields that follow the value in a stored object. All values of a source share them.
     pub(super) fn tail(&self) -> Vec<u8> {
         wire::EncryptedObject {
             encrypted_data: Vec::new(),
@@ -141,17 +143,17 @@ impl Source {
         .encode_to_vec()
     }
 
-    /// What tells this source from all others: a hash of its fields behind their lengths.
+    /// Returns a hash of all length-prefixed fields, which identifies this source in the cache.
     pub(super) fn cache_key(&self) -> [u8; 32] {
         let mut hash = Context::new(&SHA256);
         hash.update(&self.source_type.number().to_be_bytes());
-        prefixed(&mut hash, &self.encrypted);
-        prefixed(&mut hash, self.key_id.as_bytes());
+        hash_with_length(&mut hash, &self.encrypted);
+        hash_with_length(&mut hash, self.key_id.as_bytes());
         if !self.annotations.is_empty() {
             hash.update(&(self.annotations.len() as u32).to_be_bytes());
             for (name, value) in &self.annotations {
-                prefixed(&mut hash, name.as_bytes());
-                prefixed(&mut hash, value);
+                hash_with_length(&mut hash, name.as_bytes());
+                hash_with_length(&mut hash, value);
             }
         }
         let mut key = [0; 32];
@@ -160,20 +162,20 @@ impl Source {
     }
 }
 
-/// Validation has limited every field below what two bytes can tell.
-fn prefixed(hash: &mut Context, field: &[u8]) {
+/// Hashes a field after its two-byte length. Validation has ensured that the length fits.
+fn hash_with_length(hash: &mut Context, field: &[u8]) {
     hash.update(&(field.len() as u16).to_be_bytes());
     hash.update(field);
 }
 
 const DATA_FIELD: u32 = 1;
 
-/// How many bytes stand before a value of `length` bytes in the stored object.
+/// Returns how many bytes [`write_head`] writes for a value of `length` bytes.
 pub(super) fn head_len(length: usize) -> usize {
     1 + encoded_len_varint(length as u64)
 }
 
-/// What stands before a value of `length` bytes in the stored object.
+/// Writes the protobuf tag and length that precede a value of `length` bytes in a stored object.
 pub(super) fn write_head(length: usize, out: &mut Vec<u8>) {
     encode_key(DATA_FIELD, WireType::LengthDelimited, out);
     encode_varint(length as u64, out);

@@ -1,34 +1,34 @@
-//! When a plugin is asked how it is, and how long an answer counts.
+//! How often a plugin's health is polled, and how long a result is cached.
 
 use std::time::Duration;
 
-/// Between two questions to a plugin that is well.
+/// The polling interval for a healthy plugin.
 pub const HEALTHY_INTERVAL: Duration = Duration::from_secs(60);
-/// Between two questions to a plugin that is not.
+/// The polling interval for an unhealthy plugin.
 pub const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a good answer also answers health checks.
+/// How long health checks reuse a healthy result instead of calling the plugin.
 pub const HEALTHY_ANSWER: Duration = Duration::from_secs(20);
-/// How long a bad one does.
+/// How long health checks reuse an unhealthy result.
 pub const UNHEALTHY_ANSWER: Duration = Duration::from_secs(3);
 
-/// How long to wait until the plugin is asked again.
+/// Returns the delay until the next poll, given whether the plugin is healthy.
 pub const fn next(well: bool) -> Duration {
     if well { HEALTHY_INTERVAL } else { UNHEALTHY_INTERVAL }
 }
 
-/// The last answer, which health checks and polling share.
+/// The latest result of a probe and its time, which health checks and polling share.
 #[derive(Debug, Default)]
 pub struct LastAnswer(Option<(Duration, Result<(), String>)>);
 
 impl LastAnswer {
-    /// The answer, while it is fresh.
+    /// Returns the cached result unless it has expired.
     pub fn fresh(&self, now: Duration) -> Option<Result<(), String>> {
         let (since, answer) = self.0.as_ref()?;
-        let counts = if answer.is_ok() { HEALTHY_ANSWER } else { UNHEALTHY_ANSWER };
-        (now < *since + counts).then(|| answer.clone())
+        let lifetime = if answer.is_ok() { HEALTHY_ANSWER } else { UNHEALTHY_ANSWER };
+        (now < *since + lifetime).then(|| answer.clone())
     }
 
-    /// Keeps an answer that came now.
+    /// Caches a result that arrived at `now`.
     pub fn keep(&mut self, answer: Result<(), String>, now: Duration) {
         self.0 = Some((now, answer));
     }

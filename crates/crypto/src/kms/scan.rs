@@ -1,14 +1,14 @@
 //! Reads the stored object as Go's protobuf does, without copying the value.
 //!
-//! The derived decoder is stricter: it refuses a known field of another wire type, which Go
-//! takes for an unknown one. A value that one server reads the other must read.
+//! Prost's derived decoder rejects a known field with an unexpected wire type, which Go skips as unknown.
+//! Coffer must be able to read every value that kube-apiserver can read.
 
 use super::Annotations;
 use super::invalid::InvalidObject;
 
 /// The largest number that a field may have.
 const LAST_FIELD: u64 = (1 << 29) - 1;
-/// How deep groups may nest; nobody writes any.
+/// The maximum nesting of protobuf groups, which are skipped. No known writer produces groups.
 const DEEPEST_GROUP: usize = 64;
 
 const VARINT: u64 = 0;
@@ -18,7 +18,7 @@ const START_GROUP: u64 = 3;
 const END_GROUP: u64 = 4;
 const FIXED32: u64 = 5;
 
-/// The fields, as they are in the message.
+/// The fields of a stored object before validation.
 #[derive(Default)]
 pub(super) struct Fields<'a> {
     pub(super) data: &'a [u8],
@@ -29,12 +29,12 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Of several of one number the last counts.
+    /// Parses a message. If a field or an annotation is repeated, the last occurrence wins.
     pub(super) fn scan(message: &'a [u8]) -> Result<Self, InvalidObject> {
         let mut fields = Self::default();
         let mut rest = message;
         while !rest.is_empty() {
-            match next(&mut rest).ok_or(InvalidObject::Wire)? {
+            match take_field(&mut rest).ok_or(InvalidObject::Wire)? {
                 (1, Field::Bytes(data)) => fields.data = data,
                 (2, Field::Bytes(text)) => fields.key_id = utf8(text)?,
                 (3, Field::Bytes(source)) => fields.source = source,
@@ -42,7 +42,7 @@ impl<'a> Fields<'a> {
                     let (name, value) = annotation(entry)?;
                     fields.annotations.insert(name.to_owned(), value.to_vec());
                 }
-                // As Go: the low half counts.
+                // As in Go, an enum is truncated to its low 32 bits.
                 (5, Field::Varint(number)) => fields.source_type = number as i32,
                 _ => {}
             }
@@ -51,11 +51,13 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Parses one entry of the annotations map into its name and value.
 fn annotation(entry: &[u8]) -> Result<(&str, &[u8]), InvalidObject> {
-    let (mut name, mut value) = ("", &[][..]);
+    let mut name = "";
+    let mut value: &[u8] = &[];
     let mut rest = entry;
     while !rest.is_empty() {
-        match next(&mut rest).ok_or(InvalidObject::Wire)? {
+        match take_field(&mut rest).ok_or(InvalidObject::Wire)? {
             (1, Field::Bytes(text)) => name = utf8(text)?,
             (2, Field::Bytes(bytes)) => value = bytes,
             _ => {}
@@ -71,12 +73,12 @@ fn utf8(text: &[u8]) -> Result<&str, InvalidObject> {
 enum Field<'a> {
     Varint(u64),
     Bytes(&'a [u8]),
-    /// Of a type that no field here has.
+    /// A fixed-width number or a group, which no field of the object uses.
     Other,
 }
 
-/// Takes one field off; `None` when there is none.
-fn next<'a>(rest: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
+/// Consumes one field and returns its number and content, or `None` if the input is malformed.
+fn take_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
     let (number, wire_type) = tag(rest)?;
     Some((number, content(rest, number, wire_type)?))
 }
@@ -101,7 +103,7 @@ fn content<'a>(rest: &mut &'a [u8], number: u64, wire_type: u64) -> Option<Field
     }
 }
 
-/// Up to the end of the group `number`, whatever is in it.
+/// Skips to the end of the group with this field number, including nested groups.
 fn skip_group(rest: &mut &[u8], number: u64) -> Option<()> {
     let mut open = vec![number];
     while let Some(innermost) = open.last() {
@@ -133,7 +135,7 @@ fn varint(rest: &mut &[u8]) -> Option<u64> {
     for shift in (0..64).step_by(7) {
         let (byte, left) = rest.split_first()?;
         *rest = left;
-        // The tenth byte has room for one bit.
+        // Only one bit of the tenth byte fits into 64 bits.
         if shift == 63 && *byte > 1 {
             return None;
         }

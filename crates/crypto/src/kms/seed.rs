@@ -1,11 +1,10 @@
 //! The data keys of version 2: one for each value, derived from a seed and stored randomness.
 //!
 //! `info(32) nonce(12) ciphertext tag(16)`, where the key of AES-256-GCM is
-//! `HKDF-Expand(seed, info)`. The random `info` makes the 12 bytes of the nonce as good
-//! as 44, so that one seed may write more values than could ever be stored.
+//! `HKDF-Expand(seed, info)`. The random `info` extends the 12-byte nonce to 44 random bytes, so
+//! one seed can safely encrypt more values than could ever be stored.
 //!
-//! Upstream remembers derived keys by etcd key; deriving one again costs less here than
-//! such a cache would.
+//! Upstream caches derived keys by etcd key. Here, deriving a key again is cheaper than such a cache.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,13 +16,13 @@ use coffer_types::random::Random;
 use super::object::SourceType;
 use crate::{AesGcm, Failure, Layer, Plain};
 
-/// How long a seed is that we make, and the least that is accepted.
+/// The length of a generated seed, and the minimum length of a decrypted one.
 pub(super) const SEED: usize = 32;
 const INFO: usize = 32;
-/// HKDF counts its blocks; the key is the first.
+/// The counter of HKDF-Expand's first output block, which is the whole key.
 const FIRST_BLOCK: &[u8] = &[1];
 
-/// What opens and seals the values of one source.
+/// The decrypted key material of one source, which encrypts and decrypts that source's values.
 pub(super) enum DataKey {
     /// The plugin's plaintext is the key of all values.
     Fixed(AesGcm),
@@ -83,9 +82,9 @@ impl fmt::Debug for DataKey {
     }
 }
 
-/// A seed, ready to derive.
+/// A decrypted seed, from which each value's key is derived.
 pub(super) struct Seed {
-    /// On the heap: more than a kilobyte, and the other form has 40 bytes.
+    /// The seed as an HMAC key. It is boxed because it is far larger than the other variant of [`DataKey`].
     expand: Box<hmac::Key>,
     random: Arc<dyn Random>,
 }
@@ -127,12 +126,12 @@ impl Layer for Seed {
     }
 
     fn seal_into(&self, plain: &[u8], context: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
-        let refused = |error: String| Failure::new(format!("failed to derive write key from KDF: {error}"));
+        let failure = |error: String| Failure::new(format!("failed to derive write key from KDF: {error}"));
         let mut info = [0; INFO];
         self.random
             .fill(&mut info)
-            .map_err(|error| refused(format!("failed to generate info for KDF: {error}")))?;
-        let key = self.derive(&info).map_err(refused)?;
+            .map_err(|error| failure(format!("failed to generate info for KDF: {error}")))?;
+        let key = self.derive(&info).map_err(failure)?;
         out.extend_from_slice(&info);
         key.seal_into(plain, context, out)
     }

@@ -1,63 +1,62 @@
-//! What an answer of a plugin of version 2 does to the key that writes.
+//! How the status of a KMS v2 plugin changes the write key.
 //!
-//! | plugin | names a key that | key that writes | then |
+//! | Plugin | Reported key ID | Write key | Action |
 //! |---|---|---|---|
-//! | well | can be | is of that key | it may write for another three minutes |
-//! | well | can be | is of another, or there is none | a seed is made under it |
-//! | unwell | can be | there is none | a seed is made under it, so that reads work |
-//! | unwell | can be | there is one | it stays, and ends at its time |
-//! | any | cannot be | any | it stays, and ends at its time |
+//! | healthy | valid | has that ID | Extend the write key by three minutes. |
+//! | healthy | valid | has another ID, or is missing | Generate a seed. |
+//! | unhealthy | valid | is missing | Generate a seed, so that reads work. |
+//! | unhealthy | valid | exists | Keep the write key until it expires. |
+//! | any | invalid | any | Keep the write key until it expires. |
 //!
-//! The fourth row is not upstream's, which goes on extending the key of a plugin that says
-//! of itself that it is unwell, until servers cannot read each other's values any more
-//! (kubernetes/kubernetes#138950).
+//! The fourth row differs from upstream, which keeps extending the key of an unhealthy plugin until
+//! servers can no longer read each other's values (kubernetes/kubernetes#138950).
 
 use std::time::Duration;
 
-/// How long a key may write after the plugin was last well under it.
+/// How long a write key stays valid after the last healthy status that reported its key ID.
 pub const WRITE_WINDOW: Duration = Duration::from_secs(3 * 60);
 
-/// Whether the plugin says that it is well, in a version that is known.
+/// Whether the plugin reports that it is healthy, in a supported API version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Health {
-    /// It is.
+    /// The plugin is healthy.
     Well,
-    /// It is not, or it speaks another version than before.
+    /// The plugin is unhealthy, or its API version is unsupported or has changed.
     Unwell,
 }
 
-/// Whether the key that the plugin names can be one.
+/// Whether the key ID in the plugin's status is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Named {
-    /// It can.
+    /// The key ID is valid.
     Usable,
-    /// It is empty or too long.
+    /// The key ID is empty or too long.
     Unusable,
 }
 
-/// The key that writes.
+/// How the current write key relates to the key ID in the plugin's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Held {
-    /// There is none yet.
+    /// There is no write key yet.
     Nothing,
-    /// It is under the key that the plugin names.
+    /// The write key was encrypted under the reported key ID.
     Same,
-    /// It is under another key.
+    /// The write key was encrypted under another key ID.
     Other,
 }
 
-/// What to do.
+/// What a probe does with the write key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Nothing: the key that writes stays, until its time.
+    /// Leave the write key and its expiry unchanged.
     Keep,
-    /// Let it write for another [`WRITE_WINDOW`], even when its time has passed.
+    /// Let the write key write for another [`WRITE_WINDOW`], even if it has expired.
     Extend,
-    /// Make a new seed, and have it encrypted.
+    /// Generate a seed and have the plugin encrypt it.
     Generate,
 }
 
-/// Every case, once.
+/// The action for every combination of health, key ID and write key.
 pub const TABLE: [(Health, Named, Held, Action); 12] = [
     (Health::Well, Named::Usable, Held::Nothing, Action::Generate),
     (Health::Well, Named::Usable, Held::Same, Action::Extend),
@@ -73,19 +72,19 @@ pub const TABLE: [(Health, Named, Held, Action); 12] = [
     (Health::Unwell, Named::Unusable, Held::Other, Action::Keep),
 ];
 
-/// What an answer does.
+/// Looks up the action for a plugin's status in [`TABLE`].
 pub fn action(health: Health, named: Named, held: Held) -> Action {
     let row = TABLE.iter().find(|row| (row.0, row.1, row.2) == (health, named, held));
     row.map_or(Action::Keep, |row| row.3)
 }
 
-/// Whether a new seed comes to write: only when the plugin encrypted it under the key that it
-/// named. In the middle of a rotation it may not; the next answer then tries again.
+/// Whether a new seed becomes the write key, which requires that the plugin encrypted it under the key ID
+/// of its status. The two can differ during a rotation, and the next probe then tries again.
 pub fn installs(named_in_status: &str, encrypted_under: &str) -> bool {
     named_in_status == encrypted_under
 }
 
-/// Whether a key whose time is `expires` may write.
+/// Whether a write key with this expiry is still valid at `now`.
 pub fn may_write(now: Duration, expires: Duration) -> bool {
     now <= expires
 }
@@ -106,9 +105,8 @@ mod tests {
         }
     }
 
-    /// No answer of a plugin that is unwell lets a key that there is write longer.
     #[test]
-    fn field_case_k25_only_a_plugin_that_is_well_lets_a_key_write_longer() {
+    fn only_a_healthy_plugin_extends_the_write_key() {
         for (health, named, held, action) in TABLE {
             if health == Health::Unwell && held != Held::Nothing {
                 assert_eq!(action, Action::Keep, "{named:?} {held:?}");

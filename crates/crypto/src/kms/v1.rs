@@ -24,18 +24,18 @@ pub struct KmsV1 {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     observer: Arc<dyn KmsObserver>,
-    /// Data keys by their encrypted form; `None` when the configuration switches it off.
+    /// The decrypted data keys, or `None` if the configuration disables the cache.
     cache: Option<Mutex<Cache>>,
 }
 
 struct Cache {
     keys: Bounded<Arc<DataKey>>,
     bound: usize,
-    /// When it was last asked, in either direction.
-    asked: [Option<Duration>; 2],
+    /// When the cache was last accessed for a read, and when for a write.
+    last_access: [Option<Duration>; 2],
 }
 
-/// What a data key opens: the form of today, and the one before.
+/// A data key, prepared for both the current AES-GCM format and the legacy AES-CBC format.
 struct DataKey {
     gcm: AesGcm,
     cbc: AesCbc,
@@ -50,19 +50,21 @@ impl DataKey {
     }
 
     fn open(&self, stored: &[u8], context: &[u8]) -> Result<Plain, Failure> {
-        let first = match self.gcm.open(stored, context) {
+        let gcm_failure = match self.gcm.open(stored, context) {
             Ok(plain) => return Ok(plain),
             Err(failure) => failure,
         };
         match self.cbc.open(stored, context) {
             Ok(plain) => Ok(Plain { stale: true, ..plain }),
-            Err(second) => Err(Failure::join(vec![first.clone(), second]).unwrap_or(first)),
+            Err(cbc_failure) => {
+                Err(Failure::join(vec![gcm_failure.clone(), cbc_failure]).unwrap_or(gcm_failure))
+            }
         }
     }
 }
 
 impl KmsV1 {
-    /// A provider that remembers `cache_size` data keys; none when that is not positive.
+    /// Creates a provider that caches up to `cache_size` data keys. Zero or less disables the cache.
     pub fn new(
         service: Arc<dyn KmsV1Service>,
         cache_size: i32,
@@ -71,27 +73,29 @@ impl KmsV1 {
         observer: Arc<dyn KmsObserver>,
     ) -> Self {
         let bound = usize::try_from(cache_size).unwrap_or(0);
-        let cache =
-            (bound > 0).then(|| Mutex::new(Cache { keys: Bounded::new(bound), bound, asked: [None, None] }));
+        let cache = (bound > 0)
+            .then(|| Mutex::new(Cache { keys: Bounded::new(bound), bound, last_access: [None, None] }));
         Self { service, clock, random, observer, cache }
     }
 
-    fn key_of(&self, encrypted: &[u8]) -> Result<Arc<DataKey>, Failure> {
+    /// Returns the decrypted form of a data key, from the cache or else from the plugin.
+    fn data_key(&self, encrypted: &[u8]) -> Result<Arc<DataKey>, Failure> {
         let cache_key = cache_key(encrypted);
         if let Some(cache) = &self.cache {
-            self.note_asked(cache, Direction::FromStorage);
+            self.record_access(cache, Direction::FromStorage);
             let found = cache.lock().unwrap_or_else(PoisonError::into_inner).keys.get_and_renew(&cache_key);
             match found {
                 Some(key) => return Ok(key),
                 None => self.observer.cache_missed(),
             }
         }
+
         let key = self.service.decrypt(encrypted).map_err(|error| Failure::new(error.text))?;
         let key = DataKey::new(&key, &self.random).map_err(|error| Failure::new(error.to_string()))?;
-        Ok(self.keep(cache_key, key))
+        Ok(self.cache_data_key(cache_key, key))
     }
 
-    fn keep(&self, cache_key: Key, key: DataKey) -> Arc<DataKey> {
+    fn cache_data_key(&self, cache_key: Key, key: DataKey) -> Arc<DataKey> {
         let key = Arc::new(key);
         if let Some(cache) = &self.cache {
             let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
@@ -103,10 +107,11 @@ impl KmsV1 {
         key
     }
 
-    fn note_asked(&self, cache: &Mutex<Cache>, direction: Direction) {
+    /// Reports the time since the previous cache access in this direction to the observer.
+    fn record_access(&self, cache: &Mutex<Cache>, direction: Direction) {
         let now = self.clock.monotonic();
         let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = cache.asked[usize::from(direction == Direction::ToStorage)].replace(now);
+        let last = cache.last_access[usize::from(direction == Direction::ToStorage)].replace(now);
         drop(cache);
         if let Some(last) = last {
             self.observer.key_asked(direction, now.saturating_sub(last));
@@ -129,7 +134,7 @@ fn cache_key(encrypted: &[u8]) -> Key {
     key
 }
 
-/// The encrypted data key of a stored value, and the value under it; `None` when it is cut.
+/// Splits a stored value into the encrypted data key and the encrypted value. Returns `None` if truncated.
 pub fn split_v1(stored: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = stored.split_first_chunk::<2>()?;
     rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
@@ -142,10 +147,10 @@ impl Layer for KmsV1 {
                 "invalid data encountered by envelope transformer: failed to read uint16 length prefixed data",
             )
         })?;
-        self.key_of(encrypted)?.open(value, context)
+        self.data_key(encrypted)?.open(value, context)
     }
 
-    /// The encrypted key's length is the plugin's; this is the least.
+    /// Returns a lower bound, because the length of the encrypted key depends on the plugin.
     fn sealed_len(&self, plain: usize) -> usize {
         2 + DATA_KEY + AesGcm::sealed_len_of(plain)
     }
@@ -159,11 +164,13 @@ impl Layer for KmsV1 {
                 encrypted.len()
             ))
         })?;
+
         if let Some(cache) = &self.cache {
-            self.note_asked(cache, Direction::ToStorage);
+            self.record_access(cache, Direction::ToStorage);
         }
         let key = DataKey::new(&key, &self.random).map_err(|error| Failure::new(error.to_string()))?;
-        let key = self.keep(cache_key(&encrypted), key);
+        let key = self.cache_data_key(cache_key(&encrypted), key);
+
         out.reserve(2 + encrypted.len() + key.gcm.sealed_len(plain.len()));
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(&encrypted);

@@ -1,4 +1,4 @@
-//! Version 2: a seed that the plugin encrypted writes until the plugin names another key.
+//! KMS v2: one seed, encrypted by the plugin, serves all writes until the plugin reports another key ID.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -16,84 +16,88 @@ use super::state::{self, Action, Health, Held, Named, WRITE_WINDOW};
 use super::{Direction, KmsEncrypted, KmsObserver, KmsStatus, KmsV2Service, key_id_hash};
 use crate::{Failure, Layer, Plain};
 
-/// How long a decrypted seed is kept since it last wrote or was decrypted.
-const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
-/// How many decrypted seeds are kept: upstream has no bound. A cluster has a few for each key of
+/// How long a decrypted seed stays cached after it was decrypted or last used for a write.
+const CACHE_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+/// The maximum number of cached seeds. Upstream has no limit. A cluster has a few seeds for each key of
 /// the plugin and each restart of a server.
-const MOST_KEPT: usize = 4096;
-/// How often a seed that goes on writing is kept anew: at every write would cost, and gain nothing.
-const KEEP_ANEW: Duration = Duration::from_secs(60);
+const CACHE_CAPACITY: usize = 4096;
+/// How often writes refresh the cache entry of the write key. Refreshing on every write would gain nothing.
+const CACHE_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a provider is made from.
+/// The dependencies of a [`KmsV2`] provider.
 pub struct KmsV2Parts {
     /// Name of the provider, in the configuration and in stored values.
     pub name: String,
     /// The plugin.
     pub service: Arc<dyn KmsV2Service>,
-    /// Tells when a key may write no longer.
+    /// The clock by which the write key and cached seeds expire.
     pub clock: Arc<dyn Clock>,
-    /// Of seeds, nonces and call names.
+    /// The source of seeds, nonces and request UIDs.
     pub random: Arc<dyn Random>,
-    /// Who counts.
+    /// Receives events for metrics.
     pub observer: Arc<dyn KmsObserver>,
 }
 
-/// Why a plugin is not well, as health checks tell it.
+/// Why a plugin is unhealthy, as health checks report it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeError {
-    /// What the check that found it says.
+    /// The message for the health check that called the plugin.
     pub text: String,
-    /// What checks say that are answered from memory: upstream keeps the bare error of a failed call.
+    /// The message for later checks that reuse the result. As upstream, a failed call's error is not wrapped.
     pub remembered: String,
 }
 
-/// A provider: reads at any time once it was well, writes while its plugin is.
+/// A KMS v2 provider.
 ///
-/// Nothing is written until [`KmsV2::probe`] has found the plugin well.
+/// Reads and writes fail until [`KmsV2::probe`] has installed a write key. Writes fail again when that key
+/// expires because the plugin has stayed unhealthy.
 pub struct KmsV2 {
     parts: KmsV2Parts,
-    /// The key that writes. Read by every value, replaced by probes.
-    writer: RwLock<Option<Arc<Writer>>>,
-    /// Decrypted sources, those of the writer among them.
-    kept: Mutex<Bounded<Arc<Kept>>>,
-    /// The version in the first answer. Also lets one probe at a time change the writer.
+    /// The current write key, which every read and write consults and which probes replace.
+    write_key: RwLock<Option<Arc<WriteKey>>>,
+    /// The decrypted sources by their cache key, including the write key once it has been used.
+    cache: Mutex<Bounded<Arc<DecryptedSource>>>,
+    /// The first supported API version that the plugin reported. The lock also serializes probes' changes.
     version: Mutex<Option<String>>,
 }
 
-struct Writer {
-    kept: Arc<Kept>,
+/// The seed that encrypts new values, and its expiry.
+struct WriteKey {
+    decrypted: Arc<DecryptedSource>,
     source: Source,
     cache_key: Key,
-    /// What stands behind each value in its stored object.
+    /// The encoded source, which follows the value in every stored object.
     tail: Vec<u8>,
+    /// The UID of the request that encrypted the seed.
     uid: String,
+    /// The expiry on the monotonic clock, which decides whether writes are allowed.
     expires: Duration,
+    /// The expiry on the wall clock, which appears only in messages.
     expires_at: Timestamp,
 }
 
-/// A decrypted source.
-struct Kept {
+struct DecryptedSource {
     key: DataKey,
     key_id_hash: String,
 }
 
 impl KmsV2 {
-    /// A provider whose plugin has not been asked yet.
+    /// Creates a provider without calling its plugin.
     pub fn new(parts: KmsV2Parts) -> Self {
         Self {
             parts,
-            writer: RwLock::new(None),
-            kept: Mutex::new(Bounded::new(MOST_KEPT)),
+            write_key: RwLock::new(None),
+            cache: Mutex::new(Bounded::new(CACHE_CAPACITY)),
             version: Mutex::new(None),
         }
     }
 
-    /// Its name.
+    /// Returns the provider's name in the configuration.
     pub fn name(&self) -> &str {
         &self.parts.name
     }
 
-    /// Asks the plugin how it is, and does what its answer wants.
+    /// Requests the plugin's status, and extends or replaces the write key accordingly.
     pub fn probe(&self) -> Result<(), ProbeError> {
         match self.parts.service.status() {
             Ok(status) => {
@@ -109,38 +113,28 @@ impl KmsV2 {
         }
     }
 
-    /// All that is wrong with one answer, after doing what it wants.
+    /// Updates the write key for a status, and returns all problems with the status or the update.
     fn evaluate(&self, status: &KmsStatus) -> Result<(), String> {
         let now = self.parts.clock.monotonic();
         let mut version = lock(&self.version);
         let mut problems = health_problems(status, &mut version);
         let health = if problems.is_empty() { Health::Well } else { Health::Unwell };
-        let named = validate_key_id(&status.key_id);
-        let named = match named {
-            Ok(()) => {
-                self.parts.observer.key_in_status(&self.parts.name, &key_id_hash(&status.key_id));
-                Named::Usable
-            }
-            Err(error) => {
-                self.parts.observer.key_id_refused(&self.parts.name, error.code());
-                let hash = key_id_hash(&status.key_id);
-                problems.push(format!("got invalid KMSv2 KeyID hash {hash:?}: {error}"));
-                Named::Unusable
-            }
-        };
-        let present = self.writer();
-        let held = match &present {
+        let named = self.check_key_id(&status.key_id, &mut problems);
+
+        let current = self.write_key();
+        let held = match &current {
             None => Held::Nothing,
-            Some(writer) if writer.source.key_id == status.key_id => Held::Same,
+            Some(write_key) if write_key.source.key_id == status.key_id => Held::Same,
             Some(_) => Held::Other,
         };
-        match (state::action(health, named, held), &present) {
+        match (state::action(health, named, held), &current) {
             (Action::Keep, _) | (Action::Extend, None) => {}
-            (Action::Extend, Some(writer)) => self.install(writer.renewed(now, self.parts.clock.now())),
+            (Action::Extend, Some(write_key)) => self.install(write_key.renewed(now, self.parts.clock.now())),
             (Action::Generate, _) => {
-                problems.extend(self.rotate(&status.key_id, present.as_deref(), now).err());
+                problems.extend(self.rotate(&status.key_id, current.as_deref(), now).err());
             }
         }
+
         match problems.as_slice() {
             [] => Ok(()),
             _ => Err(format!(
@@ -151,32 +145,50 @@ impl KmsV2 {
         }
     }
 
-    /// Makes a seed, has it encrypted, and lets it write if that was under the key of the status.
-    fn rotate(&self, key_id: &str, present: Option<&Writer>, now: Duration) -> Result<(), String> {
+    /// Validates the key ID of a status, reports it to the observer, and adds a problem if it is invalid.
+    fn check_key_id(&self, key_id: &str, problems: &mut Vec<String>) -> Named {
+        match validate_key_id(key_id) {
+            Ok(()) => {
+                self.parts.observer.key_in_status(&self.parts.name, &key_id_hash(key_id));
+                Named::Usable
+            }
+            Err(error) => {
+                self.parts.observer.key_id_refused(&self.parts.name, error.code());
+                let hash = key_id_hash(key_id);
+                problems.push(format!("got invalid KMSv2 KeyID hash {hash:?}: {error}"));
+                Named::Unusable
+            }
+        }
+    }
+
+    /// Generates a seed, and installs it as the write key if the plugin encrypted it under `key_id`.
+    fn rotate(&self, key_id: &str, current: Option<&WriteKey>, now: Duration) -> Result<(), String> {
         let uid = uuid(&*self.parts.random).map_err(|error| error.to_string())?;
         let wall = self.parts.clock.now();
-        let made = self.generate(&uid, now, wall);
-        let (encrypted_under, failed) = match made {
-            Ok(writer) if state::installs(key_id, &writer.source.key_id) => {
-                self.install(writer);
+        let generated = self.generate(&uid, now, wall);
+        let (encrypted_under, generate_error) = match generated {
+            Ok(write_key) if state::installs(key_id, &write_key.source.key_id) => {
+                self.install(write_key);
                 return Ok(());
             }
-            Ok(writer) => (writer.source.key_id, "<nil>".to_owned()),
+            Ok(write_key) => (write_key.source.key_id, "<nil>".to_owned()),
             Err(error) => (String::new(), error),
         };
-        let state_error = if present.is_some() { "<nil>" } else { NO_WRITER };
-        let expires =
-            present.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |writer| rfc3339(writer.expires_at));
+
+        let state_error = if current.is_some() { "<nil>" } else { NO_WRITE_KEY };
+        let expires = current
+            .map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |write_key| rfc3339(write_key.expires_at));
         Err(format!(
-            "failed to rotate DEK uid={uid:?}, useSeed=true, errState={state_error}, errGen={failed}, \
+            "failed to rotate DEK uid={uid:?}, useSeed=true, errState={state_error}, errGen={generate_error}, \
              statusKeyIDHash={:?}, encryptKeyIDHash={:?}, stateKeyIDHash={:?}, expirationTimestamp={expires}",
             key_id_hash(key_id),
             key_id_hash(&encrypted_under),
-            key_id_hash(present.map_or("", |writer| &writer.source.key_id)),
+            key_id_hash(current.map_or("", |write_key| &write_key.source.key_id)),
         ))
     }
 
-    fn generate(&self, uid: &str, now: Duration, wall: Timestamp) -> Result<Writer, String> {
+    /// Generates a seed and has the plugin encrypt it.
+    fn generate(&self, uid: &str, now: Duration, wall: Timestamp) -> Result<WriteKey, String> {
         let started = self.parts.clock.monotonic();
         let mut seed = vec![0; SEED];
         let filled = self.parts.random.fill(&mut seed);
@@ -185,46 +197,50 @@ impl KmsV2 {
             .observer
             .key_generated(self.parts.clock.monotonic().saturating_sub(started), filled.is_ok());
         filled.map_err(|error| error.to_string())?;
+
         let key = DataKey::new(SourceType::Seed, &seed, &self.parts.random)?;
         let encrypted = self
             .parts
             .service
             .encrypt(uid, &seed)
             .map_err(|error| format!("failed to encrypt DEK, error: {error}"))?;
+
         let source = Source {
             source_type: key.source_type(),
             encrypted: encrypted.ciphertext,
             key_id: encrypted.key_id,
             annotations: encrypted.annotations,
         };
-        // Upstream validates an object with a value that stands for all.
+        // As upstream, a placeholder value lets the source be validated before anything is written with it.
         object::validate(&[0], &source).map_err(|error| error.to_string())?;
-        let kept = Arc::new(Kept { key, key_id_hash: key_id_hash(&source.key_id) });
-        Ok(Writer {
-            kept,
+
+        let decrypted = Arc::new(DecryptedSource { key, key_id_hash: key_id_hash(&source.key_id) });
+        Ok(WriteKey {
+            decrypted,
             cache_key: source.cache_key(),
             tail: source.tail(),
             source,
             uid: uid.to_owned(),
             expires: now + WRITE_WINDOW,
-            expires_at: plus_window(wall),
+            expires_at: expiry_timestamp(wall),
         })
     }
 
-    fn writer(&self) -> Option<Arc<Writer>> {
-        self.writer.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn write_key(&self) -> Option<Arc<WriteKey>> {
+        self.write_key.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn install(&self, writer: Writer) {
-        *self.writer.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(writer));
+    fn install(&self, write_key: WriteKey) {
+        *self.write_key.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(write_key));
     }
 
-    /// The key of a source: remembered, or decrypted by the plugin.
-    fn key_of(&self, source: &Source) -> Result<Arc<Kept>, Failure> {
+    /// Returns the decrypted key material of a source, from the cache or else from the plugin.
+    fn decrypt_source(&self, source: &Source) -> Result<Arc<DecryptedSource>, Failure> {
         let cache_key = source.cache_key();
-        if let Some(kept) = lock(&self.kept).get(&cache_key) {
-            return Ok(kept);
+        if let Some(decrypted) = lock(&self.cache).get(&cache_key) {
+            return Ok(decrypted);
         }
+
         self.parts.observer.cache_missed();
         let uid = uuid(&*self.parts.random).map_err(|error| Failure::new(error.to_string()))?;
         let encrypted = KmsEncrypted {
@@ -232,98 +248,108 @@ impl KmsV2 {
             key_id: source.key_id.clone(),
             annotations: source.annotations.clone(),
         };
-        let refused =
-            |error: &dyn fmt::Display| Failure::new(format!("failed to decrypt DEK, error: {error}"));
-        let plaintext = self.parts.service.decrypt(&uid, &encrypted).map_err(|error| refused(&error))?;
+        let plaintext = self
+            .parts
+            .service
+            .decrypt(&uid, &encrypted)
+            .map_err(|error| Failure::new(format!("failed to decrypt DEK, error: {error}")))?;
+
         let key = DataKey::new(source.source_type, &plaintext, &self.parts.random).map_err(Failure::new)?;
-        let kept = Arc::new(Kept { key, key_id_hash: key_id_hash(&source.key_id) });
-        self.keep(cache_key, &kept);
-        Ok(kept)
+        let decrypted = Arc::new(DecryptedSource { key, key_id_hash: key_id_hash(&source.key_id) });
+        self.cache_source(cache_key, &decrypted);
+        Ok(decrypted)
     }
 
-    fn keep(&self, cache_key: Key, key: &Arc<Kept>) {
+    fn cache_source(&self, cache_key: Key, key: &Arc<DecryptedSource>) {
         let now = self.parts.clock.monotonic();
-        let mut kept = lock(&self.kept);
-        if kept.since(&cache_key).is_some_and(|since| now < since + KEEP_ANEW) {
+        let mut cache = lock(&self.cache);
+        if cache.inserted_at(&cache_key).is_some_and(|inserted_at| now < inserted_at + CACHE_REFRESH_INTERVAL)
+        {
             return;
         }
-        kept.drop_older_than(KEPT, now);
-        kept.set(cache_key, Arc::clone(key), now);
-        let count = kept.len();
-        drop(kept);
+
+        cache.drop_older_than(CACHE_TTL, now);
+        cache.set(cache_key, Arc::clone(key), now);
+        let count = cache.len();
+        drop(cache);
         self.parts.observer.sources_held(&self.parts.name, count);
     }
 
-    fn may_write(&self) -> Result<Arc<Writer>, Failure> {
-        let writer = self.writer().ok_or_else(|| Failure::new(NO_WRITER))?;
-        if state::may_write(self.parts.clock.monotonic(), writer.expires) {
-            return Ok(writer);
+    fn unexpired_write_key(&self) -> Result<Arc<WriteKey>, Failure> {
+        let write_key = self.write_key().ok_or_else(|| Failure::new(NO_WRITE_KEY))?;
+        if state::may_write(self.parts.clock.monotonic(), write_key.expires) {
+            return Ok(write_key);
         }
         Err(Failure::new(format!(
             "encryptedDEKSource with keyID hash {:?} expired at {} (current time is {})",
-            writer.kept.key_id_hash,
-            rfc3339(writer.expires_at),
+            write_key.decrypted.key_id_hash,
+            rfc3339(write_key.expires_at),
             rfc3339(self.parts.clock.now()),
         )))
     }
 }
 
-/// What a provider says whose plugin was never well.
-const NO_WRITER: &str = "got unexpected nil transformer";
+/// Upstream's error for a provider that has never had a write key.
+const NO_WRITE_KEY: &str = "got unexpected nil transformer";
 
 impl Layer for KmsV2 {
     fn open(&self, stored: &[u8], context: &[u8]) -> Result<Plain, Failure> {
         let object = EncryptedObject::decode(stored).map_err(|error| Failure::new(error.to_string()))?;
-        // Even what is remembered is not read before the plugin was well once, as upstream.
-        let writer = self.writer().ok_or_else(|| Failure::new(NO_WRITER))?;
-        let kept = self.key_of(&object.source)?;
-        let plain = kept.key.open(object.data, context)?;
-        self.parts.observer.key_used(Direction::FromStorage, &self.parts.name, &kept.key_id_hash);
-        let stale = object.source.key_id != writer.source.key_id
-            || object.source.source_type != writer.source.source_type;
+        // As upstream, reads fail until there is a write key, which also decides whether a value is stale.
+        let write_key = self.write_key().ok_or_else(|| Failure::new(NO_WRITE_KEY))?;
+        let decrypted = self.decrypt_source(&object.source)?;
+        let plain = decrypted.key.open(object.data, context)?;
+        self.parts.observer.key_used(Direction::FromStorage, &self.parts.name, &decrypted.key_id_hash);
+
+        let stale = object.source.key_id != write_key.source.key_id
+            || object.source.source_type != write_key.source.source_type;
         Ok(Plain { stale, ..plain })
     }
 
     fn sealed_len(&self, plain: usize) -> usize {
-        self.writer().map_or(0, |writer| {
-            let data = writer.kept.key.sealed_len(plain);
-            object::head_len(data) + data + writer.tail.len()
+        self.write_key().map_or(0, |write_key| {
+            let data = write_key.decrypted.key.sealed_len(plain);
+            object::head_len(data) + data + write_key.tail.len()
         })
     }
 
     fn seal_into(&self, plain: &[u8], context: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
-        let writer = self.may_write()?;
-        self.keep(writer.cache_key, &writer.kept);
-        object::write_head(writer.kept.key.sealed_len(plain.len()), out);
-        writer.kept.key.seal_into(plain, context, out)?;
-        out.extend_from_slice(&writer.tail);
-        self.parts.observer.key_used(Direction::ToStorage, &self.parts.name, &writer.kept.key_id_hash);
+        let write_key = self.unexpired_write_key()?;
+        self.cache_source(write_key.cache_key, &write_key.decrypted);
+        object::write_head(write_key.decrypted.key.sealed_len(plain.len()), out);
+        write_key.decrypted.key.seal_into(plain, context, out)?;
+        out.extend_from_slice(&write_key.tail);
+        self.parts.observer.key_used(
+            Direction::ToStorage,
+            &self.parts.name,
+            &write_key.decrypted.key_id_hash,
+        );
         Ok(())
     }
 }
 
-impl Writer {
+impl WriteKey {
     fn renewed(&self, now: Duration, wall: Timestamp) -> Self {
         Self {
-            kept: Arc::clone(&self.kept),
+            decrypted: Arc::clone(&self.decrypted),
             source: self.source.clone(),
             cache_key: self.cache_key,
             tail: self.tail.clone(),
             uid: self.uid.clone(),
             expires: now + WRITE_WINDOW,
-            expires_at: plus_window(wall),
+            expires_at: expiry_timestamp(wall),
         }
     }
 }
 
 impl fmt::Debug for KmsV2 {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let uid = self.writer().map(|writer| writer.uid.clone());
+        let uid = self.write_key().map(|write_key| write_key.uid.clone());
         formatter.debug_struct("KmsV2").field("name", &self.parts.name).field("writer", &uid).finish()
     }
 }
 
-/// What is wrong with health and version. The first version that is known is pinned.
+/// Lists the problems with the plugin's health and API version, and pins the first supported version.
 fn health_problems(status: &KmsStatus, pinned: &mut Option<String>) -> Vec<String> {
     let mut problems = Vec::new();
     if status.healthz != "ok" {
@@ -342,7 +368,7 @@ fn health_problems(status: &KmsStatus, pinned: &mut Option<String>) -> Vec<Strin
     problems
 }
 
-/// One text as it is, several as upstream prints a list of errors.
+/// Formats one problem as it is, and several as `[a, b]`, as upstream does.
 fn aggregate(problems: &[String]) -> String {
     match problems {
         [single] => single.clone(),
@@ -350,12 +376,12 @@ fn aggregate(problems: &[String]) -> String {
     }
 }
 
-fn plus_window(wall: Timestamp) -> Timestamp {
+fn expiry_timestamp(wall: Timestamp) -> Timestamp {
     wall.checked_add(coffer_types::time::SignedDuration::from_secs(WRITE_WINDOW.as_secs().cast_signed()))
         .unwrap_or(Timestamp::MAX)
 }
 
-/// A panic elsewhere cannot have left these half changed.
+/// Locks a mutex even if it is poisoned, because no update of the guarded data can stop halfway.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

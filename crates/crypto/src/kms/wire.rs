@@ -1,6 +1,6 @@
 //! The messages of both versions of the plugin protocol, and of the stored object.
 //!
-//! Only what carries no secret has a `Debug` that shows it.
+//! Messages that carry key material print as `[REDACTED]` in `Debug` output.
 
 use std::fmt;
 
@@ -8,21 +8,21 @@ use super::Annotations;
 
 /// The methods of `v1beta1.KeyManagementService`.
 pub mod v1 {
-    /// Its name.
+    /// The full name of the gRPC service.
     pub const SERVICE: &str = "v1beta1.KeyManagementService";
-    /// What a client and its plugin call this version.
+    /// The API version that the client and the plugin exchange.
     pub const VERSION: &str = "v1beta1";
-    /// Asks for the version.
+    /// The path of the method that returns the plugin's version.
     pub const VERSION_METHOD: &str = "/v1beta1.KeyManagementService/Version";
-    /// Encrypts.
+    /// The path of the method that encrypts a data key.
     pub const ENCRYPT_METHOD: &str = "/v1beta1.KeyManagementService/Encrypt";
-    /// Decrypts.
+    /// The path of the method that decrypts a data key.
     pub const DECRYPT_METHOD: &str = "/v1beta1.KeyManagementService/Decrypt";
 
     /// `VersionRequest`.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct VersionRequest {
-        /// Of the caller.
+        /// The client's API version.
         #[prost(string, tag = "1")]
         pub version: String,
     }
@@ -30,13 +30,13 @@ pub mod v1 {
     /// `VersionResponse`.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct VersionResponse {
-        /// Of the plugin.
+        /// The plugin's API version.
         #[prost(string, tag = "1")]
         pub version: String,
-        /// Name of its vendor.
+        /// The name of the KMS provider.
         #[prost(string, tag = "2")]
         pub runtime_name: String,
-        /// Its own version.
+        /// The version of the KMS provider.
         #[prost(string, tag = "3")]
         pub runtime_version: String,
     }
@@ -45,7 +45,7 @@ pub mod v1 {
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     #[prost(skip_debug)]
     pub struct EncryptRequest {
-        /// Of the caller.
+        /// The client's API version.
         #[prost(string, tag = "1")]
         pub version: String,
         /// A data key.
@@ -64,7 +64,7 @@ pub mod v1 {
     /// `DecryptRequest`.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct DecryptRequest {
-        /// Of the caller.
+        /// The client's API version.
         #[prost(string, tag = "1")]
         pub version: String,
         /// An encrypted data key.
@@ -86,13 +86,13 @@ pub mod v1 {
 pub mod v2 {
     use super::Annotations;
 
-    /// Its name.
+    /// The full name of the gRPC service.
     pub const SERVICE: &str = "v2.KeyManagementService";
-    /// Asks for version, health and key.
+    /// The path of the method that returns the plugin's version, health and key ID.
     pub const STATUS_METHOD: &str = "/v2.KeyManagementService/Status";
-    /// Encrypts.
+    /// The path of the method that encrypts a seed.
     pub const ENCRYPT_METHOD: &str = "/v2.KeyManagementService/Encrypt";
-    /// Decrypts.
+    /// The path of the method that decrypts a seed.
     pub const DECRYPT_METHOD: &str = "/v2.KeyManagementService/Decrypt";
 
     /// `StatusRequest`.
@@ -105,10 +105,10 @@ pub mod v2 {
         /// `v2` or `v2beta1`.
         #[prost(string, tag = "1")]
         pub version: String,
-        /// `ok`, or why not.
+        /// `ok`, or the reason why the plugin is unhealthy.
         #[prost(string, tag = "2")]
         pub healthz: String,
-        /// The key that encrypts now.
+        /// The ID of the key that the plugin currently encrypts with.
         #[prost(string, tag = "3")]
         pub key_id: String,
     }
@@ -120,7 +120,7 @@ pub mod v2 {
         /// A seed or data key.
         #[prost(bytes = "vec", tag = "1")]
         pub plaintext: Vec<u8>,
-        /// Of the call, for logs.
+        /// Identifies the request in logs.
         #[prost(string, tag = "2")]
         pub uid: String,
     }
@@ -131,10 +131,10 @@ pub mod v2 {
         /// The encrypted seed.
         #[prost(bytes = "vec", tag = "1")]
         pub ciphertext: Vec<u8>,
-        /// Of the key that encrypted it.
+        /// The ID of the key that encrypted the seed.
         #[prost(string, tag = "2")]
         pub key_id: String,
-        /// What the plugin wants to see again.
+        /// Metadata that must be sent back to decrypt the seed.
         #[prost(btree_map = "string, bytes", tag = "3")]
         pub annotations: Annotations,
     }
@@ -145,13 +145,13 @@ pub mod v2 {
         /// The encrypted seed.
         #[prost(bytes = "vec", tag = "1")]
         pub ciphertext: Vec<u8>,
-        /// Of the call, for logs.
+        /// Identifies the request in logs.
         #[prost(string, tag = "2")]
         pub uid: String,
-        /// Of the key that encrypted it.
+        /// The ID of the key that encrypted the seed.
         #[prost(string, tag = "3")]
         pub key_id: String,
-        /// As the plugin gave them.
+        /// The metadata that the plugin returned with the encrypted seed.
         #[prost(btree_map = "string, bytes", tag = "4")]
         pub annotations: Annotations,
     }
@@ -166,27 +166,27 @@ pub mod v2 {
     }
 }
 
-/// What stands behind `k8s:enc:kms:v2:NAME:`.
+/// The message that follows the prefix `k8s:enc:kms:v2:NAME:` in a stored value.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct EncryptedObject {
-    /// The value under a data key.
+    /// The value, encrypted with a data key.
     #[prost(bytes = "vec", tag = "1")]
     pub encrypted_data: Vec<u8>,
-    /// Of the plugin's key.
+    /// The ID of the plugin's key that encrypted the source.
     #[prost(string, tag = "2")]
     pub key_id: String,
     /// The encrypted seed or data key.
     #[prost(bytes = "vec", tag = "3")]
     pub encrypted_dek_source: Vec<u8>,
-    /// As the plugin gave them.
+    /// The metadata that the plugin returned with the encrypted source.
     #[prost(btree_map = "string, bytes", tag = "4")]
     pub annotations: Annotations,
-    /// What the plaintext of the source is; left out when it is a data key.
+    /// 1 if the source is a seed. For a data key it is 0, which protobuf omits.
     #[prost(int32, tag = "5")]
     pub encrypted_dek_source_type: i32,
 }
 
-macro_rules! no_content {
+macro_rules! redacted_debug {
     ($($message:ty),*) => {$(
         impl fmt::Debug for $message {
             fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -196,4 +196,4 @@ macro_rules! no_content {
     )*};
 }
 
-no_content!(v1::EncryptRequest, v1::DecryptResponse, v2::EncryptRequest, v2::DecryptResponse);
+redacted_debug!(v1::EncryptRequest, v1::DecryptResponse, v2::EncryptRequest, v2::DecryptResponse);

@@ -22,7 +22,7 @@ const BLOCK: usize = 16;
 
 /// `aescbc`: confidentiality only.
 pub struct AesCbc {
-    /// Both expanded keys; built once.
+    /// The key schedules for both directions, which are computed once.
     encrypting: EncryptingKey,
     decrypting: DecryptingKey,
     random: Arc<dyn Random>,
@@ -38,10 +38,10 @@ impl AesCbc {
             other => return Err(BuildError::AesKeySize(other)),
         };
         let unbound = || UnboundCipherKey::new(algorithm, key);
-        let refused = |_| BuildError::AesKeySize(key.len());
+        let rejected = |_| BuildError::AesKeySize(key.len());
         Ok(Self {
-            encrypting: unbound().and_then(EncryptingKey::cbc).map_err(refused)?,
-            decrypting: unbound().and_then(DecryptingKey::cbc).map_err(refused)?,
+            encrypting: unbound().and_then(EncryptingKey::cbc).map_err(rejected)?,
+            decrypting: unbound().and_then(DecryptingKey::cbc).map_err(rejected)?,
             random,
         })
     }
@@ -56,13 +56,15 @@ impl Layer for AesCbc {
             return Err(Failure::new("the stored data is not a multiple of the block size"));
         }
         if ciphertext.is_empty() {
-            // Upstream reads the last byte of nothing here and panics.
+            // Upstream panics here, because it reads the last byte of an empty slice.
             return Err(Failure::new(NO_PADDING));
         }
+
         let mut plain = Zeroizing::new(ciphertext.to_vec());
         self.decrypting
             .decrypt(&mut plain, DecryptionContext::Iv128(FixedLength::from(iv)))
             .map_err(|_| Failure::new("unable to decrypt"))?;
+
         let length = unpadded_len(&plain)?;
         plain.truncate(length);
         Ok(Plain { bytes: SecretBytes::new(std::mem::take(&mut *plain)), stale: false })
@@ -77,14 +79,16 @@ impl Layer for AesCbc {
         let mut iv = [0; BLOCK];
         self.random.fill(&mut iv).map_err(|error| Failure::new(error.to_string()))?;
         out.extend_from_slice(&iv);
+
         let start = out.len();
         let padding = BLOCK - plain.len() % BLOCK;
         out.extend_from_slice(plain);
         out.resize(start + plain.len() + padding, padding as u8);
-        let sealed = self
+
+        let encrypted = self
             .encrypting
             .less_safe_encrypt(&mut out[start..], EncryptionContext::Iv128(FixedLength::from(iv)));
-        if sealed.is_err() {
+        if encrypted.is_err() {
             out[start..].zeroize();
             return Err(Failure::new("unable to encrypt"));
         }
@@ -94,25 +98,26 @@ impl Layer for AesCbc {
 
 const NO_PADDING: &str = "invalid PKCS7 data (empty or not padded)";
 
-/// How long the text before the padding is. As upstream, padding may be longer than a block.
+/// Checks the PKCS#7 padding and returns the length without it. As upstream, padding may exceed one block.
 ///
-/// The time taken depends on the length of the data only, not on where the padding
-/// is wrong.
+/// The running time does not depend on which byte of the padding is wrong.
 fn unpadded_len(padded: &[u8]) -> Result<usize, Failure> {
     let Some(&last) = padded.last() else { return Err(Failure::new(NO_PADDING)) };
     let padding = usize::from(last);
     if padding == 0 || padding > padded.len() {
         return Err(Failure::new(NO_PADDING));
     }
+
     let mut difference = 0;
-    let end = &padded[padded.len().saturating_sub(u8::MAX.into())..];
-    let before = (end.len() - padding) as u16;
-    // Forwards and in narrow numbers, so that it becomes vector code.
-    for (place, byte) in (0..end.len() as u16).zip(end) {
-        // The sign of the difference as a mask: all ones where the byte is not of the padding.
-        let outside = (place.wrapping_sub(before) >> 8) as u8;
+    let tail = &padded[padded.len().saturating_sub(u8::MAX.into())..];
+    let padding_start = (tail.len() - padding) as u16;
+    // The loop runs forwards over narrow integers, so that the compiler can vectorize it.
+    for (offset, byte) in (0..tail.len() as u16).zip(tail) {
+        // The subtraction wraps for a byte before the padding, which sets every bit of the mask.
+        let outside = (offset.wrapping_sub(padding_start) >> 8) as u8;
         difference |= (byte ^ last) & !outside;
     }
+
     if !bool::from(difference.ct_eq(&0)) {
         return Err(Failure::new("invalid padding on input"));
     }

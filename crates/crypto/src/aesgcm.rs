@@ -14,7 +14,7 @@ const TAG: usize = 16;
 
 /// `aesgcm`: authenticated, and the context is part of what is authenticated.
 pub struct AesGcm {
-    /// The expanded key; built once, because that costs more than sealing a small value.
+    /// The key schedule. It is computed once, because that costs more than encrypting a small value.
     key: LessSafeKey,
     random: Arc<dyn Random>,
 }
@@ -32,7 +32,7 @@ impl AesGcm {
         Ok(Self { key: LessSafeKey::new(key), random })
     }
 
-    /// How many bytes a plaintext of `plain` bytes is stored in, under any key.
+    /// Returns the stored size of a plaintext of `plain` bytes, which is the same for every key size.
     pub(crate) const fn sealed_len_of(plain: usize) -> usize {
         NONCE + plain + TAG
     }
@@ -43,10 +43,11 @@ impl Layer for AesGcm {
         let Some((nonce, sealed)) = stored.split_first_chunk::<NONCE>() else {
             return Err(Failure::new("the stored data was shorter than the required size"));
         };
-        let refused = || Failure::new("cipher: message authentication failed");
-        let (ciphertext, tag) = sealed.split_last_chunk::<TAG>().ok_or_else(refused)?;
+        let unauthentic = || Failure::new("cipher: message authentication failed");
+        let (ciphertext, tag) = sealed.split_last_chunk::<TAG>().ok_or_else(unauthentic)?;
+
         let mut plain = vec![0; ciphertext.len()];
-        // On failure nothing of the plaintext is left in the buffer: the backend wipes it.
+        // The backend wipes the buffer on failure, so no unauthenticated plaintext remains.
         self.key
             .open_separate_gather(
                 Nonce::assume_unique_for_key(*nonce),
@@ -55,7 +56,7 @@ impl Layer for AesGcm {
                 tag,
                 &mut plain,
             )
-            .map_err(|_| refused())?;
+            .map_err(|_| unauthentic())?;
         Ok(Plain { bytes: SecretBytes::new(plain), stale: false })
     }
 
@@ -69,10 +70,11 @@ impl Layer for AesGcm {
             .fill(&mut nonce)
             .map_err(|error| Failure::new(format!("failed to write nonce for AES-GCM: {error}")))?;
         out.extend_from_slice(&nonce);
+
         let start = out.len();
         out.resize(start + plain.len() + TAG, 0);
         let (ciphertext, tag) = out[start..].split_at_mut(plain.len());
-        // Out of place: plaintext never stands in a buffer that is sent to the store.
+        // Encrypting out of place keeps plaintext out of the buffer that is sent to the store.
         self.key
             .seal_out_of_place_scatter(
                 Nonce::assume_unique_for_key(nonce),

@@ -1,4 +1,4 @@
-//! Randomness bought in bulk.
+//! A buffer of random bytes, which saves a system call for each nonce.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,18 +6,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use coffer_types::random::{Random, RandomError};
 use zeroize::{Zeroize, Zeroizing};
 
-/// How much is asked for at once: 340 nonces of AES-GCM, and still one page.
+/// How many bytes one refill reads: one memory page, or about 340 AES-GCM nonces.
 const BATCH: usize = 4096;
 
 /// Hands out bytes of a buffer that is filled from another source, each byte once.
 ///
-/// A call to the operating system costs as much as sealing a small Secret does; this
-/// makes one of hundreds. A byte is wiped from the buffer when it is handed out, and a
-/// failed refill hands out nothing.
+/// A system call costs as much as encrypting a small Secret, so one call serves hundreds of values.
+/// A byte is wiped from the buffer when it is handed out, and a failed refill hands out nothing.
 pub struct BatchedRandom {
     source: Arc<dyn Random>,
-    /// Guards the buffer and how much of it is used up: together, so that no byte
-    /// goes to two callers.
+    /// One lock guards the buffer and its position, so that no byte goes to two callers.
     batch: Mutex<Batch>,
 }
 
@@ -27,7 +25,7 @@ struct Batch {
 }
 
 impl BatchedRandom {
-    /// Draws from `source`.
+    /// Creates an empty buffer, which is filled from `source` on first use.
     pub fn new(source: Arc<dyn Random>) -> Self {
         Self { source, batch: Mutex::new(Batch { bytes: Zeroizing::new([0; BATCH]), used: BATCH }) }
     }
@@ -38,13 +36,15 @@ impl Random for BatchedRandom {
         if BATCH < buffer.len() {
             return self.source.fill(buffer);
         }
-        // A panic of another caller cannot have left a byte that was handed out marked as free.
+
+        // A poisoned lock is safe to use, because bytes are marked as used before they are copied.
         let mut batch = self.batch.lock().unwrap_or_else(PoisonError::into_inner);
         if BATCH - batch.used < buffer.len() {
             batch.used = BATCH;
             self.source.fill(&mut *batch.bytes)?;
             batch.used = 0;
         }
+
         let start = batch.used;
         batch.used += buffer.len();
         let end = batch.used;
@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts up, so that a byte handed out twice shows.
+    /// A source that returns consecutive numbers, so that a test can detect repeated bytes.
     #[derive(Default)]
     struct Counter {
         next: AtomicU64,

@@ -1,4 +1,4 @@
-//! Key check values: short texts that prove two keys equal without telling them.
+//! Key check values: short strings that show whether two keys are equal without revealing them.
 //!
 //! They are safe to publish in status, events, metrics and logs. A plain hash of a
 //! key is not, and is not offered.
@@ -7,8 +7,8 @@ use aws_lc_rs::hmac;
 
 use crate::context::{self, LengthOrder};
 
-/// How many bytes of the HMAC are shown: equal values are equal keys but for 2⁻⁶⁴.
-const SHOWN: usize = 8;
+/// How many bytes of the HMAC form a check value. Two different keys collide with probability 2⁻⁶⁴.
+const CHECK_VALUE_LEN: usize = 8;
 
 /// What identifies a key besides its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,5 +39,5 @@ pub fn root_check_value(root: &[u8], group: &str) -> Option<String> {
 fn check_value(key: &[u8], fields: &[&[u8]]) -> Option<String> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     let tag = hmac::sign(&key, &context::encode(fields, LengthOrder::BigEndian).ok()?);
-    Some(tag.as_ref()[..SHOWN].iter().map(|byte| format!("{byte:02x}")).collect())
+    Some(tag.as_ref()[..CHECK_VALUE_LEN].iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -1,23 +1,25 @@
-//! Lists of fields as bytes that no other list has: what derivation and check values bind.
+//! An unambiguous encoding of a list of fields, used as the input of key derivation and check values.
 
-/// The most bytes that one field may have: its length stands in front of it in two bytes.
+/// The maximum length of a field, which its two-byte length prefix must be able to hold.
 pub(crate) const LONGEST_FIELD: usize = u16::MAX as usize;
 
-/// The order of the two bytes in front of a field.
+/// The byte order of the length prefix of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LengthOrder {
-    /// The network's order.
+    /// Most significant byte first.
     BigEndian,
-    /// The other one.
+    /// Least significant byte first.
     LittleEndian,
 }
 
-/// Each field behind its length in two bytes. A field that is too long is an error, with its
-/// place in the list: a length that wraps round would make two lists alike.
+/// Concatenates the fields, each after a two-byte length prefix.
+///
+/// Returns the index of the first field that is too long, because a wrapped length would give two lists
+/// the same encoding.
 pub(crate) fn encode(fields: &[&[u8]], order: LengthOrder) -> Result<Vec<u8>, usize> {
     let mut out = Vec::with_capacity(fields.iter().map(|field| 2 + field.len()).sum());
-    for (place, field) in fields.iter().enumerate() {
-        let length = u16::try_from(field.len()).map_err(|_| place)?;
+    for (index, field) in fields.iter().enumerate() {
+        let length = u16::try_from(field.len()).map_err(|_| index)?;
         out.extend_from_slice(&match order {
             LengthOrder::BigEndian => length.to_be_bytes(),
             LengthOrder::LittleEndian => length.to_le_bytes(),

@@ -1,14 +1,13 @@
 //! Deterministic key derivation: equal inputs give equal keys, on every cluster of a group.
 //!
-//! Keys are never synchronised, only what they are made from: a root secret that people
-//! carry, and a seed bundle that may be copied in the open.
+//! Clusters never exchange keys. They share the inputs: a root secret that administrators distribute,
+//! and a seed bundle that is not confidential.
 //!
 //! `key = HKDF(hash, root, salt = hash(context("etcd-seed-salt/v1", group, dimension,
 //! revision, seed)), info = context("etcd-encryption-key/v1", group, dimension, revision))`
 //!
-//! How revision and seed become bytes, and the order of the lengths between them, is
-//! published nowhere. It is a named [`Profile`], so that one known triple of root, bundle
-//! and key settles it.
+//! No specification says how the revision, the seed and the length prefixes are encoded. Each plausible
+//! encoding is a [`Profile`], and one known root, bundle and key are enough to identify the right one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,7 +22,7 @@ use zeroize::Zeroizing;
 use crate::check_value::KeyIdentity;
 use crate::context::{self, LONGEST_FIELD, LengthOrder};
 
-/// How long root secrets, seeds and keys are.
+/// The length in bytes of a root secret, a seed and a derived key.
 pub const SECRET_LEN: usize = 32;
 
 const SALT_LABEL: &[u8] = b"etcd-seed-salt/v1";
@@ -32,35 +31,35 @@ const KEY_LABEL: &[u8] = b"etcd-encryption-key/v1";
 /// Why no key was derived. Never holds a byte of the root secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeriveError {
-    /// The root secret has another length. The text says which mistake the length hints at.
+    /// The root secret has the wrong length. The message names the mistake that this length suggests.
     #[error("root secret must be {SECRET_LEN} bytes, got {0}{hint}", hint = root_hint(*.0))]
     Root(usize),
-    /// The seed is no hexadecimal text.
+    /// The seed is not hexadecimal.
     #[error("seed is not hexadecimal text")]
     SeedText,
-    /// The seed has another length.
+    /// The decoded seed has the wrong length.
     #[error("seed must decode to {SECRET_LEN} bytes, got {0}")]
     SeedLength(usize),
-    /// No such algorithm.
+    /// The algorithm's name is unknown.
     #[error("unsupported derivation algorithm {0:?}")]
     Algorithm(String),
-    /// No such profile.
+    /// The profile's name is unknown.
     #[error("unknown encoding profile {0:?}, such as {DEFAULT_PROFILE:?}")]
     Profile(String),
-    /// A name is longer than its length can be told.
+    /// The group or the dimension is too long for its two-byte length prefix.
     #[error("{field} is {length} bytes, which exceeds the max size of {LONGEST_FIELD}")]
     TooLong {
-        /// What is too long.
+        /// Which of the two is too long.
         field: &'static str,
-        /// How long it is.
+        /// The field's length in bytes.
         length: usize,
     },
-    /// The backend refused, which it does for no input that passes the checks before.
+    /// The cryptographic library failed, which no validated input should cause.
     #[error("key derivation failed")]
     Backend,
 }
 
-/// The usual mistakes have a length of their own.
+/// Names the likely mistake behind a root secret of `length` bytes, as a suffix for the error message.
 fn root_hint(length: usize) -> &'static str {
     match length {
         33 => " (a newline at its end?)",
@@ -85,7 +84,7 @@ impl Algorithm {
     /// All algorithms.
     pub const ALL: [Self; 2] = [Self::Sha512, Self::Sha256];
 
-    /// As a seed bundle names it.
+    /// Returns the name that a seed bundle uses for this algorithm.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha512 => "hkdf-sha512-v1",
@@ -97,7 +96,7 @@ impl Algorithm {
 impl FromStr for Algorithm {
     type Err = DeriveError;
 
-    /// The exact name; an empty one is none.
+    /// Parses the exact name. An empty name is an error and does not select the default.
     fn from_str(name: &str) -> Result<Self, DeriveError> {
         let known = Self::ALL.into_iter().find(|algorithm| algorithm.name() == name);
         known.ok_or_else(|| DeriveError::Algorithm(name.to_owned()))
@@ -122,22 +121,22 @@ pub enum RevisionForm {
 pub enum SeedForm {
     /// The bytes themselves, so that the case of the digits does not matter.
     Raw,
-    /// The hexadecimal digits as they stand in the bundle.
+    /// The hexadecimal digits exactly as the bundle spells them.
     HexText,
 }
 
 /// One way to write the inputs of a derivation as bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Profile {
-    /// Of the two bytes in front of each field.
+    /// The byte order of each field's length prefix.
     pub length: LengthOrder,
-    /// Of the revision.
+    /// The encoding of the revision.
     pub revision: RevisionForm,
-    /// Of the seed.
+    /// The encoding of the seed.
     pub seed: SeedForm,
 }
 
-/// The name of the profile that is used unless another is asked for.
+/// The name of the default [`Profile`].
 pub const DEFAULT_PROFILE: &str = "uint16be-u64be-raw";
 
 impl Default for Profile {
@@ -191,25 +190,27 @@ impl FromStr for Profile {
 /// What a key is derived from, besides the root secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bundle<'a> {
-    /// Group, dimension and revision, as they stand: neither trimmed nor normalised.
+    /// The group, dimension and revision, which are neither trimmed nor normalised.
     pub identity: KeyIdentity<'a>,
     /// 64 hexadecimal digits.
     pub seed: &'a str,
-    /// The hash.
+    /// The hash function for the salt and for HKDF.
     pub algorithm: Algorithm,
 }
 
-/// The key of `bundle` under `root`.
+/// Derives the key that `bundle` describes from the root secret.
 pub fn derive(root: &[u8], bundle: Bundle<'_>, profile: Profile) -> Result<SecretBytes, DeriveError> {
     if root.len() != SECRET_LEN {
         return Err(DeriveError::Root(root.len()));
     }
+
     let (hash, algorithm) = match bundle.algorithm {
         Algorithm::Sha512 => (&SHA512, HKDF_SHA512),
         Algorithm::Sha256 => (&SHA256, HKDF_SHA256),
     };
     let salt = digest::digest(hash, &salt_input(bundle, profile)?);
     let info = info(bundle.identity, profile)?;
+
     let mut key = vec![0; SECRET_LEN];
     Salt::new(algorithm, salt.as_ref())
         .extract(root)
@@ -219,12 +220,12 @@ pub fn derive(root: &[u8], bundle: Bundle<'_>, profile: Profile) -> Result<Secre
     Ok(SecretBytes::new(key))
 }
 
-/// A key as it is stored and configured: standard base64 with padding.
+/// Encodes a key as an EncryptionConfiguration holds it: in standard base64 with padding.
 pub fn to_base64(key: &SecretBytes) -> SecretBytes {
     SecretBytes::from(STANDARD.encode(key.expose()))
 }
 
-/// What the salt is the hash of.
+/// Returns the bytes whose hash is the HKDF salt.
 pub fn salt_input(bundle: Bundle<'_>, profile: Profile) -> Result<Vec<u8>, DeriveError> {
     let decoded = decode_seed(bundle.seed)?;
     let seed = match profile.seed {
@@ -234,7 +235,7 @@ pub fn salt_input(bundle: Bundle<'_>, profile: Profile) -> Result<Vec<u8>, Deriv
     encode(SALT_LABEL, bundle.identity, Some(seed), profile)
 }
 
-/// What HKDF expands for.
+/// Returns the `info` parameter of HKDF-Expand.
 pub fn info(identity: KeyIdentity<'_>, profile: Profile) -> Result<Vec<u8>, DeriveError> {
     encode(KEY_LABEL, identity, None, profile)
 }
@@ -248,9 +249,9 @@ fn encode(
     let revision = revision_bytes(identity.revision, profile.revision);
     let mut fields = vec![label, identity.group.as_bytes(), identity.dimension.as_bytes(), &revision];
     fields.extend(seed);
-    context::encode(&fields, profile.length).map_err(|place| {
-        let field = if place == 1 { "replication group ID" } else { "dimension" };
-        DeriveError::TooLong { field, length: fields[place].len() }
+    context::encode(&fields, profile.length).map_err(|index| {
+        let field = if index == 1 { "replication group ID" } else { "dimension" };
+        DeriveError::TooLong { field, length: fields[index].len() }
     })
 }
 
@@ -272,7 +273,7 @@ fn revision_bytes(revision: u64, form: RevisionForm) -> Vec<u8> {
     }
 }
 
-/// Digits of both cases; nothing else is skipped or trimmed.
+/// Decodes hexadecimal digits of either case. Whitespace and prefixes are errors.
 fn decode_seed(text: &str) -> Result<Zeroizing<Vec<u8>>, DeriveError> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
@@ -282,7 +283,7 @@ fn decode_seed(text: &str) -> Result<Zeroizing<Vec<u8>>, DeriveError> {
     if bytes.len() == SECRET_LEN { Ok(bytes) } else { Err(DeriveError::SeedLength(bytes.len())) }
 }
 
-/// The length of a key, as the backend wants it told.
+/// The output length of HKDF, which the library takes as a type.
 struct KeyLength;
 
 impl hkdf::KeyType for KeyLength {

@@ -1,30 +1,30 @@
-//! Failures of layers, kept apart until they are shown.
+//! The errors of layers, which are collected and then formatted as one message.
 
 use std::borrow::Cow;
 
 use crate::TransformError;
 
-/// Why a layer did not transform a value: one text, or those of all layers that were tried.
+/// Why a layer did not transform a value: one message, or the messages of all layers that were tried.
 ///
-/// The texts stay apart so that lists in lists print as one flat list.
+/// The messages are stored separately, so that the failures of nested lists print as one flat list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure(Vec<Cow<'static, str>>);
 
 impl Failure {
-    /// A single reason.
+    /// Creates a failure with a single message.
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self(vec![text.into()])
     }
 
-    /// What metrics call it: `unknown-non-grpc`, or the code of the call that failed, which upstream
-    /// finds inside of whatever was put around it.
+    /// Returns the status label for metrics: the code of the first gRPC error that a message contains,
+    /// or `unknown-non-grpc`. As upstream, a wrapped gRPC error counts too.
     pub fn code(&self) -> &str {
         const MARK: &str = "rpc error: code = ";
         let coded = self.0.iter().find_map(|text| Some(&text[text.find(MARK)? + MARK.len()..]));
         coded.and_then(|rest| rest.split(' ').next()).unwrap_or("unknown-non-grpc")
     }
 
-    /// All reasons of several failures, in order; `None` when there is none.
+    /// Combines the messages of several failures in order. Returns `None` for an empty list.
     pub fn join(failures: Vec<Self>) -> Option<Self> {
         let texts: Vec<_> = failures.into_iter().flat_map(|failure| failure.0).collect();
         (!texts.is_empty()).then_some(Self(texts))
@@ -32,7 +32,7 @@ impl Failure {
 }
 
 impl From<Failure> for TransformError {
-    /// One text as it is, several as `[a, b]`, equal ones once.
+    /// Drops repeated messages, and formats several remaining ones as `[a, b]`.
     fn from(failure: Failure) -> Self {
         let mut distinct: Vec<Cow<'static, str>> = Vec::with_capacity(failure.0.len());
         for text in failure.0 {

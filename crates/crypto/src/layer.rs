@@ -10,22 +10,23 @@ use crate::{Failure, Plain, PrefixList, TransformError, Transformer};
 /// the buffer once for all of them, so that no stored value is ever copied or
 /// grown on its way out.
 pub trait Layer: Send + Sync + 'static {
-    /// The plaintext of `stored`, the prefixes of outer layers already taken off.
+    /// Decrypts `stored`, from which the outer layers have already removed their prefixes.
     fn open(&self, stored: &[u8], context: &[u8]) -> Result<Plain, Failure>;
 
-    /// Exactly how many bytes [`Layer::seal_into`] appends for a plaintext of `plain` bytes.
+    /// Returns how many bytes [`Layer::seal_into`] appends for a plaintext of `plain` bytes.
+    /// KMS v1 can only give a lower bound.
     fn sealed_len(&self, plain: usize) -> usize;
 
     /// Appends what is to be stored to `out`. After an error, `out` may hold a part of it,
     /// but never plaintext that the result would not have held.
     fn seal_into(&self, plain: &[u8], context: &[u8], out: &mut Vec<u8>) -> Result<(), Failure>;
 
-    /// The list that this is, if it is one.
+    /// Returns this layer as a [`PrefixList`] if it is one, so that nested lists can be observed.
     fn list(&self) -> Option<&PrefixList> {
         None
     }
 
-    /// What everything that [`Layer::seal_into`] appends begins with: provider and key, no secret.
+    /// Returns the prefix that [`Layer::seal_into`] writes, which names the provider and key and is not secret.
     fn seals_under(&self) -> String {
         String::new()
     }

@@ -1,9 +1,9 @@
-//! Bytes to bytes: identity, aescbc, aesgcm, secretbox, KMS envelopes, key derivation and key check values.
+//! Encryption at rest: identity, aescbc, aesgcm, secretbox, KMS envelopes, key derivation and check values.
 //!
 //! The stored forms are those of Kubernetes, byte for byte; see [`Provider`] for
 //! their prefixes. A provider is a [`Layer`]; a list of layers behind prefixes
-//! ([`PrefixList`]) is a layer again, so that "provider, then key" is a list in a
-//! list. Every layer is a [`Transformer`], which is what a store asks for.
+//! ([`PrefixList`]) is itself a layer, so a list of providers can hold lists of keys.
+//! Every layer is a [`Transformer`], which is the interface that a store uses.
 //!
 //! Absent on purpose: async, clocks, files, network, logging, and any source of
 //! randomness but the injected one.

@@ -7,10 +7,10 @@ use coffer_types::random::Random;
 
 use crate::{AesCbc, AesGcm, Entry, Layer, PrefixList, Provider, Secretbox};
 
-/// One key under the name that its values carry.
+/// A key, and the name that appears in the prefix of the values it encrypts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedKey {
-    /// The name; may hold `:` and may repeat.
+    /// The key's name, which may contain `:` and need not be unique.
     pub name: String,
     /// The key itself.
     pub secret: SecretBytes,
@@ -29,20 +29,20 @@ pub enum BuildError {
     /// A secretbox key is not of 32 bytes.
     #[error("expected key size 32 for secretbox provider, got {0}")]
     SecretboxKeySize(usize),
-    /// A key was refused.
+    /// The cipher rejected one of the keys.
     #[error("error while creating cipher for named key {name}: {source}")]
     Key {
         /// Name of the key.
         name: String,
-        /// Why.
+        /// The cipher's error.
         source: Box<BuildError>,
     },
-    /// The provider is none that has named keys.
+    /// The provider is identity or KMS, which have no named keys.
     #[error("{0} provider has no named keys")]
     NotKeyed(Provider),
 }
 
-/// The provider's layer behind its own prefix: the first key writes, all keys read.
+/// Builds the entry of a provider with named keys. The first key encrypts, and all keys decrypt.
 pub fn keyed(provider: Provider, keys: &[NamedKey], random: &Arc<dyn Random>) -> Result<Entry, BuildError> {
     let (family, no_match) = match provider {
         Provider::AesCbc | Provider::AesGcm => {
@@ -53,6 +53,7 @@ pub fn keyed(provider: Provider, keys: &[NamedKey], random: &Arc<dyn Random>) ->
         }
         Provider::Identity | Provider::KmsV1 | Provider::KmsV2 => return Err(BuildError::NotKeyed(provider)),
     };
+
     let mut entries = keys.iter().map(|key| {
         let layer =
             cipher(provider, key.secret.expose(), Arc::clone(random)).map_err(|source| match source {
@@ -63,6 +64,7 @@ pub fn keyed(provider: Provider, keys: &[NamedKey], random: &Arc<dyn Random>) ->
             })?;
         Ok(Entry { prefix: format!("{}:", key.name).into_bytes(), layer })
     });
+
     let first = entries.next().ok_or(BuildError::NoKeys(family))??;
     let others = entries.collect::<Result<_, _>>()?;
     Ok(Entry {

@@ -1,4 +1,4 @@
-//! Telling of every transformation, for metrics.
+//! Reports the result and duration of every transformation, for metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,54 +9,54 @@ use crate::kms::Direction;
 use crate::prefix::{IDENTITY, UNKNOWN};
 use crate::{Failure, Layer as _, Plain, PrefixList, TransformError, Transformer};
 
-/// Who is told. No method ever gets a value or a key.
+/// Receives the results of transformations. No method receives a value or a key.
 pub trait TransformObserver: Send + Sync + 'static {
-    /// Where it is told that values of `resource` went through the layer behind `prefix`. Asked for once,
-    /// whether or not a value ever does: the names are not looked up for each value.
+    /// Returns the counter of successful transformations of `resource` by the layer with `prefix`.
+    /// Each counter is requested once in advance, so that no labels are looked up for each value.
     fn successes(&self, resource: &str, direction: Direction, prefix: &str) -> Box<dyn Successes>;
 
-    /// A value of `resource` did not go through the layer behind `prefix`.
+    /// Records that the layer with `prefix` failed to transform a value of `resource`.
     fn failed(&self, resource: &str, direction: Direction, prefix: &str, failure: &Failure);
 }
 
-/// Values of one resource that went through one layer in one direction.
+/// Counts the successful transformations of one resource by one layer in one direction.
 pub trait Successes: Send + Sync {
-    /// One more, which took so long.
+    /// Records one transformation and its duration.
     fn count(&self, took: Duration);
 }
 
-/// The resource whose values are transformed, and who is told.
+/// The resource whose transformations are observed, with the clock and observer to use.
 #[derive(Clone)]
 pub struct Watched {
-    /// As in a configuration: `secrets`, `deployments.apps`.
+    /// The resource as an EncryptionConfiguration names it, such as `secrets` or `deployments.apps`.
     pub resource: String,
-    /// Measures.
+    /// Measures how long transformations take.
     pub clock: Arc<dyn Clock>,
-    /// Is told.
+    /// Receives the results.
     pub observer: Arc<dyn TransformObserver>,
 }
 
-/// A list that tells of what it does, and what the lists in it do.
+/// A [`PrefixList`] that reports its transformations, and those of nested lists, to an observer.
 pub struct WatchedList {
-    list: Told,
+    list: CountedList,
     watched: Watched,
 }
 
 impl WatchedList {
-    /// Tells `watched` of what `list` does.
+    /// Wraps `list` and requests the counters for all of its entries.
     pub fn new(list: &PrefixList, watched: Watched) -> Self {
-        Self { list: Told::new(list, &watched), watched }
+        Self { list: CountedList::new(list, &watched), watched }
     }
 }
 
 impl Transformer for WatchedList {
     fn from_storage(&self, stored: &[u8], context: &[u8]) -> Result<Plain, TransformError> {
-        Ok(self.list.open(stored, context, &mut Lap::begin(&self.watched))?)
+        Ok(self.list.open(stored, context, &mut Stopwatch::begin(&self.watched))?)
     }
 
     fn to_storage(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, TransformError> {
         let mut out = Vec::with_capacity(self.list.list.sealed_len(plain.len()));
-        self.list.seal(plain, context, &mut out, &mut Lap::begin(&self.watched))?;
+        self.list.seal(plain, context, &mut out, &mut Stopwatch::begin(&self.watched))?;
         Ok(out)
     }
 
@@ -65,26 +65,26 @@ impl Transformer for WatchedList {
     }
 }
 
-/// A list with where is told of each of its entries.
-struct Told {
+/// A list of layers with the success counters of its entries.
+struct CountedList {
     list: PrefixList,
-    /// The first writes.
+    /// Counts writes, which always use the first entry.
     sealed: Box<dyn Successes>,
-    /// In the list's order.
-    entries: Vec<ToldEntry>,
+    /// The read counters, in the order of the list's entries.
+    entries: Vec<CountedEntry>,
 }
 
-struct ToldEntry {
+struct CountedEntry {
     opened: Box<dyn Successes>,
     /// The entry's layer, when it is a list itself.
-    inner: Option<Told>,
+    inner: Option<CountedList>,
 }
 
-impl Told {
+impl CountedList {
     fn new(list: &PrefixList, watched: &Watched) -> Self {
         let Watched { resource, observer, .. } = watched;
-        let entries = list.entries().map(|entry| ToldEntry {
-            opened: observer.successes(resource, Direction::FromStorage, &shown(&entry.prefix)),
+        let entries = list.entries().map(|entry| CountedEntry {
+            opened: observer.successes(resource, Direction::FromStorage, &read_label(&entry.prefix)),
             inner: entry.layer.list().map(|inner| Self::new(inner, watched)),
         });
         let first = String::from_utf8_lossy(&list.first().prefix);
@@ -95,31 +95,32 @@ impl Told {
         }
     }
 
-    fn open(&self, stored: &[u8], context: &[u8], lap: &mut Lap<'_>) -> Result<Plain, Failure> {
-        let mut told = false;
+    fn open(&self, stored: &[u8], context: &[u8], stopwatch: &mut Stopwatch<'_>) -> Result<Plain, Failure> {
+        let mut reported = false;
         let opened = self.list.try_entries(stored, |index, entry, rest| {
-            let ToldEntry { opened, inner } = &self.entries[index];
-            lap.again();
+            let CountedEntry { opened, inner } = &self.entries[index];
+            stopwatch.resume();
             let result = match inner {
-                Some(list) => list.open(rest, context, lap),
+                Some(list) => list.open(rest, context, stopwatch),
                 None => entry.layer.open(rest, context),
             };
             match &result {
-                Ok(_) => opened.count(lap.took()),
-                // Identity in front of a provider (on the way back to plaintext) meets
-                // encrypted values all the time; that is not worth telling.
+                Ok(_) => opened.count(stopwatch.took()),
+                // While a cluster migrates back to plaintext, identity comes first and rejects every
+                // encrypted value. That is expected, so it is not reported.
                 Err(_) if entry.prefix.is_empty() => {}
                 Err(failure) => {
-                    told = true;
-                    lap.failed(Direction::FromStorage, &shown(&entry.prefix), failure);
+                    reported = true;
+                    stopwatch.failed(Direction::FromStorage, &read_label(&entry.prefix), failure);
                 }
             }
             result
         });
+
         if let Err(failure) = &opened
-            && !told
+            && !reported
         {
-            lap.failed(Direction::FromStorage, UNKNOWN, failure);
+            stopwatch.failed(Direction::FromStorage, UNKNOWN, failure);
         }
         opened
     }
@@ -129,44 +130,45 @@ impl Told {
         plain: &[u8],
         context: &[u8],
         out: &mut Vec<u8>,
-        lap: &mut Lap<'_>,
+        stopwatch: &mut Stopwatch<'_>,
     ) -> Result<(), Failure> {
         let first = self.list.first();
         out.extend_from_slice(&first.prefix);
         let sealed = match self.entries.first().and_then(|entry| entry.inner.as_ref()) {
-            Some(list) => list.seal(plain, context, out, lap),
+            Some(list) => list.seal(plain, context, out, stopwatch),
             None => first.layer.seal_into(plain, context, out),
         };
         match &sealed {
-            Ok(()) => self.sealed.count(lap.took()),
+            Ok(()) => self.sealed.count(stopwatch.took()),
             Err(failure) => {
-                lap.failed(Direction::ToStorage, &String::from_utf8_lossy(&first.prefix), failure);
+                stopwatch.failed(Direction::ToStorage, &String::from_utf8_lossy(&first.prefix), failure);
             }
         }
         sealed
     }
 }
 
-/// What metrics call a prefix that reads.
-fn shown(prefix: &[u8]) -> std::borrow::Cow<'_, str> {
+/// Returns the metric label for reads with `prefix`.
+fn read_label(prefix: &[u8]) -> std::borrow::Cow<'_, str> {
     if prefix.is_empty() { IDENTITY.into() } else { String::from_utf8_lossy(prefix) }
 }
 
-/// The time of one value. A list in a list begins and ends with the outer one, but for nanoseconds: the
-/// clock is read once for both.
-struct Lap<'w> {
+/// Times the transformation of one value.
+///
+/// A nested list finishes at practically the same time as the outer one, so both share one clock reading.
+struct Stopwatch<'w> {
     watched: &'w Watched,
     started: Duration,
     took: Option<Duration>,
 }
 
-impl<'w> Lap<'w> {
+impl<'w> Stopwatch<'w> {
     fn begin(watched: &'w Watched) -> Self {
         Self { watched, started: watched.clock.monotonic(), took: None }
     }
 
-    /// Another entry is tried.
-    fn again(&mut self) {
+    /// Discards the last reading, because another entry is about to be tried.
+    fn resume(&mut self) {
         self.took = None;
     }
 

@@ -1,16 +1,16 @@
-//! Many layers behind prefixes: the first writes, all read.
+//! A list of layers that are selected by prefix. The first encrypts, and all of them decrypt.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::{Failure, Layer, Plain};
 
-/// One layer and the bytes that stand in front of what it stores.
+/// A layer and the prefix of the values that it stores.
 #[derive(Clone)]
 pub struct Entry {
     /// Such as `k8s:enc:aesgcm:v1:` or `key1:`; empty for identity.
     pub prefix: Vec<u8>,
-    /// What reads and writes the rest.
+    /// The layer that transforms the bytes after the prefix.
     pub layer: Arc<dyn Layer>,
 }
 
@@ -48,8 +48,9 @@ impl PrefixList {
         std::iter::once(&self.first).chain(&self.others)
     }
 
-    /// Reads with the first entry that fits and that `open` can read with; `open` gets the entry, which
-    /// one it is, and the value without its prefix.
+    /// Calls `open` for each entry whose prefix matches, and returns the first success.
+    ///
+    /// `open` receives the entry's index, the entry, and the value without its prefix.
     pub(crate) fn try_entries(
         &self,
         stored: &[u8],
@@ -60,7 +61,7 @@ impl PrefixList {
             let Some(rest) = stored.strip_prefix(entry.prefix.as_slice()) else { continue };
             match open(index, entry, rest) {
                 Ok(plain) => return Ok(Plain { stale: plain.stale || index != 0, ..plain }),
-                // Identity fits every value; that it refuses an encrypted one says nothing.
+                // Identity's empty prefix matches every value, so its failure would only add noise.
                 Err(_) if entry.prefix.is_empty() => {}
                 Err(failure) => failures.push(failure),
             }
@@ -69,9 +70,9 @@ impl PrefixList {
     }
 }
 
-/// What metrics call the empty prefix of identity when it reads.
+/// The metric label for reads by identity, whose prefix is empty.
 pub(crate) const IDENTITY: &str = "identity";
-/// What they call a value that no prefix fits.
+/// The metric label for reads of a value that matches no prefix.
 pub(crate) const UNKNOWN: &str = "unknown";
 
 impl Layer for PrefixList {

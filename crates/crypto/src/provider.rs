@@ -39,7 +39,7 @@ impl Provider {
         }
     }
 
-    /// The name that a person reads: as in an EncryptionConfiguration, KMS with its version.
+    /// Returns the provider's name as in an EncryptionConfiguration, with the version added for KMS.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Identity => "identity",
@@ -58,7 +58,7 @@ impl fmt::Display for Provider {
     }
 }
 
-/// Under what a value is stored.
+/// The provider and key with which a value is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StoredUnder {
     /// The provider.
@@ -69,10 +69,9 @@ pub struct StoredUnder {
 
 /// Reads provider and key from the prefix of a stored value; no key is needed.
 ///
-/// A value without `k8s:enc:` is plaintext (identity). `None` means that the value
-/// claims to be encrypted, but in no form that is known. A key name ends at the first
-/// `:`; a configuration that has names with `:` in them knows better and can say so
-/// (`known_names` are tried first, the longest fitting one wins).
+/// A value without `k8s:enc:` is plaintext (identity). `None` means that the value is encrypted in an
+/// unknown format. A key name may contain `:`, so the longest match among `known_names` is preferred.
+/// Without a match, the name ends at the first `:`.
 pub fn describe(stored: &[u8], known_names: &[&str]) -> Option<StoredUnder> {
     if !stored.starts_with(ENCRYPTED_PREFIX) {
         return Some(StoredUnder { provider: Provider::Identity, key_name: String::new() });

@@ -26,7 +26,7 @@ impl Secretbox {
         if key.len() != KEY {
             return Err(BuildError::SecretboxKeySize(key.len()));
         }
-        // Filled in place, so that no copy is left on the way.
+        // The key is copied straight into the buffer that is wiped, which avoids a temporary array.
         let mut own = Zeroizing::new([0; KEY]);
         own.copy_from_slice(key);
         Ok(Self { key: own, random })
@@ -39,7 +39,7 @@ impl Layer for Secretbox {
         let (nonce, sealed) = stored.split_first_chunk::<NONCE>().ok_or_else(short)?;
         let length = sealed.len().checked_sub(TAG).ok_or_else(short)?;
         let mut plain = Zeroizing::new(vec![0; length]);
-        // Upstream's text for a wrong key or a changed value, misleading as it is.
+        // The message is misleading, but it is upstream's for a wrong key or a modified value.
         crypto_secretbox_open_easy(&mut plain, sealed, nonce, &self.key)
             .map_err(|_| Failure::new("output array was not large enough for encryption"))?;
         Ok(Plain { bytes: SecretBytes::new(std::mem::take(&mut *plain)), stale: false })

@@ -5,14 +5,14 @@ use coffer_types::SecretBytes;
 /// Decrypts and encrypts stored values. `context` is the full etcd key as bytes; the
 /// authenticated providers bind the value to it.
 pub trait Transformer: Send + Sync + 'static {
-    /// The plaintext, and whether the value should be rewritten.
+    /// Decrypts a stored value, and reports whether it should be rewritten.
     #[allow(clippy::wrong_self_convention, reason = "upstream's name, next to `to_storage`")]
     fn from_storage(&self, stored: &[u8], context: &[u8]) -> Result<Plain, TransformError>;
 
-    /// What to store.
+    /// Encrypts a value and returns the bytes to store.
     fn to_storage(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, TransformError>;
 
-    /// What every value that is written begins with, such as `k8s:enc:aesgcm:v1:key1:`; empty for plaintext.
+    /// Returns the prefix of newly written values, such as `k8s:enc:aesgcm:v1:key1:`. Plaintext has none.
     fn writes_under(&self) -> String;
 }
 
@@ -24,7 +24,7 @@ pub struct Plain {
     pub stale: bool,
 }
 
-/// Why a value was not transformed, in upstream's words; never holds bytes of the value or of a key.
+/// Why a value was not transformed. The message is upstream's, and contains no bytes of a value or key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TransformError(pub String);

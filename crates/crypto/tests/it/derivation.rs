@@ -20,12 +20,12 @@ fn rows<'a>(vectors: &'a Value, name: &str) -> &'a Vec<Value> {
     vectors[name].as_array().expect("a list")
 }
 
-/// A field of a vector, or `default` where a vector that must fail leaves it out.
+/// Returns a field of a test vector, or `default` if it is missing, as in vectors that must fail.
 fn text<'a>(row: &'a Value, field: &str, default: &'a str) -> &'a str {
     row.get(field).map_or(default, |value| value.as_str().expect("text"))
 }
 
-/// The inputs of one row; what it does not name is that of the first vector.
+/// The inputs of one test vector. Those that it omits are taken from the first vector.
 struct Inputs {
     root: Vec<u8>,
     seed: String,
@@ -68,7 +68,7 @@ impl Inputs {
     }
 }
 
-/// Some contexts are too long for a file: their hash stands there.
+/// Compares an encoded context with the vector, which holds only the hash of a very long one.
 fn check_context(row: &Value, name: &str, found: &[u8]) {
     match row.get(format!("{name}Hex")) {
         Some(hex) => assert_eq!(found, unhex(hex.as_str().expect("text")), "{row}"),
@@ -103,7 +103,7 @@ fn every_vector() {
     }
 }
 
-/// Any one input that differs gives another key: no two vectors of different inputs share one.
+/// Changing any one input changes the key, so vectors with different inputs never share one.
 #[test]
 fn no_two_vectors_share_a_key() {
     let vectors = vectors();
@@ -153,7 +153,7 @@ fn a_root_of_the_wrong_length_names_the_usual_mistake() {
     check(65, " (its hexadecimal text with a newline was stored, not its bytes)");
 }
 
-/// One known triple of root, bundle and key tells which profile the other side uses.
+/// One known root, bundle and key identify the profile that another implementation uses.
 #[test]
 fn every_encoding_profile() {
     let vectors = vectors();
@@ -192,7 +192,8 @@ fn stored_values_under_derived_keys() {
         let nonce = unhex(text(row, "nonceHex", ""));
         let keys = [key(text(row, "keyName", ""), &unhex(text(row, "keyHex", "")))];
         let transformer = list(&[(Provider::AesGcm, &keys)], std::sync::Arc::new(Counting(nonce[0])));
-        let (etcd_key, stored) = (text(row, "etcdKey", "").as_bytes(), unhex(text(row, "storedHex", "")));
+        let etcd_key = text(row, "etcdKey", "").as_bytes();
+        let stored = unhex(text(row, "storedHex", ""));
         let plain = transformer.from_storage(&stored, etcd_key).expect("a valid value");
         assert_eq!(plain.bytes.expose(), unhex(text(row, "plaintextHex", "")), "{row}");
         assert_eq!(transformer.to_storage(plain.bytes.expose(), etcd_key).expect("can be written"), stored);

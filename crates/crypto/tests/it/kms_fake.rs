@@ -1,4 +1,4 @@
-//! A plugin and a clock that tests set.
+//! A fake KMS plugin, clock and observer that tests control.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,17 +14,17 @@ use coffer_types::time::{Clock, Sleep, Timestamp};
 
 use crate::support::{NO_MATCH, Seeded};
 
-/// Stands still until it is told otherwise. Wall time zero is 2026-01-01T00:00:00Z.
+/// A clock that moves only when a test advances it. Its wall time starts at 2026-01-01T00:00:00Z.
 #[derive(Default)]
-pub(crate) struct Still(AtomicU64);
+pub(crate) struct ManualClock(AtomicU64);
 
-impl Still {
+impl ManualClock {
     pub(crate) fn advance(&self, by: Duration) {
         self.0.fetch_add(by.as_secs(), Ordering::SeqCst);
     }
 }
 
-impl Clock for Still {
+impl Clock for ManualClock {
     fn now(&self) -> Timestamp {
         let start: i64 = 1_767_225_600;
         Timestamp::from_second(start + self.0.load(Ordering::SeqCst) as i64).expect("in range")
@@ -39,18 +39,18 @@ impl Clock for Still {
     }
 }
 
-/// What the plugin says and does; any field may be changed at any time.
+/// The fake plugin's behaviour, which a test may change at any time.
 pub(crate) struct Settings {
     pub(crate) status: Result<KmsStatus, CallError>,
     /// The key that encrypts, which a rotation changes before or after the status.
     pub(crate) encrypts_under: String,
     pub(crate) annotations: Annotations,
-    /// What fails: calls of these kinds.
+    /// The error that encryption returns, if it should fail.
     pub(crate) fail_encrypt: Option<CallError>,
     pub(crate) fail_decrypt: Option<CallError>,
 }
 
-/// "Encrypts" by turning bytes around behind the name of the key.
+/// A fake plugin whose ciphertext is the key ID followed by a reversible scrambling of the plaintext.
 pub(crate) struct Plugin {
     pub(crate) settings: Mutex<Settings>,
     pub(crate) encrypted: AtomicUsize,
@@ -93,7 +93,7 @@ impl Plugin {
         });
     }
 
-    /// Calls so far: encrypt, decrypt.
+    /// Returns the number of encrypt calls and of decrypt calls so far.
     pub(crate) fn calls(&self) -> (usize, usize) {
         (self.encrypted.load(Ordering::SeqCst), self.decrypted.load(Ordering::SeqCst))
     }
@@ -160,11 +160,11 @@ impl KmsV1Service for Plugin {
     }
 }
 
-/// Writes down what it is told.
+/// An observer that records each event as a line of text.
 #[derive(Default)]
-pub(crate) struct Told(pub(crate) Mutex<Vec<String>>);
+pub(crate) struct Events(pub(crate) Mutex<Vec<String>>);
 
-impl Told {
+impl Events {
     pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().expect("no panic"))
     }
@@ -174,12 +174,12 @@ impl Told {
     }
 }
 
-/// Enough of a hash to tell two apart.
+/// Shortens a key ID's hash to a prefix that still distinguishes the keys of a test.
 fn short(hash: &str) -> &str {
     hash.get(..11).unwrap_or(hash)
 }
 
-impl KmsObserver for Told {
+impl KmsObserver for Events {
     fn cache_missed(&self) {
         self.push("missed".to_owned());
     }
@@ -213,30 +213,30 @@ impl KmsObserver for Told {
 pub(crate) struct Server {
     pub(crate) provider: Arc<KmsV2>,
     pub(crate) list: PrefixList,
-    pub(crate) clock: Arc<Still>,
-    pub(crate) told: Arc<Told>,
+    pub(crate) clock: Arc<ManualClock>,
+    pub(crate) events: Arc<Events>,
 }
 
 impl Server {
-    pub(crate) fn new(plugin: &Arc<Plugin>, clock: &Arc<Still>, seed: u64) -> Self {
-        let told = Arc::new(Told::default());
+    pub(crate) fn new(plugin: &Arc<Plugin>, clock: &Arc<ManualClock>, seed: u64) -> Self {
+        let events = Arc::new(Events::default());
         let provider = Arc::new(KmsV2::new(KmsV2Parts {
             name: "prov".to_owned(),
             service: plugin.clone(),
             clock: clock.clone(),
             random: Arc::new(Seeded::new(seed)),
-            observer: told.clone(),
+            observer: events.clone(),
         }));
         let prefix = format!("{}prov:", Provider::KmsV2.prefix()).into_bytes();
         let list = PrefixList::new(Entry { prefix, layer: provider.clone() }, Vec::new(), NO_MATCH);
-        Self { provider, list, clock: clock.clone(), told }
+        Self { provider, list, clock: clock.clone(), events }
     }
 
-    /// A provider whose plugin has been asked once, and was well.
+    /// Creates a provider that has probed its healthy plugin once.
     pub(crate) fn started(plugin: &Arc<Plugin>) -> Self {
-        let server = Self::new(plugin, &Arc::new(Still::default()), 1);
+        let server = Self::new(plugin, &Arc::new(ManualClock::default()), 1);
         server.provider.probe().expect("the plugin is well");
-        server.told.take();
+        server.events.take();
         server
     }
 

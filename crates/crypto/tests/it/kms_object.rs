@@ -1,4 +1,4 @@
-//! The rules of the stored object of version 2, with upstream's texts.
+//! Validation of the stored KMS v2 object, with upstream's messages.
 
 use coffer_crypto::kms::{Annotations, EncryptedObject, validate_key_id, wire};
 use prost::Message;
@@ -46,7 +46,7 @@ fn test_validate_encrypted_object() {
         |object| object.key_id = "k".repeat(1025),
         "failed to validate key id: keyID is 1025 bytes, which exceeds the max size of 1024",
     );
-    // The first rule that is broken is told.
+    // The first violation is reported.
     check(
         |object| *object = wire::EncryptedObject { encrypted_dek_source_type: 2, ..Default::default() },
         "unknown encryptedDEKSourceType: 2",
@@ -128,7 +128,7 @@ fn fields_that_are_not_known_are_skipped() {
     assert!(EncryptedObject::decode(b"").is_err());
 }
 
-/// Messages as Go's protobuf reads them; the derived decoder refuses some.
+/// Messages are parsed as Go's protobuf parses them, including some that prost's decoder rejects.
 #[test]
 fn messages_are_read_as_go_reads_them() {
     let good = good().encode_to_vec();
@@ -145,11 +145,11 @@ fn messages_are_read_as_go_reads_them() {
     assert_eq!(read(&[0x0d, 1, 2, 3, 4]), same());
     assert_eq!(read(&[0x09, 1, 2, 3, 4, 5, 6, 7, 8]), same());
     assert_eq!(read(&[0x0b, 0x13, 0x08, 0x01, 0x14, 0x0c]), same());
-    // The last one counts; a number is cut to its low half.
+    // The last occurrence of a field wins, and an enum is truncated to 32 bits.
     assert_eq!(read(&[0x0a, 0x01, 0x07]), Ok(vec![7]));
     assert_eq!(read(&[0x28, 0x80, 0x80, 0x80, 0x80, 0x10]), same());
     assert_eq!(read(&[0x28, 0x02]), Err("unknown encryptedDEKSourceType: 2".to_owned()));
-    // An annotation without a name; twice the same; a field in it that is not known.
+    // These annotations have no name, a repeated name, or an unknown field.
     assert_eq!(
         read(&[0x22, 0x00]),
         Err("failed to validate annotations: annotations: Required value".to_owned())

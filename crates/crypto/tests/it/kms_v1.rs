@@ -1,4 +1,4 @@
-//! The provider of version 1: upstream's cases of its envelope.
+//! The KMS v1 provider, with the cases of upstream's envelope tests.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use coffer_crypto::kms::{CallError, KmsV1, KmsV1Service, Unobserved};
 use coffer_crypto::{AesCbc, Layer};
 use coffer_types::SecretBytes;
 
-use crate::kms_fake::{Plugin, Still, Told, disabled};
+use crate::kms_fake::{Events, ManualClock, Plugin, disabled};
 use crate::support::{CONTEXT, Counting, Seeded, counted, unhex};
 
-fn provider(plugin: &Arc<Plugin>, cache_size: i32, told: &Arc<Told>) -> KmsV1 {
-    let clock = Arc::new(Still::default());
-    KmsV1::new(plugin.clone(), cache_size, clock, Arc::new(Seeded::new(3)), told.clone())
+fn provider(plugin: &Arc<Plugin>, cache_size: i32, events: &Arc<Events>) -> KmsV1 {
+    let clock = Arc::new(ManualClock::default());
+    KmsV1::new(plugin.clone(), cache_size, clock, Arc::new(Seeded::new(3)), events.clone())
 }
 
 fn write(provider: &KmsV1, plain: &[u8]) -> Vec<u8> {
@@ -27,7 +27,7 @@ fn read(provider: &KmsV1, stored: &[u8]) -> Result<(Vec<u8>, bool), String> {
     Ok((plain.bytes.expose().to_vec(), plain.stale))
 }
 
-/// The value that two independent libraries made.
+/// Decrypts a value that two independent libraries produced.
 #[test]
 fn stored_value_of_independent_libraries() {
     struct Vector;
@@ -51,7 +51,7 @@ fn stored_value_of_independent_libraries() {
         "6b38733a656e633a6b6d733a76313a70726f763a000a6564656b2d6279746573101112131415161718191a1b026fcfc3573b4e733e\
          67ba2d745882d093170fc17a2dd5f6f459d2f04de25d",
     );
-    let clock = Arc::new(Still::default());
+    let clock = Arc::new(ManualClock::default());
     let provider = KmsV1::new(Arc::new(Vector), -1, clock, Arc::new(Recorded), Arc::new(Unobserved));
     let stored = [b"k8s:enc:kms:v1:prov:".as_slice(), &write(&provider, b"coffer-vector-1")].concat();
     assert_eq!(stored, expected);
@@ -64,8 +64,8 @@ fn stored_value_of_independent_libraries() {
 fn test_envelope_caching() {
     for (cache_size, survives) in [(1_000, true), (-1, false)] {
         let plugin = Plugin::new("1");
-        let told = Arc::new(Told::default());
-        let provider = provider(&plugin, cache_size, &told);
+        let events = Arc::new(Events::default());
+        let provider = provider(&plugin, cache_size, &events);
         let stored = write(&provider, b"value");
         assert_eq!(read(&provider, &stored), Ok((b"value".to_vec(), false)));
         plugin.set(|settings| settings.fail_decrypt = Some(disabled()));
@@ -73,10 +73,10 @@ fn test_envelope_caching() {
         if survives {
             assert_eq!(found, Ok((b"value".to_vec(), false)));
             assert_eq!(plugin.calls(), (1, 0));
-            assert_eq!(told.take(), ["generated true", "fill 0.001"]);
+            assert_eq!(events.take(), ["generated true", "fill 0.001"]);
         } else {
             assert_eq!(found, Err(disabled().to_string()));
-            assert_eq!(told.take(), ["generated true"]);
+            assert_eq!(events.take(), ["generated true"]);
         }
     }
 }
@@ -85,8 +85,8 @@ fn test_envelope_caching() {
 #[test]
 fn test_envelope_cache_limit() {
     let plugin = Plugin::new("1");
-    let told = Arc::new(Told::default());
-    let provider = provider(&plugin, 10, &told);
+    let events = Arc::new(Events::default());
+    let provider = provider(&plugin, 10, &events);
     let stored: Vec<_> = (0..20_u8).map(|number| write(&provider, &[number])).collect();
     for (number, value) in stored.iter().enumerate() {
         assert_eq!(read(&provider, value), Ok((vec![number as u8], false)));
@@ -95,14 +95,14 @@ fn test_envelope_cache_limit() {
     let last = stored.last().expect("twenty");
     assert_eq!(read(&provider, last), Ok((vec![19], false)));
     assert_eq!(plugin.calls(), (20, 20));
-    assert!(told.take().contains(&"fill 1".to_owned()));
+    assert!(events.take().contains(&"fill 1".to_owned()));
 }
 
 /// Upstream's TestKMSProvider: AES-CBC behind the encrypted key, as before 1.25, is read and stale.
 #[test]
 fn a_value_of_before_1_25_is_stale() {
     let plugin = Plugin::new("1");
-    let provider = provider(&plugin, 10, &Arc::new(Told::default()));
+    let provider = provider(&plugin, 10, &Arc::new(Events::default()));
     let key = counted(0x20, 0x3f);
     let encrypted = KmsV1Service::encrypt(&*plugin, &key.clone().into()).expect("is well");
     let mut stored = (encrypted.len() as u16).to_be_bytes().to_vec();
@@ -115,7 +115,7 @@ fn a_value_of_before_1_25_is_stale() {
 #[test]
 fn values_of_all_sizes() {
     let plugin = Plugin::new("1");
-    let provider = provider(&plugin, 10, &Arc::new(Told::default()));
+    let provider = provider(&plugin, 10, &Arc::new(Events::default()));
     let random = Seeded::new(8);
     for size in (0..100).chain([1_023, 1_024, 16_384, 65_535, 65_536, 1 << 20]) {
         let plain = random.bytes(size);
@@ -127,7 +127,7 @@ fn values_of_all_sizes() {
 #[test]
 fn broken_values() {
     let plugin = Plugin::new("1");
-    let provider = provider(&plugin, 10, &Arc::new(Told::default()));
+    let provider = provider(&plugin, 10, &Arc::new(Events::default()));
     let check = |stored: &[u8], expected: &str| {
         assert_eq!(read(&provider, stored), Err(expected.to_owned()), "{stored:?}");
     };
@@ -169,11 +169,11 @@ fn a_plugin_that_fails_or_answers_too_much() {
         let error = provider.seal_into(b"x", CONTEXT, &mut Vec::new()).expect_err("must fail");
         coffer_crypto::TransformError::from(error).to_string()
     };
-    let clock = Arc::new(Still::default());
+    let clock = Arc::new(ManualClock::default());
     let large = KmsV1::new(Arc::new(Large), 1, clock, Arc::new(Seeded::new(1)), Arc::new(Unobserved));
     assert_eq!(failure(&large), "cryptobyte: pending child length 65536 exceeds 2-byte length prefix");
     let plugin = Plugin::new("1");
     plugin.set(|settings| settings.fail_encrypt = Some(disabled()));
-    let told = Arc::new(Told::default());
-    assert_eq!(failure(&provider(&plugin, 1, &told)), disabled().to_string());
+    let events = Arc::new(Events::default());
+    assert_eq!(failure(&provider(&plugin, 1, &events)), disabled().to_string());
 }

@@ -1,4 +1,4 @@
-//! The provider of version 2: upstream's cases of its envelope and of its key rotation.
+//! The KMS v2 provider, with the cases of upstream's envelope and key rotation tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use coffer_crypto::kms::{Annotations, CallError, EncryptedObject, KmsStatus, Sou
 use coffer_crypto::{AesGcm, Layer, Provider, Transformer};
 use prost::Message;
 
-use crate::kms_fake::{Plugin, Server, Still, disabled};
+use crate::kms_fake::{ManualClock, Plugin, Server, disabled};
 use crate::support::{CONTEXT, Counting, Seeded, counted, unhex};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ fn stored(object: &wire::EncryptedObject) -> Vec<u8> {
     [b"k8s:enc:kms:v2:prov:".as_slice(), &object.encode_to_vec()].concat()
 }
 
-/// The value that two independent libraries made; the plugin gives the seed.
+/// Decrypts a value that two independent libraries produced, with the seed from the plugin.
 #[test]
 fn stored_value_of_independent_libraries() {
     struct Vector;
@@ -69,7 +69,7 @@ fn stored_value_of_independent_libraries() {
             Ok(counted(0x80, 0x9f).into())
         }
     }
-    /// Seeds, infos and nonces are told apart by their length.
+    /// The length of a request shows whether it is for a seed, an info or a nonce.
     struct Recorded;
     impl coffer_types::random::Random for Recorded {
         fn fill(&self, buffer: &mut [u8]) -> Result<(), coffer_types::random::RandomError> {
@@ -92,7 +92,7 @@ fn stored_value_of_independent_libraries() {
         let provider = coffer_crypto::kms::KmsV2::new(coffer_crypto::kms::KmsV2Parts {
             name: "prov".into(),
             service: Arc::new(Vector),
-            clock: Arc::new(Still::default()),
+            clock: Arc::new(ManualClock::default()),
             random,
             observer: Arc::new(coffer_crypto::kms::Unobserved),
         });
@@ -107,8 +107,8 @@ fn stored_value_of_independent_libraries() {
     assert_eq!((plain.bytes.expose(), plain.stale), (&b"coffer-vector-1"[..], false));
 }
 
-/// Upstream keeps any number of decrypted seeds; here the 4,097th takes the place of the oldest, which costs one
-/// call when it is wanted again.
+/// Upstream caches any number of decrypted seeds. Here the 4,097th evicts the oldest, which costs one plugin
+/// call when it is needed again.
 #[test]
 fn at_most_4096_decrypted_seeds_are_kept() {
     const BOUND: usize = 4096;
@@ -120,7 +120,8 @@ fn at_most_4096_decrypted_seeds_are_kept() {
         server.probe().expect("the plugin is well");
         written.push(write(&server, b"x").expect("can be written"));
     }
-    let held: Vec<String> = server.told.take().into_iter().filter(|line| line.starts_with("held ")).collect();
+    let held: Vec<String> =
+        server.events.take().into_iter().filter(|line| line.starts_with("held ")).collect();
     assert_eq!(held[BOUND - 1..], ["held prov 4096", "held prov 4096"]);
     let decrypted = || plugin.calls().1;
     for stored in written[1..].iter().rev() {
@@ -133,8 +134,8 @@ fn at_most_4096_decrypted_seeds_are_kept() {
     assert_eq!(decrypted(), 2, "and the next one went for it");
 }
 
-/// Upstream remembers a derived key for each value that it reads; here a thousand values of one seed leave that
-/// seed alone behind, and what is read again is derived again: under another etcd key it does not open.
+/// Upstream caches a derived key for each value that it reads. Here a thousand values cache only their seed,
+/// and every read derives its key again, so a value does not decrypt under another etcd key.
 #[test]
 fn keys_of_values_are_derived_each_time_and_not_kept() {
     let plugin = Plugin::new("1");
@@ -142,13 +143,13 @@ fn keys_of_values_are_derived_each_time_and_not_kept() {
     let stored: Vec<Vec<u8>> = (0..1000).map(|_| write(&server, b"x").expect("can be written")).collect();
     let reader = Server::new(&plugin, &server.clock, 2);
     reader.probe().expect("the plugin is well");
-    reader.told.take();
+    reader.events.take();
     for stored in stored.iter().chain(&stored) {
         assert_eq!(read(&reader, stored), fresh(b"x"));
         assert!(reader.list.from_storage(stored, b"/registry/secrets/another").is_err());
     }
-    let told = reader.told.take();
-    let count = |word: &str| told.iter().filter(|line| line.starts_with(word)).count();
+    let events = reader.events.take();
+    let count = |word: &str| events.iter().filter(|line| line.starts_with(word)).count();
     assert_eq!((plugin.calls().1, count("missed"), count("held")), (1, 1, 1), "one seed, decrypted once");
     let infos: std::collections::BTreeSet<Vec<u8>> =
         stored.iter().map(|stored| object(stored).encrypted_data[..32].to_vec()).collect();
@@ -206,7 +207,7 @@ fn test_envelope_transformer_staleness() {
     assert_eq!(read(&server, &value), Ok((b"value".to_vec(), true)));
     plugin.rotate("1");
     server.probe().expect("is well");
-    // Another seed under the key of before: not stale.
+    // A value with another seed under the current key ID is not stale.
     assert_eq!(read(&server, &value), fresh(b"value"));
 }
 
@@ -216,19 +217,19 @@ fn test_envelope_transformer_state_func() {
     let plugin = Plugin::new("1");
     let elsewhere = Server::started(&plugin);
     let foreign = write(&elsewhere, b"foreign").expect("can be written");
-    let another = Server::new(&plugin, &Arc::new(Still::default()), 2);
+    let another = Server::new(&plugin, &Arc::new(ManualClock::default()), 2);
     another.probe().expect("is well");
     let unknown = write(&another, b"unknown").expect("can be written");
 
-    // Never well: nothing works, not even what a plugin that answers could read.
-    let server = Server::new(&plugin, &Arc::new(Still::default()), 3);
+    // Before the first successful probe, even reads fail although the plugin could decrypt.
+    let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 3);
     assert_eq!(write(&server, b"x"), Err(NOT_YET.to_owned()));
     assert_eq!(read(&server, &foreign), Err(NOT_YET.to_owned()));
     server.probe().expect("is well");
     let own = write(&server, b"own").expect("can be written");
     assert_eq!(read(&server, &foreign), fresh(b"foreign"));
 
-    // The plugin is down, the key valid: all works that needs no call.
+    // While the plugin is down and the write key is valid, everything that needs no call works.
     plugin.set(|settings| {
         settings.status = Err(disabled());
         settings.fail_encrypt = Some(disabled());
@@ -240,7 +241,7 @@ fn test_envelope_transformer_state_func() {
     let refused = format!("failed to decrypt DEK, error: {}", disabled());
     assert_eq!(read(&server, &unknown), Err(refused.clone()));
 
-    // Expired: no writes, the same reads.
+    // Once the write key has expired, writes fail and reads are unaffected.
     server.clock.advance(4 * MINUTE);
     assert_eq!(
         write(&server, b"late"),
@@ -268,12 +269,12 @@ fn test_envelope_caching() {
     };
     read_all(&writer);
     assert_eq!(plugin.calls(), (1, 0), "the writer knows its seed");
-    let reader = Server::new(&plugin, &Arc::new(Still::default()), 2);
+    let reader = Server::new(&plugin, &Arc::new(ManualClock::default()), 2);
     reader.probe().expect("is well");
     read_all(&reader);
     assert_eq!(plugin.calls(), (2, 1));
 
-    // After a day it is still served, until something else comes in.
+    // A seed stays cached beyond its day until another seed is inserted.
     reader.clock.advance(25 * 60 * MINUTE);
     read_all(&reader);
     assert_eq!(plugin.calls(), (2, 1));
@@ -318,7 +319,7 @@ fn test_kmsv2_provider_dek_source_reuse() {
 #[test]
 fn test_kmsv2_plugin_probe_rotate_dek_on_key_id_change() {
     let plugin = Plugin::new("1");
-    let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+    let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 1);
     // (what happens, the key that writes after it or why none does, encrypt calls so far, error)
     let step = |what: &str, writes: Result<&str, ()>, calls: usize, error: Option<&str>| {
         let probed = server.probe();
@@ -373,7 +374,7 @@ fn test_kmsv2_plugin_probe_rotate_dek_on_key_id_change() {
     step("well again", Ok("3"), 8, None);
 }
 
-/// The whole text, with every hash, as runbooks search for it.
+/// Pins the whole message with all its hashes, because runbooks search for it.
 #[test]
 fn a_failed_rotation_names_all_keys() {
     let plugin = Plugin::new("1");
@@ -400,7 +401,7 @@ fn test_is_kmsv2_provider_healthy_error() {
     let check = |status: KmsStatus, expected: &str| {
         let plugin = Plugin::new("1");
         plugin.set(|settings| settings.status = Ok(status));
-        let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+        let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 1);
         let expected = format!("kmsv2 Provider prov is not healthy, error: {expected}");
         assert_eq!(server.probe(), Err(expected));
     };
@@ -431,7 +432,7 @@ fn test_is_kmsv2_provider_healthy_error() {
 #[test]
 fn test_kmsv2_same_version_from_status() {
     let plugin = Plugin::new("1");
-    let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+    let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 1);
     let say = |version: &str| {
         plugin.set(|settings| version.clone_into(&mut settings.status.as_mut().expect("is well").version));
         server.probe()
@@ -446,12 +447,12 @@ fn test_kmsv2_same_version_from_status() {
     );
 }
 
-/// The status call itself fails: the first check says more than those that remember it.
+/// When the status call fails, the check that made it has a longer message than those that reuse its result.
 #[test]
 fn a_status_that_fails_has_two_texts() {
     let plugin = Plugin::new("1");
     plugin.set(|settings| settings.status = Err(disabled()));
-    let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+    let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 1);
     let error = server.provider.probe().expect_err("must fail");
     let raw = "rpc error: code = FailedPrecondition desc = failed precondition - key disabled";
     assert_eq!(error.remembered, raw);
@@ -461,20 +462,21 @@ fn a_status_that_fails_has_two_texts() {
     );
 }
 
-/// Two servers share a store. The plugin falls ill: after the window neither writes what the
-/// other could not read, and each says why.
+/// Two servers share a store, and the plugin becomes unhealthy. After the write window, both stop writing
+/// values that the other could not read, and report why.
 #[test]
-fn field_case_k25_no_server_writes_long_under_a_plugin_that_is_unwell() {
+fn servers_stop_writing_when_the_plugin_stays_unhealthy() {
     let plugin = Plugin::new("1");
-    let clock = Arc::new(Still::default());
-    let (one, two) = (Server::new(&plugin, &clock, 1), Server::new(&plugin, &clock, 2));
+    let clock = Arc::new(ManualClock::default());
+    let one = Server::new(&plugin, &clock, 1);
+    let two = Server::new(&plugin, &clock, 2);
     for server in [&one, &two] {
         server.probe().expect("is well");
     }
     let early = write(&one, b"early").expect("can be written");
     assert_eq!(read(&two, &early), fresh(b"early"));
 
-    // It answers, names its key, and says that it is unwell; it decrypts nothing.
+    // The plugin still reports its key ID, but is unhealthy and neither encrypts nor decrypts.
     plugin.set(|settings| {
         settings.status.as_mut().expect("is well").healthz = "backend unreachable".to_owned();
         settings.fail_encrypt = Some(disabled());
@@ -487,13 +489,15 @@ fn field_case_k25_no_server_writes_long_under_a_plugin_that_is_unwell() {
             assert!(error.contains("got unexpected healthz status: backend unreachable"), "{error}");
         }
     }
+
     for (server, other) in [(&one, &two), (&two, &one)] {
-        // Nothing new comes into the store that the other cannot read,
+        // No new value is stored that the other server could not read.
         let error = write(server, b"late").expect_err("the window has passed");
         assert!(error.contains("expired at 2026-01-01T00:03:00Z"), "{error}");
-        // and what was shared before stays readable.
+        // Values that were written earlier stay readable.
         assert_eq!(read(other, &early), fresh(b"early"));
     }
+
     plugin.rotate("1");
     plugin.set(|settings| (settings.fail_encrypt, settings.fail_decrypt) = (None, None));
     for server in [&one, &two] {
@@ -503,36 +507,36 @@ fn field_case_k25_no_server_writes_long_under_a_plugin_that_is_unwell() {
     assert_eq!(read(&one, &late), fresh(b"late"));
 }
 
-/// A plugin that is unwell from the start: what is stored can be read, as upstream.
+/// As upstream, stored values can be read even if the plugin is unhealthy from the start.
 #[test]
-fn a_plugin_that_is_unwell_at_the_start_can_still_read() {
+fn reads_work_when_the_plugin_is_unhealthy_from_the_start() {
     let plugin = Plugin::new("1");
     let value = write(&Server::started(&plugin), b"value").expect("can be written");
     plugin.set(|settings| settings.status.as_mut().expect("is well").healthz = "no quorum".to_owned());
-    let server = Server::new(&plugin, &Arc::new(Still::default()), 2);
+    let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 2);
     assert!(server.probe().is_err());
     assert_eq!(read(&server, &value), fresh(b"value"));
 }
 
-/// Upstream's TestEnvelopeMetrics and TestEnvelopeMetricsCache: who is told what.
+/// Upstream's TestEnvelopeMetrics and TestEnvelopeMetricsCache: the events that the observer receives.
 #[test]
 fn test_envelope_metrics() {
     let plugin = Plugin::new("1");
-    let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+    let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 1);
     let hash = &key_id_hash("1")[..11];
     server.probe().expect("is well");
-    assert_eq!(server.told.take(), [format!("status prov {hash}"), "generated true".to_owned()]);
+    assert_eq!(server.events.take(), [format!("status prov {hash}"), "generated true".to_owned()]);
     let value = write(&server, b"x").expect("can be written");
-    assert_eq!(server.told.take(), ["held prov 1".to_owned(), format!("to_storage prov {hash}")]);
+    assert_eq!(server.events.take(), ["held prov 1".to_owned(), format!("to_storage prov {hash}")]);
     read(&server, &value).expect("can be read");
-    assert_eq!(server.told.take(), [format!("from_storage prov {hash}")]);
+    assert_eq!(server.events.take(), [format!("from_storage prov {hash}")]);
     read(&server, &legacy("2")).expect("can be read");
     let other = &key_id_hash("2")[..11];
     let expected = ["missed".to_owned(), "held prov 2".to_owned(), format!("from_storage prov {other}")];
-    assert_eq!(server.told.take(), expected);
+    assert_eq!(server.events.take(), expected);
     plugin.set(|settings| settings.status.as_mut().expect("is well").key_id.clear());
     assert!(server.probe().is_err());
-    assert_eq!(server.told.take(), ["refused prov empty"]);
+    assert_eq!(server.events.take(), ["refused prov empty"]);
 }
 
 #[test]
@@ -547,7 +551,7 @@ fn every_call_has_a_name_of_its_own() {
     assert!(uids.iter().all(|uid| uid.len() == 36));
 }
 
-/// The value is bound to its etcd key, and no change of it goes unseen.
+/// A value is bound to its etcd key, and every modification of its ciphertext is detected.
 #[test]
 fn a_moved_cut_or_changed_value_is_an_error() {
     let plugin = Plugin::new("1");
@@ -558,7 +562,7 @@ fn a_moved_cut_or_changed_value_is_an_error() {
     for length in 0..value.len() {
         assert!(read(&server, &value[..length]).is_err(), "cut at {length}");
     }
-    // What the plugin's key and annotations are called is the plugin's to check, and ours does not.
+    // Only the value's bits are flipped here. Checking the key ID and annotations is up to the plugin.
     let data_end = HEAD + 2 + object(&value).encrypted_data.len();
     for bit in HEAD * 8 + 16..data_end * 8 {
         let mut changed = value.clone();
@@ -572,7 +576,7 @@ fn a_moved_cut_or_changed_value_is_an_error() {
     for bit in 0..value.len() * 8 {
         let mut changed = value.clone();
         changed[bit / 8] ^= 1 << (bit % 8);
-        // Never a panic, and never another text.
+        // A modified value may be rejected, but must never panic or decrypt to something else.
         if let Ok((plain, _)) = read(&server, &changed) {
             assert_eq!(plain, b"a value of some length", "bit {bit}");
         }
@@ -617,26 +621,26 @@ fn no_bytes_make_a_reader_panic() {
     assert_eq!(Provider::KmsV2.prefix().len() + "prov:".len(), HEAD);
 }
 
-/// Upstream's TestKMSv2InvalidKeyID: a status whose key cannot be called so is counted, with the reason.
+/// Upstream's TestKMSv2InvalidKeyID: a status with an invalid key ID is counted with its reason.
 #[test]
 fn test_kmsv2_invalid_key_id() {
     for (length, expected) in [(0, Some("empty")), (1024, None), (1025, Some("too_long"))] {
-        let server = Server::new(&Plugin::new(&"k".repeat(length)), &Arc::new(Still::default()), 1);
-        // Whether a seed can be had under such a name is another matter.
+        let server = Server::new(&Plugin::new(&"k".repeat(length)), &Arc::new(ManualClock::default()), 1);
+        // Whether the probe succeeds does not matter here.
         let _ = server.probe();
-        let told = server.told.take();
-        assert_eq!(told.iter().find_map(|line| line.strip_prefix("refused prov ")), expected, "{length}");
+        let events = server.events.take();
+        assert_eq!(events.iter().find_map(|line| line.strip_prefix("refused prov ")), expected, "{length}");
     }
 }
 
-/// Upstream's TestGenerateTransformer and TestTransformToStorageError: a seed that comes back from the
-/// plugin against the rules never writes.
+/// Upstream's TestGenerateTransformer and TestTransformToStorageError: a seed for which the plugin returns
+/// an invalid response never becomes the write key.
 #[test]
 fn test_generate_transformer() {
     let annotation = |name: &str, size: usize| (name.to_owned(), vec![b'x'; size]);
     for (key_length, annotations, wrong) in [
         (0, vec![], "key id"),
-        // This plugin's ciphertext holds the key's name, and is too large with it.
+        // The fake plugin's ciphertext contains the key ID, so a long ID makes it too large.
         (1000, vec![], "encrypted DEK source"),
         (1, vec![annotation("a.example.com/path", 1)], "annotations"),
         (1, vec![annotation("a.example.com", 32 << 10)], "annotations"),
@@ -651,7 +655,7 @@ fn test_generate_transformer() {
             settings.encrypts_under = "k".repeat(key_length);
             settings.annotations = annotations.into_iter().collect();
         });
-        let server = Server::new(&plugin, &Arc::new(Still::default()), 1);
+        let server = Server::new(&plugin, &Arc::new(ManualClock::default()), 1);
         let error = server.probe().expect_err(wrong);
         assert!(error.contains(&format!("errGen=failed to validate {wrong}: ")), "{error}");
         assert_eq!(write(&server, b"x"), Err(NOT_YET.to_owned()));

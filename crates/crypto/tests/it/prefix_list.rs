@@ -1,4 +1,4 @@
-//! Read all, write first; upstream's TestPrefixFrom and TestPrefixTo, and what their comments promise.
+//! The first entry writes and all entries read. This covers upstream's TestPrefixFrom and TestPrefixTo.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use coffer_types::SecretBytes;
 
 use crate::support::{CONTEXT, Counting, KEYED, NO_MATCH, Seeded, key, list};
 
-/// Answers the same whatever it is asked.
+/// A layer that returns the same result for every input.
 struct Canned {
     from: Result<&'static [u8], &'static str>,
     stale: bool,
@@ -85,7 +85,7 @@ fn the_first_entry_may_be_stale_by_itself() {
 }
 
 #[test]
-fn every_entry_that_fits_is_tried_and_told() {
+fn every_matching_entry_is_tried_and_its_failure_reported() {
     let check = |entries: Vec<Entry>, expected| {
         let mut entries = entries.into_iter();
         let first = entries.next().expect("at least one entry");
@@ -96,7 +96,7 @@ fn every_entry_that_fits_is_tried_and_told() {
     check(vec![fails("same:", "a"), fails("same:key:", "b")], failed("[a, b]"));
     check(vec![fails("same:", "a"), fails("same:", "a")], failed("a"));
     check(vec![fails("same:", "a"), entry("same:", Ok(b"read"), false)], read("read", true));
-    // Identity's refusal is not told, before or after the others.
+    // Identity's failure is not reported, whether it comes before or after the other entries.
     check(vec![fails("", "identity"), fails("same:", "a")], failed("a"));
     check(vec![fails("same:", "a"), fails("", "identity")], failed("a"));
     check(vec![fails("", "identity")], failed(NO_MATCH));
@@ -143,7 +143,7 @@ fn a_value_under_an_unknown_key_or_provider() {
 }
 
 #[test]
-fn field_case_k17_same_key_name_in_two_providers_with_different_bytes() {
+fn two_providers_may_use_the_same_name_for_different_keys() {
     let old = [key("key1", &[1; 32])];
     let new = [key("key1", &[2; 32])];
     let old_writer = list(&[(Provider::AesGcm, &old)], Arc::new(Counting(0)));

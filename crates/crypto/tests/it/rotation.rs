@@ -1,4 +1,4 @@
-//! Upstream's key rotation tests, and what each reader says to bad values.
+//! Upstream's key rotation tests, and each provider's errors for corrupt values.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::support::{Broken, Counting, Seeded, key, list};
 /// Writes under the first of two keys and reads under both orders and another context.
 fn rotation(provider: Provider, wrong_context: Result<&[u8], &str>) {
     let random = Arc::new(Seeded::new(7));
-    let (first, second) = (key("first", b"abcdefghijklmnop0123456789ABCDEF"), key("second", &[9; 32]));
+    let first = key("first", b"abcdefghijklmnop0123456789ABCDEF");
+    let second = key("second", &[9; 32]);
     let ordered = [first.clone(), second.clone()];
     let reversed = [second, first];
     let transformer = list(&[(provider, &ordered)], random.clone());

@@ -1,4 +1,4 @@
-//! Randomness that is no randomness, and short ways to build what is tested.
+//! Deterministic sources of randomness, and builders for the providers under test.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ pub(crate) const NO_MATCH: &str = "no matching prefix found";
 /// The providers that need a key and are built here.
 pub(crate) const KEYED: [Provider; 3] = [Provider::AesCbc, Provider::AesGcm, Provider::Secretbox];
 
-/// Always the same bytes, counted up from the first.
+/// A source that always returns the same bytes, counting up from its first.
 pub(crate) struct Counting(pub(crate) u8);
 
 impl Random for Counting {
@@ -72,7 +72,7 @@ pub(crate) fn key(name: &str, secret: &[u8]) -> NamedKey {
     NamedKey { name: name.to_owned(), secret: secret.to_vec().into() }
 }
 
-/// What a configuration with these providers and keys builds.
+/// Builds the transformer that a configuration with these providers and keys would have.
 pub(crate) fn list(providers: &[(Provider, &[NamedKey])], random: Arc<dyn Random>) -> PrefixList {
     let mut entries = providers
         .iter()

@@ -1,4 +1,4 @@
-//! The plugin that the other side has too: AES-GCM under the sample's key.
+//! A plugin that matches the Go peer's: it encrypts with AES-GCM under the sample's key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Clock for Start {
     }
 }
 
-/// The provider behind its prefix; `None` when it is none of a plugin.
+/// Builds a KMS provider with its prefix, or returns `None` for any other provider.
 pub(crate) fn entry(provider: Provider, key: &NamedKey, random: &Arc<Seeded>) -> Option<Entry> {
     let plugin = || {
         let cipher = AesGcm::new(key.secret.expose(), random.clone()).expect("a key of the right size");

@@ -1,4 +1,4 @@
-//! Values go both ways between us and the code of kube-apiserver.
+//! Values that Coffer encrypts are decrypted by kube-apiserver's code, and the other way round.
 #![allow(missing_docs, reason = "tests")]
 
 mod kms;
@@ -19,7 +19,7 @@ use support::{NO_MATCH, Seeded, key, list};
 
 const VALUES: usize = 1_000;
 
-/// One value with the key and the place that it is stored under.
+/// A test value, with its encryption key and the etcd key that it is stored under.
 struct Sample {
     provider: Provider,
     key: NamedKey,
@@ -134,8 +134,8 @@ fn values_of_before_seeds_are_read() {
     }
 }
 
-/// Go's protobuf says what is wrong with a message, differently from build to build on purpose;
-/// and its older envelope is tried by one cipher here, by two in a server.
+/// Normalizes the errors that may legitimately differ. Go's protobuf varies its messages between builds on
+/// purpose, and the peer tries one cipher for a KMS v1 value where a server tries two.
 fn plain_text(error: String) -> String {
     if error.starts_with("proto:") {
         return "proto".to_owned();
@@ -146,7 +146,7 @@ fn plain_text(error: String) -> String {
     }
 }
 
-/// Moved, cut, extended and changed values: both sides say the same, to the letter.
+/// Both sides give exactly the same result for moved, truncated, extended and modified values.
 #[test]
 fn both_sides_say_the_same_to_a_bad_value() {
     let mut original = Original::start("transform");
@@ -173,12 +173,13 @@ fn both_sides_say_the_same_to_a_bad_value() {
             }
             let prefix = provider.prefix().len() + sample.key.name.len() + 1;
             if provider == Provider::AesCbc && stored.len() == prefix + 16 {
-                // An IV without ciphertext makes the original panic.
+                // An IV without ciphertext makes upstream panic.
                 continue;
             }
             let (theirs, ours) =
                 (sample.ask(&mut original, "decrypt", context, &stored), read(&ours, &stored, context));
-            let (theirs, ours) = (theirs.map_err(plain_text), ours.map_err(plain_text));
+            let theirs = theirs.map_err(plain_text);
+            let ours = ours.map_err(plain_text);
             refused += usize::from(ours.is_err());
             assert!(
                 ours == theirs,

@@ -1,4 +1,4 @@
-//! An original, asked over a pipe in lines of JSON; see `peers/go/transform` and `peers/go/apply`.
+//! Runs upstream's code as a peer that exchanges JSON lines. See `peers/go/transform` and `peers/go/apply`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use serde_json::Value;
 
-/// The program, running.
+/// A running peer process.
 pub(crate) struct Original {
     process: Child,
     requests: Option<ChildStdin>,
@@ -28,7 +28,7 @@ impl Original {
         Self { process, requests, answers }
     }
 
-    /// One request, one answer.
+    /// Sends one request and reads its response.
     pub(crate) fn ask(&mut self, request: &Value) -> Value {
         let requests = self.requests.as_mut().expect("open until the end");
         writeln!(requests, "{request}").and_then(|()| requests.flush()).expect("the peer reads");
@@ -40,7 +40,7 @@ impl Original {
 
 impl Drop for Original {
     fn drop(&mut self) {
-        // It ends when there is nothing more to read.
+        // The peer exits when its input is closed.
         self.requests = None;
         let ended = self.process.wait();
         if !std::thread::panicking() {

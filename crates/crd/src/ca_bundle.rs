@@ -8,27 +8,25 @@ use coffer_types::validation::webhook::bundle_bytes;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-/// What is wrong with the `caBundle` of a webhook.
+/// Checks that a non-empty `caBundle` is PEM and contains at least one well-formed certificate.
 pub(crate) fn check_bundle(path: &Path, bundle: &Value) -> FieldErrors {
     let bytes = bundle_bytes(bundle).unwrap_or_default();
     if bytes.is_empty() {
         return FieldErrors::new();
     }
+
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let fault = if certificates.is_empty() || certificates.iter().any(Result::is_err) {
-        Some("unable to parse bytes as PEM block".to_owned())
+    let is_well_formed = |der: &CertificateDer<'_>| x509_parser::parse_x509_certificate(der).is_ok();
+    let problem = if certificates.is_empty() || certificates.iter().any(Result::is_err) {
+        "unable to parse bytes as PEM block"
+    } else if certificates.iter().flatten().any(is_well_formed) {
+        return FieldErrors::new();
     } else {
-        let parsed = |one: &CertificateDer<'_>| x509_parser::parse_x509_certificate(one).is_ok();
-        let whole = certificates.iter().flatten().any(parsed);
-        (!whole).then(|| "failed to parse certificate: x509: malformed certificate".to_owned())
+        "failed to parse certificate: x509: malformed certificate"
     };
-    fault
-        .map(|fault| {
-            let shown = STANDARD.encode(&bytes);
-            FieldError::invalid(path, &shown, format!("unable to load root certificates: {fault}"))
-        })
-        .into_iter()
-        .collect()
+
+    let detail = format!("unable to load root certificates: {problem}");
+    FieldErrors::from([FieldError::invalid(path, &STANDARD.encode(&bytes), detail)])
 }
 
 #[cfg(test)]

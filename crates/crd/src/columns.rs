@@ -1,13 +1,11 @@
-//! The columns that `kubectl get` prints of custom resources.
-
-use std::time::Duration;
+//! The columns that `kubectl get` prints for custom resources.
 
 use coffer_lang::jsonpath::JsonPath;
 use coffer_types::Value;
 use coffer_types::codec::times;
 use coffer_types::validation::field::go_json;
 
-/// The columns of one version of a definition.
+/// The printer columns of one version of a CRD.
 #[derive(Debug)]
 pub struct Columns {
     /// `columnDefinitions` of a Table.
@@ -18,7 +16,7 @@ pub struct Columns {
 #[derive(Debug)]
 struct Column {
     kind: String,
-    /// `None` when the expression cannot be read: the cells stay empty.
+    /// `None` if the JSONPath does not parse, which leaves the cells empty.
     path: Option<JsonPath>,
 }
 
@@ -33,27 +31,29 @@ pub(super) const AGE: &str = "CreationTimestamp is a timestamp representing the 
                    https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
 
 impl Columns {
-    /// Those of one entry of `spec.versions`: the name, then what it asks for, or else the age.
+    /// Reads the columns of an entry of `spec.versions`: Name, then its `additionalPrinterColumns` or else Age.
     pub fn of_version(version: &Value) -> Self {
-        let asked = version.get("additionalPrinterColumns").and_then(Value::as_array).unwrap_or_default();
+        let configured =
+            version.get("additionalPrinterColumns").and_then(Value::as_array).unwrap_or_default();
         let age = [Value::from([
             ("name", "Age"),
             ("type", "date"),
             ("description", AGE),
             ("jsonPath", ".metadata.creationTimestamp"),
         ])];
-        let asked = if asked.is_empty() { &age } else { asked };
+        let configured = if configured.is_empty() { &age } else { configured };
+
         let mut definitions = vec![definition("Name", "string", "name", NAME, 0)];
-        let mut columns = Vec::with_capacity(asked.len());
-        for column in asked {
+        let mut columns = Vec::with_capacity(configured.len());
+        for column in configured {
             let text = |name: &str| column.str_at(&[name]);
             let path = text("jsonPath");
-            let described = match text("description") {
+            let description = match text("description") {
                 "" => format!("Custom resource definition column (in JSONPath format): {path}"),
-                described => described.to_owned(),
+                description => description.to_owned(),
             };
             let priority = column.get("priority").and_then(Value::as_i64).unwrap_or(0);
-            definitions.push(definition(text("name"), text("type"), text("format"), &described, priority));
+            definitions.push(definition(text("name"), text("type"), text("format"), &description, priority));
             columns.push(Column {
                 kind: text("type").to_owned(),
                 path: JsonPath::parse(&format!("{{{path}}}")).ok(),
@@ -62,7 +62,7 @@ impl Columns {
         Self { definitions: Value::Array(definitions), columns }
     }
 
-    /// The cells of one object. `now` is the wall time in seconds since 1970.
+    /// Returns the table row of an object. `now` is the current time in Unix seconds.
     pub fn cells(&self, object: &Value, now: i64) -> Vec<Value> {
         let name = Value::from(object.str_at(&["metadata", "name"]));
         std::iter::once(name).chain(self.columns.iter().map(|column| column.cell(object, now))).collect()
@@ -101,24 +101,28 @@ impl Column {
 fn age(text: &str, now: i64) -> String {
     match times::parse_seconds(text) {
         Ok(time) if time.is_zero() => "<unknown>".to_owned(),
-        Ok(time) => human(now - time.seconds),
+        Ok(time) => human_duration(now - time.seconds),
         Err(_) => "<invalid>".to_owned(),
     }
 }
 
-/// A span of time as kubectl prints it: two units at most, the coarser the longer.
-fn human(seconds: i64) -> String {
-    // Clocks differ a little: the future is now.
+/// Formats an age as kubectl does: in at most two units, which become coarser as the age grows.
+fn human_duration(seconds: i64) -> String {
+    // One second in the future is tolerated as clock skew and printed as 0s.
     if seconds < -1 {
         return "<invalid>".to_owned();
     }
-    let seconds = Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).as_secs();
-    let (minutes, hours) = (seconds / 60, seconds / 3_600);
-    let (days, years) = (hours / 24, hours / 24 / 365);
+
+    let seconds = u64::try_from(seconds).unwrap_or(0);
+    let minutes = seconds / 60;
+    let hours = minutes / 60;
+    let days = hours / 24;
+    let years = days / 365;
     let pair = |large: u64, unit: char, small: u64, small_unit: char| match small {
         0 => format!("{large}{unit}"),
         small => format!("{large}{unit}{small}{small_unit}"),
     };
+
     match seconds {
         0..120 => format!("{seconds}s"),
         120..600 => pair(minutes, 'm', seconds % 60, 's'),
@@ -138,7 +142,7 @@ mod tests {
 
     #[test]
     fn spans_as_kubectl_prints_them() {
-        let check = |seconds, expected: &str| assert_eq!(human(seconds), expected, "{seconds}");
+        let check = |seconds, expected: &str| assert_eq!(human_duration(seconds), expected, "{seconds}");
         check(-2, "<invalid>");
         check(-1, "0s");
         check(119, "119s");

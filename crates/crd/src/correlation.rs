@@ -1,5 +1,7 @@
-//! Which old value a value stands for, and whether it is still the same: what a rule says against
-//! a value that has not changed does not stand in the way of other changes.
+//! Matches the values of an updated object with their old values, for validation ratcheting.
+//!
+//! Ratcheting means that a value that has not changed may keep violating a rule, so that it does not block
+//! updates to other fields.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -8,22 +10,23 @@ use coffer_types::Value;
 
 use super::schema::{Additional, Schema};
 
-/// A value and what it was.
+/// A new value and the old value that it replaces.
 pub(super) struct Pair<'v> {
     new: &'v Value,
     old: &'v Value,
     schema: &'v Schema,
     old_items: OnceCell<KeyedItems<'v>>,
-    same: OnceCell<bool>,
+    unchanged: OnceCell<bool>,
 }
 
 impl<'v> Pair<'v> {
     pub(super) fn new(new: &'v Value, old: &'v Value, schema: &'v Schema) -> Self {
-        Self { new, old, schema, old_items: OnceCell::new(), same: OnceCell::new() }
+        Self { new, old, schema, old_items: OnceCell::new(), unchanged: OnceCell::new() }
     }
 
     fn member(&self, name: &str) -> Option<Pair<'v>> {
-        let (new, old) = (self.new.as_object()?.get(name)?, self.old.as_object()?.get(name)?);
+        let new = self.new.as_object()?.get(name)?;
+        let old = self.old.as_object()?.get(name)?;
         let schema = match (self.schema.property(name), &self.schema.additional) {
             (Some(property), _) => property,
             (None, Additional::Schema(additional)) => additional,
@@ -33,33 +36,34 @@ impl<'v> Pair<'v> {
     }
 
     fn item(&self, index: usize) -> Option<Pair<'v>> {
-        let (new, old) = (self.new.as_array()?.get(index)?, self.old.as_array()?);
+        let new = self.new.as_array()?.get(index)?;
+        let old = self.old.as_array()?;
         let items = self.schema.items.as_deref()?;
         let old = self.old_items.get_or_init(|| KeyedItems::new(self.schema, old)).get(new)?;
         Some(Pair::new(new, old, items))
     }
 
-    /// Whether nothing has changed. As upstream: an object with a field that its schema does not
-    /// name always has; the items of a map may stand in another order.
-    fn is_same(&self) -> bool {
-        *self.same.get_or_init(|| match (self.new, self.old) {
+    /// Whether the new value equals the old one. As upstream, an object with a field that its schema does not
+    /// specify always counts as changed, and reordering a list of type `map` does not.
+    fn is_unchanged(&self) -> bool {
+        *self.unchanged.get_or_init(|| match (self.new, self.old) {
             (Value::Array(new), Value::Array(old)) if new.len() != old.len() => false,
             (Value::Array(new), Value::Array(old)) if self.schema.list_type.as_deref() != Some("map") => {
                 new == old
             }
             (Value::Array(new), Value::Array(_)) => {
-                (0..new.len()).all(|index| self.item(index).is_some_and(|item| item.is_same()))
+                (0..new.len()).all(|index| self.item(index).is_some_and(|item| item.is_unchanged()))
             }
             (Value::Object(new), Value::Object(old)) => {
                 new.len() == old.len()
-                    && new.keys().all(|name| self.member(name).is_some_and(|member| member.is_same()))
+                    && new.keys().all(|name| self.member(name).is_some_and(|member| member.is_unchanged()))
             }
             (new, old) => new == old,
         })
     }
 }
 
-/// The pair at a place, and the nearest one above it.
+/// The pair for the value being validated, if it has an old value, and the pair of its nearest ancestor.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Correlation<'a, 'v> {
     here: Option<&'a Pair<'v>>,
@@ -67,27 +71,27 @@ pub(super) struct Correlation<'a, 'v> {
 }
 
 impl<'a, 'v> Correlation<'a, 'v> {
-    /// That of a whole object.
+    /// Starts at the pair for a whole object.
     pub(super) fn root(pair: &'a Pair<'v>) -> Self {
         Self { here: Some(pair), above: None }
     }
 
-    /// Whether the value here, or the nearest one above that is known again, has not changed.
-    pub(super) fn is_same(&self) -> bool {
-        self.here.or(self.above).is_some_and(Pair::is_same)
+    /// Whether this value is unchanged. If it has no old value, the nearest ancestor that has one decides.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.here.or(self.above).is_some_and(Pair::is_unchanged)
     }
 
-    /// The pair of the member `name`, for [`Self::below`].
+    /// Returns the pair for the field `name`, to be passed to [`Self::below`].
     pub(super) fn member(&self, name: &str) -> Option<Pair<'v>> {
         self.here?.member(name)
     }
 
-    /// The pair of an item, for [`Self::below`].
+    /// Returns the pair for a list item, to be passed to [`Self::below`].
     pub(super) fn item(&self, index: usize) -> Option<Pair<'v>> {
         self.here?.item(index)
     }
 
-    /// The correlation one level below, where `pair` is the pair.
+    /// Descends to a field or item whose pair is `pair`.
     pub(super) fn below<'b>(&self, pair: Option<&'b Pair<'v>>) -> Correlation<'b, 'v>
     where
         'a: 'b,
@@ -104,7 +108,7 @@ impl<'a, 'v> Correlation<'a, 'v> {
     }
 }
 
-/// The items of a list that is a map, by their keys.
+/// The items of a list of type `map`, indexed by the values of their key fields.
 pub(super) struct KeyedItems<'v> {
     keys: &'v [String],
     items: HashMap<Vec<Key<'v>>, &'v Value>,
@@ -119,7 +123,7 @@ enum Key<'v> {
 }
 
 impl<'v> KeyedItems<'v> {
-    /// The items; none of a list that is no map.
+    /// Indexes `items`. The index is empty unless the list has type `map`.
     pub(super) fn new(schema: &'v Schema, items: &'v [Value]) -> Self {
         let keys: &[String] = match schema.list_type.as_deref() {
             Some("map") => &schema.list_map_keys,
@@ -128,7 +132,7 @@ impl<'v> KeyedItems<'v> {
         let mut keyed = Self { keys, items: HashMap::new() };
         for item in items {
             if let Some(key) = keyed.key(item) {
-                // Of two with the same key the first is found.
+                // If two items have the same key, the first one wins.
                 keyed.items.entry(key).or_insert(item);
             }
         }
@@ -149,7 +153,7 @@ impl<'v> KeyedItems<'v> {
         self.keys.iter().map(part).collect()
     }
 
-    /// The item with the keys of `item`.
+    /// Returns the indexed item that has the same key as `item`.
     pub(super) fn get(&self, item: &'v Value) -> Option<&'v Value> {
         self.items.get(&self.key(item)?).copied()
     }
@@ -161,7 +165,7 @@ mod tests {
     use crate::testing::{schema, tree};
 
     #[test]
-    fn what_is_the_same_is_said_as_upstream() {
+    fn values_count_as_unchanged_as_upstream() {
         let schema = schema(
             r#"{"type": "object", "properties": {
                 "list": {"type": "array", "items": {"type": "integer"}},
@@ -189,7 +193,7 @@ mod tests {
         ];
         for (new, old, expected) in cases {
             let (new_tree, old_tree) = (tree(new), tree(old));
-            assert_eq!(Pair::new(&new_tree, &old_tree, &schema).is_same(), expected, "{old} to {new}");
+            assert_eq!(Pair::new(&new_tree, &old_tree, &schema).is_unchanged(), expected, "{old} to {new}");
         }
     }
 }

@@ -1,17 +1,17 @@
-//! Fills in defaults and settles what `null` means.
+//! Applies a schema's defaults, and removes nulls from fields that are not nullable.
 
 use coffer_types::{Map, Value};
 
 use super::schema::Schema;
 
-/// Gives absent fields their defaults, deeply; a `null` that is not allowed becomes the
-/// default, or goes away where there is none.
+/// Applies defaults recursively. A `null` in a field that is not nullable is replaced by the field's
+/// default, or removed if there is none.
 pub fn apply(object: &mut Value, schema: &Schema) {
     fill(object, schema);
     drop_nulls(object, schema);
 }
 
-/// Gives absent fields their defaults, and leaves every other `null` to validation.
+/// Applies defaults to absent and null fields, and leaves a `null` without a default for validation.
 pub fn fill(value: &mut Value, schema: &Schema) {
     match value {
         Value::Object(members) => {
@@ -43,12 +43,15 @@ pub fn fill(value: &mut Value, schema: &Schema) {
 }
 
 fn replace_null(value: &mut Value, schema: &Schema) {
-    if let (true, false, Some(default)) = (value.is_null(), schema.nullable, &schema.default) {
+    if let Some(default) = &schema.default
+        && value.is_null()
+        && !schema.nullable
+    {
         *value = default.clone();
     }
 }
 
-/// Drops every `null` that is not allowed and has no default to become.
+/// Removes every null field that is not nullable and has no default.
 pub fn drop_nulls(value: &mut Value, schema: &Schema) {
     match value {
         Value::Object(members) => drop_null_members(members, schema),

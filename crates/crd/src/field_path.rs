@@ -1,12 +1,12 @@
-//! `fieldPath` of a rule: a way through the fields of its schema.
+//! The `fieldPath` of a validation rule, which names the field that the rule's errors refer to.
 
 use super::schema::{Additional, Schema};
 
-/// The way that `path` is through `schema`, as it is printed; none where it is no way.
+/// Returns `path` as errors print it, or `None` if it is malformed or names no field of `schema`.
 pub(super) fn normalize(path: &str, schema: &Schema) -> Option<String> {
     let mut tokens = Tokens(path);
-    let mut found = String::new();
-    let mut here = Some(schema);
+    let mut normalized = String::new();
+    let mut current = Some(schema);
     while let Some(token) = tokens.next() {
         let name = match token {
             "." => tokens.next()?.to_owned(),
@@ -17,29 +17,31 @@ pub(super) fn normalize(path: &str, schema: &Schema) -> Option<String> {
             }
             _ => return None,
         };
-        let schema = here?;
+
+        let schema = current?;
         if schema.properties.is_empty() {
-            here = match &schema.additional {
+            current = match &schema.additional {
                 Additional::Absent => return None,
                 Additional::Flag(_) => None,
                 Additional::Schema(below) => Some(below),
             };
-            found.push_str(&format!("[{name}]"));
+            normalized.push_str(&format!("[{name}]"));
         } else {
-            here = Some(schema.property(&name)?);
-            if !found.is_empty() {
-                found.push('.');
+            current = Some(schema.property(&name)?);
+            if !normalized.is_empty() {
+                normalized.push('.');
             }
-            found.push_str(&name);
+            normalized.push_str(&name);
         }
+
         if token == "[" && tokens.next()? != "]" {
             return None;
         }
     }
-    Some(found)
+    Some(normalized)
 }
 
-/// Dots, brackets, and what stands between them; text in single quotes is one.
+/// Splits a path into dots, brackets and names. A name in single quotes is one token.
 struct Tokens<'p>(&'p str);
 
 impl<'p> Iterator for Tokens<'p> {
@@ -71,7 +73,7 @@ fn unescape(text: &str) -> Option<String> {
             continue;
         }
         match characters.next() {
-            // A backslash at the end, or before a line's end, escapes nothing.
+            // A backslash before a newline or at the end of the string is literal.
             None => out.push('\\'),
             Some('\n') => out.push_str("\\\n"),
             Some('a') => out.push('\u{7}'),

@@ -1,11 +1,11 @@
-//! Formats of numbers and names with rules of their own: cards, books, colours, addresses.
+//! String formats with a syntax or checksum of their own, such as card numbers, ISBNs and email addresses.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 
 fn pattern(text: &str) -> Regex {
-    // The texts are constants below, and a test uses each.
+    // The patterns are the constants below, and a test compiles each of them.
     Regex::new(text).unwrap_or_else(|error| unreachable!("{error}"))
 }
 
@@ -25,7 +25,7 @@ static HOST: LazyLock<Regex> = LazyLock::new(|| {
 });
 static SSN: LazyLock<Regex> = LazyLock::new(|| pattern(r"^[0-9]{3}[- ]?[0-9]{2}[- ]?[0-9]{4}$"));
 
-/// Digits that a checksum makes likely to be a card's; what is between them does not count.
+/// Whether the digits match a known card issuer and pass the Luhn checksum. Other characters are ignored.
 pub(super) fn is_credit_card(text: &str) -> bool {
     let digits: String = text.chars().filter(char::is_ascii_digit).collect();
     if !CARD.is_match(&digits) {
@@ -43,10 +43,10 @@ pub(super) fn is_credit_card(text: &str) -> bool {
     sum.is_multiple_of(10)
 }
 
-/// Ten digits, the last of which may be an X.
+/// Whether `text` is ten digits with a valid checksum. The check digit may be `X`.
 pub(super) fn is_isbn10(text: &str) -> bool {
-    let signs = signs(text);
-    let [digits @ .., last] = signs.as_slice() else { return false };
+    let isbn_characters = isbn_characters(text);
+    let [digits @ .., last] = isbn_characters.as_slice() else { return false };
     if digits.len() != 9 || !digits.iter().all(u8::is_ascii_digit) {
         return false;
     }
@@ -59,21 +59,21 @@ pub(super) fn is_isbn10(text: &str) -> bool {
     (sum + 10 * last).is_multiple_of(11)
 }
 
-/// Thirteen digits.
+/// Whether `text` is thirteen digits with a valid checksum.
 pub(super) fn is_isbn13(text: &str) -> bool {
-    let signs = signs(text);
-    if signs.len() != 13 || !signs.iter().all(u8::is_ascii_digit) {
+    let isbn_characters = isbn_characters(text);
+    if isbn_characters.len() != 13 || !isbn_characters.iter().all(u8::is_ascii_digit) {
         return false;
     }
-    let sum: u32 = signs[..12]
+    let sum: u32 = isbn_characters[..12]
         .iter()
         .enumerate()
         .map(|(index, digit)| u32::from(digit - b'0') * if index % 2 == 0 { 1 } else { 3 })
         .sum();
-    u32::from(signs[12] - b'0') == (10 - sum % 10) % 10
+    u32::from(isbn_characters[12] - b'0') == (10 - sum % 10) % 10
 }
 
-fn signs(text: &str) -> Vec<u8> {
+fn isbn_characters(text: &str) -> Vec<u8> {
     text.bytes().filter(|byte| !byte.is_ascii_whitespace() && *byte != b'-').collect()
 }
 
@@ -90,12 +90,12 @@ pub(super) fn is_rgb_color(text: &str) -> bool {
     RGB.is_match(text)
 }
 
-/// Twelve bytes in hexadecimal.
+/// Whether `text` is a BSON ObjectId, which is twelve bytes in hexadecimal.
 pub(super) fn is_object_id(text: &str) -> bool {
     text.len() == 24 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Six, eight or twenty bytes, between colons or hyphens, or in pairs between dots.
+/// Whether `text` is 6, 8 or 20 bytes in hexadecimal, separated by colons or hyphens, or in pairs by dots.
 pub(super) fn is_mac(text: &str) -> bool {
     let (separator, digits) = match text {
         _ if text.contains('.') => ('.', 4),
@@ -111,7 +111,7 @@ pub(super) fn is_hostname(text: &str) -> bool {
     HOST.is_match(text) && text.len() <= 255 && text.split('.').all(|label| label.len() <= 63)
 }
 
-/// An address with a scheme, or a path from the root.
+/// Whether `text` is a URI with a scheme, or an absolute path.
 pub(super) fn is_uri(text: &str) -> bool {
     if text.is_empty() || text.chars().any(|character| character.is_ascii_control()) {
         return false;
@@ -120,13 +120,13 @@ pub(super) fn is_uri(text: &str) -> bool {
         return true;
     }
     let Some((scheme, rest)) = text.split_once(':') else { return false };
-    let named = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
+    let has_valid_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
         && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'));
     let host = rest.strip_prefix("//").map(|rest| rest.split(['/', '?']).next().unwrap_or_default());
-    named && host.is_none_or(|host| !host.contains([' ', '<', '>', '"']))
+    has_valid_scheme && host.is_none_or(|host| !host.contains([' ', '<', '>', '"']))
 }
 
-/// `name@host`, or the same in angle brackets behind the words of a name.
+/// Whether `text` has the form `name@host` or `Display Name <name@host>`.
 pub(super) fn is_email(text: &str) -> bool {
     let text = text.trim();
     let address = match text.rsplit_once('<') {
@@ -137,16 +137,16 @@ pub(super) fn is_email(text: &str) -> bool {
         None => text,
     };
     let Some((name, host)) = address.rsplit_once('@') else { return false };
-    let atoms = |text: &str, more: &[u8]| {
-        text.split('.').all(|atom| {
-            !atom.is_empty()
-                && atom
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || !byte.is_ascii() || more.contains(&byte))
-        })
-    };
-    let quoted = name.len() > 2 && name.starts_with('"') && name.ends_with('"');
-    (quoted || atoms(name, b"!#$%&'*+/=?^_`{|}~-")) && atoms(host, b"!#$%&'*+/=?^_`{|}~-")
+
+    let is_quoted = name.len() > 2 && name.starts_with('"') && name.ends_with('"');
+    (is_quoted || is_dot_atom(name)) && is_dot_atom(host)
+}
+
+/// Whether `text` consists of non-empty atoms of RFC 5322 that are separated by dots.
+fn is_dot_atom(text: &str) -> bool {
+    const SYMBOLS: &[u8] = b"!#$%&'*+/=?^_`{|}~-";
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || !byte.is_ascii() || SYMBOLS.contains(&byte);
+    text.split('.').all(|atom| !atom.is_empty() && atom.bytes().all(is_allowed))
 }
 
 #[cfg(test)]

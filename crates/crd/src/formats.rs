@@ -1,4 +1,4 @@
-//! The formats that are checked. Others are remarks.
+//! Validates strings against a schema's `format`. An unknown format only causes a warning on the CRD.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,7 +6,7 @@ use coffer_types::codec::times;
 
 use super::format_codes as codes;
 
-/// Whether `text` is of `format`. Formats that are not known here hold for everything.
+/// Whether `text` is valid for `format`. Every string is valid for an unknown format.
 pub(crate) fn holds(format: &str, text: &str) -> bool {
     match format {
         "byte" => is_base64(text),
@@ -35,7 +35,7 @@ pub(crate) fn holds(format: &str, text: &str) -> bool {
     }
 }
 
-/// Every format of a text, hyphens left out.
+/// The recognized string formats, with their hyphens removed.
 const KNOWN: [&str; 26] = [
     "bsonobjectid",
     "uri",
@@ -65,7 +65,7 @@ const KNOWN: [&str; 26] = [
     "k8slongname",
 ];
 
-/// Whether a schema of type `kind` can have the format.
+/// Whether `format` is recognized for a schema of type `kind`.
 pub(crate) fn is_known(format: &str, kind: &str) -> bool {
     match kind {
         "" | "string" => KNOWN.contains(&format.replace('-', "").as_str()),
@@ -75,7 +75,7 @@ pub(crate) fn is_known(format: &str, kind: &str) -> bool {
     }
 }
 
-/// Standard alphabet, padded, not empty.
+/// Whether `text` is non-empty, padded base64 in the standard alphabet.
 fn is_base64(text: &str) -> bool {
     let digits = text.trim_end_matches('=');
     !text.is_empty()
@@ -85,8 +85,8 @@ fn is_base64(text: &str) -> bool {
 }
 
 fn is_date_time(text: &str) -> bool {
-    // Upstream asks for less than RFC 3339 does: a small `t` and a fraction after a comma are
-    // what it takes beside it; the server's own writers use neither.
+    // Upstream is more lenient, and also accepts a lowercase `t` and a comma before the fraction.
+    // The server itself writes neither.
     times::parse_seconds(text).is_ok()
 }
 
@@ -94,7 +94,7 @@ fn is_date(text: &str) -> bool {
     text.len() == 10 && times::parse_seconds(&format!("{text}T00:00:00Z")).is_ok()
 }
 
-/// One or more numbers with units; words for units and blanks are allowed.
+/// Whether `text` is one or more numbers with units, such as `1h30m` or `1 day`.
 fn is_duration(text: &str) -> bool {
     const UNITS: [&str; 24] = [
         "ns", "nano", "nanos", "us", "\u{b5}s", "micro", "micros", "ms", "milli", "millis", "s", "sec",
@@ -107,6 +107,7 @@ fn is_duration(text: &str) -> bool {
     if rest.is_empty() {
         return false;
     }
+
     while !rest.is_empty() {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let (number, after) = rest.split_at(end);

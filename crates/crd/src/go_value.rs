@@ -1,4 +1,4 @@
-//! Values and types as Go's `%v` and `%T` print those of decoded JSON.
+//! Formats decoded JSON values and their types as Go's `%v` and `%T` do, for upstream's messages.
 
 use coffer_types::Value;
 use coffer_types::go::float::go_float;

@@ -1,11 +1,11 @@
 //! CustomResourceDefinitions and what they do to custom resources.
 //!
-//! Everything here is a pure function of trees: a definition is checked and read once
-//! ([`definition`], [`schema`]), then each object of it is pruned, defaulted, validated,
-//! converted and printed by that. The order for a write is: [`prune`], [`defaults`], the
-//! rules of [`resource`], [`validate`], [`list_type`], and the expressions of [`validations`].
+//! Everything here is a pure function of JSON values. A CRD is validated and parsed once
+//! ([`definition`], [`schema`]), and each of its custom resources is then pruned, defaulted, validated,
+//! converted and printed accordingly. A write passes through [`prune`], [`defaults`], [`resource`],
+//! [`validate`], [`list_type`] and the CEL rules of [`validations`], in this order.
 //!
-//! Absent on purpose: requests and storage.
+//! The crate handles no requests and no storage.
 //!
 //! This example prunes, defaults and validates a custom resource against its schema.
 //!

@@ -1,12 +1,12 @@
-//! Which names a definition gets, and when it is served.
+//! Decides which of its requested names a CRD gets, and when its resources are served.
 //!
-//! | names | Established before | NamesAccepted | Established after |
+//! | Requested names | Established before | NamesAccepted | Established after |
 //! |---|---|---|---|
-//! | some taken | not true | False, `<Which>Conflict` | False, `NotAccepted` |
-//! | all free or its own | not true | True, `NoConflicts` | True, `InitialNamesAccepted` |
-//! | the same, and the authorities of its webhook cannot be read | not true | True, `NoConflicts` | False, `InvalidCABundle` |
-//! | some taken | True | False, `<Which>Conflict` | True, as before |
-//! | all free or its own | True | True, `NoConflicts` | True, as before |
+//! | some in use | not True | False, `<Which>Conflict` | False, `NotAccepted` |
+//! | no conflict | not True | True, `NoConflicts` | True, `InitialNamesAccepted` |
+//! | no conflict, but an invalid `caBundle` | not True | True, `NoConflicts` | False, `InvalidCABundle` |
+//! | some in use | True | False, `<Which>Conflict` | True, as before |
+//! | no conflict | True | True, `NoConflicts` | True, as before |
 
 use std::collections::BTreeSet;
 
@@ -16,13 +16,13 @@ use coffer_types::validation::field::Path;
 
 use crate::ca_bundle::check_bundle;
 
-/// The condition that says whether all names are a definition's own.
+/// The condition that says whether a CRD got all the names that it requested.
 pub const ACCEPTED: &str = "NamesAccepted";
 
-/// The condition that says whether a definition's resources are served. Once true, it stays.
+/// The condition that says whether a CRD's resources are served. It never returns to false.
 pub const ESTABLISHED: &str = "Established";
 
-/// What a condition is to say.
+/// The status, reason and message to set on a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     /// Whether the condition is true.
@@ -33,14 +33,14 @@ pub struct Verdict {
     pub message: String,
 }
 
-/// Whether the definition's resources are served.
+/// Whether the CRD's resources are served.
 pub fn is_established(definition: &Value) -> bool {
     let conditions = definition.at(&["status", "conditions"]).and_then(Value::as_array).unwrap_or_default();
     let established = conditions.iter().find(|condition| condition.str_at(&["type"]) == ESTABLISHED);
     established.is_some_and(|condition| condition.str_at(&["status"]) == "True")
 }
 
-/// What [`ESTABLISHED`] is to say; `None` when nothing changes it any more.
+/// Decides the [`ESTABLISHED`] condition. Returns `None` if the CRD is already established.
 pub fn establish(definition: &Value, accepted: bool) -> Option<Verdict> {
     let bundle = definition.at(&["spec", "conversion", "webhook", "clientConfig", "caBundle"]);
     let readable = || bundle.is_none_or(|bundle| check_bundle(&Path::new(""), bundle).is_empty());
@@ -54,65 +54,78 @@ pub fn establish(definition: &Value, accepted: bool) -> Option<Verdict> {
     (!is_established(definition)).then(|| Verdict { holds, reason, message: message.to_owned() })
 }
 
-/// The names that a definition has now, given all definitions, and whether all that it asks for are
-/// among them.
+/// Returns the new `status.acceptedNames` of a CRD and its [`ACCEPTED`] condition, given `all` CRDs.
+///
+/// A name that another CRD of the group uses is not accepted. If several conflict, the last is reported.
 pub fn accept<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> (Value, Verdict) {
-    let mut resources: BTreeSet<&str> = BTreeSet::new();
-    let mut kinds: BTreeSet<&str> = BTreeSet::new();
-    for other in all.filter(|other| other.str_at(&["spec", "group"]) == definition.str_at(&["spec", "group"]))
-    {
-        let names = |field: &str| other.str_at(&["status", "acceptedNames", field]);
-        resources.extend([names("plural"), names("singular")]);
-        resources.extend(texts(other, "status", "shortNames"));
-        kinds.extend([names("kind"), names("listKind")]);
-    }
-    let asked = |field: &str| definition.str_at(&["spec", "names", field]);
-    let held = |field: &str| definition.str_at(&["status", "acceptedNames", field]);
-    let check = |asked: &str, held: &str, used: &BTreeSet<&str>| {
-        if asked == held || !used.contains(asked) {
+    let (resources, kinds) = names_in_use(definition.str_at(&["spec", "group"]), all);
+    let requested = |field: &str| definition.str_at(&["spec", "names", field]);
+    let accepted = |field: &str| definition.str_at(&["status", "acceptedNames", field]);
+    let check = |requested: &str, accepted: &str, used: &BTreeSet<&str>| {
+        if requested == accepted || !used.contains(requested) {
             Ok(())
         } else {
-            Err(format!("{} is already in use", quote(asked)))
+            Err(format!("{} is already in use", quote(requested)))
         }
     };
+
     let mut names = definition.at(&["status", "acceptedNames"]).cloned().unwrap_or_else(Value::object);
-    let mut problem: Option<(&'static str, String)> = None;
+    let mut conflict: Option<(&'static str, String)> = None;
     for (field, used, reason) in
         [("plural", &resources, "PluralConflict"), ("singular", &resources, "SingularConflict")]
     {
-        match check(asked(field), held(field), used) {
-            Ok(()) => names.set_str(&[field], asked(field)),
-            Err(message) => problem = Some((reason, message)),
+        match check(requested(field), accepted(field), used) {
+            Ok(()) => names.set_str(&[field], requested(field)),
+            Err(message) => conflict = Some((reason, message)),
         }
     }
-    let short = texts(definition, "spec", "shortNames");
-    let own = texts(definition, "status", "shortNames");
-    if short != own {
-        let fresh = short.iter().filter(|name| !own.contains(name));
-        let errors: Vec<String> = fresh.filter_map(|name| check(name, "", &resources).err()).collect();
+
+    let short_names = name_list(definition, "spec", "shortNames");
+    let accepted_short_names = name_list(definition, "status", "shortNames");
+    if short_names != accepted_short_names {
+        let added = short_names.iter().filter(|name| !accepted_short_names.contains(name));
+        let errors: Vec<String> = added.filter_map(|name| check(name, "", &resources).err()).collect();
         if errors.is_empty() {
-            set_list(&mut names, "shortNames", &short);
+            set_list(&mut names, "shortNames", &short_names);
         } else {
-            problem = Some(("ShortNamesConflict", aggregate(&errors)));
+            conflict = Some(("ShortNamesConflict", aggregate(&errors)));
         }
     }
+
     for (field, used, reason) in [("kind", &kinds, "KindConflict"), ("listKind", &kinds, "ListKindConflict")]
     {
-        match check(asked(field), held(field), used) {
-            Ok(()) => names.set_str(&[field], asked(field)),
-            Err(message) => problem = Some((reason, message)),
+        match check(requested(field), accepted(field), used) {
+            Ok(()) => names.set_str(&[field], requested(field)),
+            Err(message) => conflict = Some((reason, message)),
         }
     }
-    set_list(&mut names, "categories", &texts(definition, "spec", "categories"));
-    let verdict = match problem {
+    set_list(&mut names, "categories", &name_list(definition, "spec", "categories"));
+
+    let verdict = match conflict {
         Some((reason, message)) => Verdict { holds: false, reason, message },
         None => Verdict { holds: true, reason: "NoConflicts", message: "no conflicts found".to_owned() },
     };
     (names, verdict)
 }
 
-/// A list of names of the spec, or of the accepted ones.
-fn texts<'a>(definition: &'a Value, part: &str, field: &str) -> Vec<&'a str> {
+/// Returns the resource names and the kinds that the CRDs of `group` have been granted.
+fn names_in_use<'a>(
+    group: &str,
+    all: impl Iterator<Item = &'a Value>,
+) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
+    let mut resources = BTreeSet::new();
+    let mut kinds = BTreeSet::new();
+    for definition in all.filter(|definition| definition.str_at(&["spec", "group"]) == group) {
+        let accepted = |field: &str| definition.str_at(&["status", "acceptedNames", field]);
+        resources.extend([accepted("plural"), accepted("singular")]);
+        resources.extend(name_list(definition, "status", "shortNames"));
+        kinds.extend([accepted("kind"), accepted("listKind")]);
+    }
+    (resources, kinds)
+}
+
+/// Reads a list from `spec.names` or `status.acceptedNames`, depending on `part`.
+fn name_list<'a>(definition: &'a Value, part: &str, field: &str) -> Vec<&'a str> {
     let names = if part == "spec" { "names" } else { "acceptedNames" };
     let items = definition.at(&[part, names, field]).and_then(Value::as_array).unwrap_or_default();
     items.iter().filter_map(Value::as_str).collect()

@@ -1,4 +1,4 @@
-//! Go's regular expressions, compiled once per text.
+//! The `pattern` expressions of a schema, in Go's syntax. Each distinct one is compiled at most once.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -8,8 +8,7 @@ use regex::Regex;
 
 /// An expression that is compiled when it is first used.
 ///
-/// A SecretStore's definition has about 1,800 patterns, but only a few different ones;
-/// those are shared, and most are never used.
+/// The SecretStore CRD has about 1,800 patterns, but only a few distinct ones, and most are never used.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     text: String,
@@ -22,13 +21,13 @@ impl Pattern {
         &self.text
     }
 
-    /// The compiled expression, or why there is none.
+    /// Returns the compiled expression, or the compiler's error.
     pub(crate) fn regex(&self) -> Result<&Regex, &str> {
         self.compiled.get_or_init(|| compile(&self.text)).as_ref().map_err(String::as_str)
     }
 }
 
-/// Hands out one [`Pattern`] for equal texts.
+/// Interns patterns, so that equal expressions share one [`Pattern`].
 #[derive(Debug, Default)]
 pub(crate) struct Patterns(HashMap<String, Arc<Pattern>>);
 
@@ -72,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_expressions_are_told_when_they_are_used() {
+    fn invalid_expressions_are_reported_when_they_are_used() {
         assert!(Patterns::default().intern("(").regex().is_err());
         assert!(Patterns::default().intern("(?=a)").regex().is_err());
         assert!(Patterns::default().intern("a{1000}{1000}{10}").regex().is_err());

@@ -1,14 +1,14 @@
-//! Removes what a schema does not name.
+//! Removes the fields of a custom resource that its schema does not specify.
 
 use coffer_types::Value;
 
 use super::schema::Schema;
 
 /// The fields that every object has, whatever its schema says.
-const OF_EVERY_OBJECT: [&str; 3] = ["apiVersion", "kind", "metadata"];
+const META_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
-/// Removes every field of `object` that `schema` does not name, and returns their paths
-/// in order, for warnings or for an error. Metadata is left alone.
+/// Removes every field of `object` that `schema` does not specify, and returns the sorted paths of those
+/// fields for warnings or an error. Metadata is not pruned.
 pub fn prune(object: &mut Value, schema: &Schema) -> Vec<String> {
     let mut pruner = Pruner { path: String::new(), pruned: Vec::new() };
     pruner.prune(object, Some(schema), true);
@@ -17,6 +17,7 @@ pub fn prune(object: &mut Value, schema: &Schema) -> Vec<String> {
 }
 
 struct Pruner {
+    /// The path of the value that is being visited.
     path: String,
     pruned: Vec<String>,
 }
@@ -24,16 +25,17 @@ struct Pruner {
 impl Pruner {
     fn prune(&mut self, value: &mut Value, schema: Option<&Schema>, is_root: bool) {
         if let Some(schema) = schema.filter(|schema| schema.preserve_unknown) {
-            return self.keep(value, schema, is_root);
+            return self.prune_preserving(value, schema, is_root);
         }
         match value {
             Value::Object(members) => {
-                let is_object = is_root || schema.is_some_and(|schema| schema.embedded_resource);
+                let is_resource = is_root || schema.is_some_and(|schema| schema.embedded_resource);
                 members.retain(|name, member| {
-                    let of_every_object = OF_EVERY_OBJECT.contains(&name.as_str());
-                    if is_object && schema.is_some() && of_every_object {
+                    let is_meta_field = META_FIELDS.contains(&name.as_str());
+                    if is_resource && schema.is_some() && is_meta_field {
                         return true;
                     }
+
                     let known = schema.and_then(|schema| match schema.property(name) {
                         Some(property) => Some(Some(property)),
                         None => schema.additional_schema(),
@@ -44,7 +46,7 @@ impl Pruner {
                             true
                         }
                         None => {
-                            if !of_every_object || !self.path.is_empty() {
+                            if !is_meta_field || !self.path.is_empty() {
                                 self.inside(name, |pruner| pruner.pruned.push(pruner.path.clone()));
                             }
                             false
@@ -62,13 +64,14 @@ impl Pruner {
         }
     }
 
-    /// Keeps unknown fields here, and goes on pruning below the known ones.
-    fn keep(&mut self, value: &mut Value, schema: &Schema, is_root: bool) {
+    /// Keeps the unknown fields of a value with `x-kubernetes-preserve-unknown-fields`, and prunes inside the
+    /// specified ones.
+    fn prune_preserving(&mut self, value: &mut Value, schema: &Schema, is_root: bool) {
         match value {
             Value::Object(members) => {
-                let is_object = is_root || schema.embedded_resource;
+                let is_resource = is_root || schema.embedded_resource;
                 for (name, member) in members.iter_mut() {
-                    if is_object && OF_EVERY_OBJECT.contains(&name.as_str()) {
+                    if is_resource && META_FIELDS.contains(&name.as_str()) {
                         continue;
                     }
                     let known = schema.property(name).map(Some).or_else(|| schema.additional_schema());
@@ -80,13 +83,14 @@ impl Pruner {
             Value::Array(items) => {
                 let Some(schema) = schema.items.as_deref() else { return };
                 for (index, item) in items.iter_mut().enumerate() {
-                    self.inside(&format!("[{index}]"), |pruner| pruner.keep(item, schema, false));
+                    self.inside(&format!("[{index}]"), |pruner| pruner.prune_preserving(item, schema, false));
                 }
             }
             _ => {}
         }
     }
 
+    /// Runs `act` with a field name or `[index]` appended to the current path.
     fn inside(&mut self, element: &str, act: impl FnOnce(&mut Self)) {
         let length = self.path.len();
         if length > 0 && !element.starts_with('[') {

@@ -3,7 +3,7 @@
 use coffer_types::Value;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
-/// Before a create: the first generation, and no status where that is a subresource.
+/// Prepares a new object: sets generation 1, and removes the status if it is a subresource.
 pub fn prepare_create(object: &mut Value, has_status: bool) {
     if has_status {
         object.remove(&["status"]);
@@ -11,8 +11,8 @@ pub fn prepare_create(object: &mut Value, has_status: bool) {
     object.set(&["metadata", "generation"], 1);
 }
 
-/// Before an update: the status stays where it is a subresource, and the generation rises
-/// when anything but metadata (and that status) changed.
+/// Prepares an updated object: keeps the old status if it is a subresource, and increments the generation
+/// if anything but the metadata has changed.
 pub fn prepare_update(new: &mut Value, old: &Value, has_status: bool) {
     if has_status {
         match old.get("status") {
@@ -25,7 +25,7 @@ pub fn prepare_update(new: &mut Value, old: &Value, has_status: bool) {
     new.set(&["metadata", "generation"], generation.saturating_add(i64::from(changed)));
 }
 
-/// Before an update of the status: nothing else changes, but who manages which field.
+/// Prepares an update of the status subresource, which changes only `status` and `managedFields`.
 pub fn prepare_status_update(new: &mut Value, old: &Value) {
     let status = new.remove(&["status"]);
     let managed = new.remove(&["metadata", "managedFields"]);
@@ -42,12 +42,12 @@ fn without_metadata(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
 }
 
-/// The object in another version of a definition whose conversion is `None`.
+/// Converts an object with the strategy `None`, which only replaces its `apiVersion`.
 pub fn convert(object: &mut Value, group: &str, version: &str) {
     object.set(&["apiVersion"], format!("{group}/{version}"));
 }
 
-/// Whether an object is of the version and kind that it was sent to.
+/// Checks that an object has the `apiVersion` and `kind` of the endpoint that it was sent to.
 pub fn check_type(object: &Value, api_version: &str, kind: &str) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for (name, expected) in [("kind", kind), ("apiVersion", api_version)] {

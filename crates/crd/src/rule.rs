@@ -1,4 +1,4 @@
-//! One rule of `x-kubernetes-validations`, compiled.
+//! Compiles one rule of `x-kubernetes-validations`.
 
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
@@ -14,11 +14,11 @@ use coffer_types::Value;
 use super::field_path;
 use super::schema::{Additional, Schema};
 
-/// What only stored expressions may use: it came with this version, and the version before could not
-/// read a definition with it.
-const NEWER: [&str; 1] = ["includes"];
+/// The functions that only already stored expressions may call. They are new in this Kubernetes version,
+/// so a server that is rolled back could not compile a CRD that uses them.
+const STORED_ONLY_FUNCTIONS: [&str; 1] = ["includes"];
 
-/// A rule as the definition has it.
+/// A rule as the CRD spells it, before compilation.
 pub(super) struct RuleText<'t>(pub(super) &'t Value);
 
 impl<'t> RuleText<'t> {
@@ -46,19 +46,19 @@ impl<'t> RuleText<'t> {
         self.0.get("optionalOldSelf").and_then(Value::as_bool)
     }
 
-    /// What errors call the rule.
+    /// Returns how errors refer to the rule: by its message, or else by its expression.
     pub(super) fn name(&self) -> &'t str {
         if self.message().is_empty() { self.rule().trim() } else { self.message().trim() }
     }
 }
 
-/// The rules of one node of a schema.
+/// Iterates over the rules of one schema node, without those of its children.
 pub(super) fn of(tree: &Value) -> impl Iterator<Item = RuleText<'_>> {
     let rules = tree.get("x-kubernetes-validations").and_then(Value::as_array).unwrap_or_default();
     rules.iter().map(RuleText)
 }
 
-/// Whether a schema has a rule anywhere.
+/// Whether a schema or any of its fields or items has a rule.
 pub(super) fn has_rules(schema: &Schema) -> bool {
     schema.validations.is_some()
         || schema.items.as_deref().is_some_and(has_rules)
@@ -66,15 +66,15 @@ pub(super) fn has_rules(schema: &Schema) -> bool {
         || schema.properties.values().any(has_rules)
 }
 
-/// Expressions of a stored definition.
+/// The rule and message expressions of the stored CRD that an update replaces.
 #[derive(Default)]
-pub(super) struct Stored {
+pub(super) struct StoredExpressions {
     rules: HashSet<String>,
     messages: HashSet<String>,
 }
 
-impl Stored {
-    /// Adds those of a schema.
+impl StoredExpressions {
+    /// Adds the expressions of a schema and all of its children.
     pub(super) fn add(&mut self, schema: &Schema) {
         let rules = schema.validations.as_ref().and_then(Value::as_array).unwrap_or_default();
         for rule in rules.iter().map(RuleText) {
@@ -83,24 +83,22 @@ impl Stored {
                 self.messages.insert(rule.message_expression().to_owned());
             }
         }
-        let additional = match &schema.additional {
-            Additional::Schema(schema) => Some(&**schema),
-            Additional::Absent | Additional::Flag(_) => None,
-        };
-        let below = schema.items.as_deref().into_iter().chain(additional).chain(schema.nested());
-        for schema in below.chain(schema.properties.values()) {
+
+        let additional = schema.additional_schema().flatten();
+        let children = schema.items.as_deref().into_iter().chain(additional).chain(schema.nested());
+        for schema in children.chain(schema.properties.values()) {
             self.add(schema);
         }
     }
 }
 
-/// Which expressions may use what only stored ones may.
+/// Which expressions count as already stored, and may therefore call [`STORED_ONLY_FUNCTIONS`].
 #[derive(Clone, Copy)]
 pub(super) enum Known<'s> {
-    /// All of them.
+    /// Every expression, as when a stored CRD is compiled in order to serve it.
     All,
-    /// These.
-    Only(&'s Stored),
+    /// Only the listed expressions, as when a CRD is validated.
+    Only(&'s StoredExpressions),
 }
 
 impl Known<'_> {
@@ -119,25 +117,27 @@ impl Known<'_> {
     }
 }
 
-/// What the rules of one node see.
+/// The CEL environments for the rules of one schema node.
 pub(super) struct Scope {
     declared: Arc<DeclaredType>,
-    known: Environments,
-    fresh: Option<Environments>,
+    for_stored: Environments,
+    /// The environments for new expressions, or `None` if all expressions count as stored.
+    for_new: Option<Environments>,
 }
 
+/// Two environments that differ in whether `oldSelf` is optional.
 struct Environments {
     plain: Environment,
     optional: Environment,
 }
 
-static STORED: LazyLock<Environment> =
+static STORED_ENVIRONMENT: LazyLock<Environment> =
     LazyLock::new(|| Environment::new(libraries::kubernetes(), costs::KUBERNETES));
 
-static FRESH: LazyLock<Environment> = LazyLock::new(|| {
+static NEW_ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
     let mut libraries = libraries::kubernetes();
     for library in &mut libraries {
-        library.functions.retain(|function| !NEWER.contains(&&*function.name));
+        library.functions.retain(|function| !STORED_ONLY_FUNCTIONS.contains(&&*function.name));
     }
     Environment::new(libraries, costs::KUBERNETES)
 });
@@ -146,7 +146,8 @@ impl Environments {
     fn of(base: &Environment, declared: &Arc<DeclaredType>) -> Self {
         let mut base = base.clone();
         base.declare("self", declared.clone());
-        let (mut plain, mut optional) = (base.clone(), base);
+        let mut plain = base.clone();
+        let mut optional = base;
         plain.declare("oldSelf", declared.clone());
         optional.declare_type("oldSelf", Type::optional(declared.cel.clone()));
         Self { plain, optional }
@@ -158,31 +159,37 @@ impl Environments {
 }
 
 impl Scope {
-    /// What the rules of a node of this type see.
+    /// Creates the environments in which `self` has the type `declared`.
     pub(super) fn new(declared: &Arc<DeclaredType>, known: Known<'_>) -> Self {
-        let fresh = matches!(known, Known::Only(_)).then(|| Environments::of(&FRESH, declared));
-        Self { declared: declared.clone(), known: Environments::of(&STORED, declared), fresh }
+        let for_new = matches!(known, Known::Only(_)).then(|| Environments::of(&NEW_ENVIRONMENT, declared));
+        Self {
+            declared: declared.clone(),
+            for_stored: Environments::of(&STORED_ENVIRONMENT, declared),
+            for_new,
+        }
     }
 
-    fn environment(&self, known: bool, optional: bool) -> &Environment {
-        let environments = if known { &self.known } else { self.fresh.as_ref().unwrap_or(&self.known) };
-        environments.pick(optional)
+    fn environment(&self, is_stored: bool, optional: bool) -> &Environment {
+        match &self.for_new {
+            Some(for_new) if !is_stored => for_new.pick(optional),
+            _ => self.for_stored.pick(optional),
+        }
     }
 }
 
-/// What came of compiling a rule. An empty one has neither a program nor an error.
+/// The result of compiling a rule. An empty rule has neither a program nor an error.
 #[derive(Default)]
 pub(super) struct Compiled {
     pub(super) program: Option<Program>,
     pub(super) error: Option<String>,
-    /// The rule compares with what was.
+    /// Whether this is a transition rule, which compares the value with `oldSelf`.
     pub(super) uses_old_self: bool,
-    /// The most that one evaluation costs.
+    /// The estimated maximum cost of one evaluation.
     pub(super) cost: u64,
     pub(super) message: Option<Program>,
     pub(super) message_error: Option<String>,
     pub(super) message_cost: u64,
-    /// The field that errors are about, below the node's own.
+    /// The field that the rule's errors refer to, relative to the rule's schema node.
     pub(super) field_path: String,
 }
 
@@ -193,6 +200,7 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
     if text.trim().is_empty() {
         return compiled;
     }
+
     let optional = rule.optional_old_self().unwrap_or(false);
     let sizes = SchemaSizes(&scope.declared);
     let expression = match scope.environment(known.rule(text), optional).check(text) {
@@ -206,6 +214,7 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
         compiled.error = Some("cel expression must evaluate to a bool".to_owned());
         return compiled;
     }
+
     compiled.uses_old_self = expression.uses("oldSelf");
     match expression.program() {
         Ok(program) => compiled.program = Some(program),
@@ -215,6 +224,7 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
         }
     }
     compiled.cost = expression.estimate(&sizes).max;
+
     let text = rule.message_expression();
     if !text.is_empty() {
         let environment = scope.environment(known.message(text), optional);
@@ -226,6 +236,7 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
             }
         }
     }
+
     if !rule.field_path().is_empty() {
         compiled.field_path = field_path::normalize(rule.field_path(), schema).unwrap_or_default();
     }

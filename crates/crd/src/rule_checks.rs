@@ -1,4 +1,4 @@
-//! The rules of a definition's schema: whether they compile, and what they may cost.
+//! Checks that the CEL rules of a CRD compile, and that their estimated cost is within the limits.
 
 use std::sync::Arc;
 
@@ -11,78 +11,85 @@ use super::rule::{self, Compiled, Known, RuleText, Scope};
 use super::schema::{Additional, Schema};
 use super::validations::element;
 
-/// Most that one expression may cost by its estimate.
-const EXPRESSION: u64 = 10_000_000;
-/// Most that all expressions of a schema may cost by their estimates.
-const TOTAL: u64 = 100_000_000;
-/// How many of the dearest expressions are told.
-const DEAREST: usize = 4;
-/// The largest request, in bytes: nothing in an object can be larger.
+/// The maximum estimated cost of one expression.
+const EXPRESSION_COST_LIMIT: u64 = 10_000_000;
+/// The maximum estimated cost of all expressions of a schema.
+const SCHEMA_COST_LIMIT: u64 = 100_000_000;
+/// How many of the most expensive expressions an error about the total cost names.
+const MAX_REPORTED_EXPRESSIONS: usize = 4;
+/// The maximum size of a request in bytes, which also bounds every value in an object.
 const REQUEST_SIZE: u64 = 3 * 1024 * 1024;
 
-/// What an update knows of the definition that it changes.
+/// What an update needs from the stored CRD to validate one schema.
 #[derive(Clone, Copy)]
 pub(super) struct Stored<'s> {
-    /// The expressions that it has.
-    pub(super) expressions: &'s rule::Stored,
-    /// The schema is what it was, so that it is not too dear.
+    /// The expressions of the stored CRD.
+    pub(super) expressions: &'s rule::StoredExpressions,
+    /// Whether the schema is unchanged, which exempts its expressions from [`EXPRESSION_COST_LIMIT`].
     pub(super) unchanged: bool,
 }
 
-/// What is wrong with the rules of a schema that is structural; `found` is what is wrong with it otherwise.
+/// Checks the rules of a structural schema. Nodes that `schema_errors` refer to are skipped.
 pub(super) fn check(
     tree: &Value,
     schema: &Schema,
     path: &Path,
-    found: &[FieldError],
+    schema_errors: &[FieldError],
     stored: Stored<'_>,
 ) -> FieldErrors {
-    let mut checks = Checks { found, stored, errors: FieldErrors::new(), total: 0, dearest: Vec::new() };
-    let place =
-        Place { declared: Declared::Outside, is_resource: true, cardinality: Some(1), uncorrelatable: None };
-    checks.walk(tree, schema, path, place);
-    let Checks { mut errors, total, dearest, .. } = checks;
-    if total > TOTAL {
+    let mut checks =
+        Checks { schema_errors, stored, errors: FieldErrors::new(), total: 0, most_expensive: Vec::new() };
+    let position = Position {
+        declared: Declared::Outside,
+        is_resource: true,
+        cardinality: Some(1),
+        uncorrelatable: None,
+    };
+    checks.walk(tree, schema, path, position);
+
+    let Checks { mut errors, total, most_expensive, .. } = checks;
+    if total > SCHEMA_COST_LIMIT {
         let detail =
             "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
-        errors.extend(dearest.iter().map(|(at, _)| FieldError::forbidden(at, detail)));
+        errors.extend(most_expensive.iter().map(|(at, _)| FieldError::forbidden(at, detail)));
         let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-        errors.push(FieldError::forbidden(path, too_dear(what, total, TOTAL)));
+        errors.push(FieldError::forbidden(path, over_budget_message(what, total, SCHEMA_COST_LIMIT)));
     }
     errors
 }
 
 struct Checks<'c> {
-    found: &'c [FieldError],
+    schema_errors: &'c [FieldError],
     stored: Stored<'c>,
     errors: FieldErrors,
     total: u64,
-    dearest: Vec<(Path, u64)>,
+    most_expensive: Vec<(Path, u64)>,
 }
 
+/// What the walk knows about a schema node from its ancestors.
 #[derive(Clone)]
-struct Place {
+struct Position {
     declared: Declared,
-    /// A whole resource is here.
+    /// Whether the node describes a whole resource, either the root or an embedded one.
     is_resource: bool,
-    /// How many values of this place an object can have, where limits tell.
+    /// How many values of this node an object can contain, or `None` if an enclosing collection is unbounded.
     cardinality: Option<u64>,
-    /// The list whose items cannot be known again.
+    /// The outermost enclosing list whose items cannot be matched with old ones, which rules out `oldSelf`.
     uncorrelatable: Option<Path>,
 }
 
-/// The type of a place.
+/// The CEL type of a schema node.
 #[derive(Clone)]
 enum Declared {
-    /// No rule is here or above.
+    /// Neither the node nor an ancestor has a rule, so no type has been computed.
     Outside,
     As(Arc<DeclaredType>),
-    /// Rules cannot see the values.
+    /// The node's schema has no CEL type.
     Undeclarable,
 }
 
 impl Declared {
-    /// The type of what is below, which is found by `step` or is its own.
+    /// Returns the type of a child: what `step` finds in this type, or else a type computed from `tree`.
     fn below(
         &self,
         step: impl FnOnce(&DeclaredType) -> Option<Arc<DeclaredType>>,
@@ -101,59 +108,63 @@ impl Declared {
 }
 
 impl Checks<'_> {
-    fn walk(&mut self, tree: &Value, schema: &Schema, path: &Path, mut place: Place) {
+    fn walk(&mut self, tree: &Value, schema: &Schema, path: &Path, mut position: Position) {
         if !rule::has_rules(schema) {
             return;
         }
-        if matches!(place.declared, Declared::Outside) {
+        if matches!(position.declared, Declared::Outside) {
             let has_rules = schema.validations.is_some();
-            place.declared = Declared::Outside.below(|_| None, tree, place.is_resource, has_rules);
+            position.declared = Declared::Outside.below(|_| None, tree, position.is_resource, has_rules);
         }
-        let place = &place;
+
+        let position = &position;
         let cardinality =
-            place.cardinality.zip(repeats(schema)).map(|(here, each)| here.saturating_mul(each));
-        let below =
-            |step: &dyn Fn(&DeclaredType) -> Option<Arc<DeclaredType>>, tree: &Value, schema: &Schema| {
-                let is_resource = schema.embedded_resource;
-                let declared = place.declared.below(step, tree, is_resource, schema.validations.is_some());
-                Place { declared, is_resource, cardinality, uncorrelatable: place.uncorrelatable.clone() }
-            };
+            position.cardinality.zip(max_children(schema)).map(|(here, each)| here.saturating_mul(each));
+        let below = |step: &dyn Fn(&DeclaredType) -> Option<Arc<DeclaredType>>,
+                     tree: &Value,
+                     schema: &Schema| {
+            let is_resource = schema.embedded_resource;
+            let declared = position.declared.below(step, tree, is_resource, schema.validations.is_some());
+            Position { declared, is_resource, cardinality, uncorrelatable: position.uncorrelatable.clone() }
+        };
         let of_element = |declared: &DeclaredType| element(declared).cloned();
+
         if let (Additional::Schema(additional), Some(tree)) =
             (&schema.additional, tree.get("additionalProperties"))
         {
-            let place = below(&of_element, tree, additional);
-            self.walk(tree, additional, &path.child("additionalProperties"), place);
+            let position = below(&of_element, tree, additional);
+            self.walk(tree, additional, &path.child("additionalProperties"), position);
         }
         for (name, property) in &schema.properties {
             let Some(tree) = tree.at(&["properties", name]) else { continue };
             let of_field =
                 |declared: &DeclaredType| declared.field(&escape(name)?).map(|field| field.declared.clone());
-            let place = below(&of_field, tree, property);
-            self.walk(tree, property, &path.child("properties").key(name), place);
+            let position = below(&of_field, tree, property);
+            self.walk(tree, property, &path.child("properties").key(name), position);
         }
         if let (Some(items), Some(tree)) = (schema.items.as_deref(), tree.get("items")) {
-            let mut place = below(&of_element, tree, items);
-            if place.uncorrelatable.is_none() && schema.list_type.as_deref() != Some("map") {
-                place.uncorrelatable = Some(path.clone());
+            let mut position = below(&of_element, tree, items);
+            if position.uncorrelatable.is_none() && schema.list_type.as_deref() != Some("map") {
+                position.uncorrelatable = Some(path.clone());
             }
-            self.walk(tree, items, &path.child("items"), place);
+            self.walk(tree, items, &path.child("items"), position);
         }
-        if schema.validations.is_some() && !self.is_broken(path) {
-            self.rules(tree, schema, &path.child("x-kubernetes-validations"), place);
+
+        if schema.validations.is_some() && !self.has_schema_error(path) {
+            self.check_rules(tree, schema, &path.child("x-kubernetes-validations"), position);
         }
     }
 
-    /// Whether something else is wrong with the schema here or below.
-    fn is_broken(&self, path: &Path) -> bool {
-        self.found.iter().any(|error| {
+    /// Whether the node at `path` or one of its children has an error unrelated to CEL.
+    fn has_schema_error(&self, path: &Path) -> bool {
+        self.schema_errors.iter().any(|error| {
             let rest = error.field.strip_prefix(path.as_str());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         })
     }
 
-    fn rules(&mut self, tree: &Value, schema: &Schema, path: &Path, place: &Place) {
-        let Declared::As(declared) = &place.declared else {
+    fn check_rules(&mut self, tree: &Value, schema: &Schema, path: &Path, position: &Position) {
+        let Declared::As(declared) = &position.declared else {
             let detail = "internal error: failed to construct type information for x-kubernetes-validations rules: \
                           unable to convert structural schema to CEL declarations";
             self.errors.push(FieldError::internal(path, detail));
@@ -161,25 +172,32 @@ impl Checks<'_> {
         };
         let known = Known::Only(self.stored.expressions);
         let scope = Scope::new(declared, known);
-        let most = REQUEST_SIZE / declared.minimum_serialized.saturating_add(1);
+        let max_occurrences = REQUEST_SIZE / declared.minimum_serialized.saturating_add(1);
         for (index, text) in rule::of(tree).enumerate() {
             let compiled = rule::compile(&text, schema, &scope, known);
-            let times = place.cardinality.unwrap_or(most);
-            self.rule(&text, &compiled, times, place.uncorrelatable.as_ref(), &path.index(index));
+            let occurrences = position.cardinality.unwrap_or(max_occurrences);
+            self.check_rule(
+                &text,
+                &compiled,
+                occurrences,
+                position.uncorrelatable.as_ref(),
+                &path.index(index),
+            );
         }
     }
 
-    fn rule(
+    fn check_rule(
         &mut self,
         text: &RuleText<'_>,
         compiled: &Compiled,
-        times: u64,
+        occurrences: u64,
         uncorrelatable: Option<&Path>,
         path: &Path,
     ) {
-        let (rule_path, message_path) = (path.child("rule"), path.child("messageExpression"));
+        let rule_path = path.child("rule");
+        let message_path = path.child("messageExpression");
         let shown = || Shown::verbatim(go_rule(text));
-        self.cost("estimated rule cost", &rule_path, compiled.cost.saturating_mul(times));
+        self.cost("estimated rule cost", &rule_path, compiled.cost.saturating_mul(occurrences));
         if let Some(error) = &compiled.error {
             self.errors.push(FieldError::invalid(&rule_path, shown(), error));
         }
@@ -188,6 +206,7 @@ impl Checks<'_> {
         } else if compiled.message.is_some() {
             self.cost("estimated messageExpression cost", &message_path, compiled.message_cost);
         }
+
         match (compiled.uses_old_self, text.optional_old_self()) {
             (true, _) => {
                 if let Some(list) = uncorrelatable {
@@ -205,22 +224,23 @@ impl Checks<'_> {
         }
     }
 
-    /// Adds a cost to the total; refuses it where it alone is too much.
+    /// Adds an expression's cost to the total, and reports an error if that cost alone exceeds its limit.
     fn cost(&mut self, what: &str, path: &Path, cost: u64) {
-        if cost > EXPRESSION && !self.stored.unchanged {
-            self.errors.push(FieldError::forbidden(path, too_dear(what, cost, EXPRESSION)));
+        if cost > EXPRESSION_COST_LIMIT && !self.stored.unchanged {
+            self.errors
+                .push(FieldError::forbidden(path, over_budget_message(what, cost, EXPRESSION_COST_LIMIT)));
         }
         self.total = self.total.saturating_add(cost);
-        if cost >= TOTAL / 100 {
-            self.dearest.push((path.clone(), cost));
-            self.dearest.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
-            self.dearest.truncate(DEAREST);
+        if cost >= SCHEMA_COST_LIMIT / 100 {
+            self.most_expensive.push((path.clone(), cost));
+            self.most_expensive.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
+            self.most_expensive.truncate(MAX_REPORTED_EXPRESSIONS);
         }
     }
 }
 
-/// How many values can be below one of this schema; none where nothing limits them.
-fn repeats(schema: &Schema) -> Option<u64> {
+/// Returns how often each child schema can occur in one value of `schema`, or `None` if that is unbounded.
+fn max_children(schema: &Schema) -> Option<u64> {
     let limit = |most: Option<i64>| most.map(|most| u64::try_from(most).unwrap_or(0));
     match schema.kind.as_str() {
         "object" if matches!(schema.additional, Additional::Absent) => Some(1),
@@ -230,7 +250,7 @@ fn repeats(schema: &Schema) -> Option<u64> {
     }
 }
 
-fn too_dear(what: &str, cost: u64, limit: u64) -> String {
+fn over_budget_message(what: &str, cost: u64, limit: u64) -> String {
     let factor = cost as f64 / limit as f64;
     let factor = if factor > 100.0 {
         "more than 100x".to_owned()
@@ -245,7 +265,7 @@ fn too_dear(what: &str, cost: u64, limit: u64) -> String {
     )
 }
 
-/// A rule as Go prints it.
+/// Formats a rule as upstream shows it in errors: as the JSON of its Go struct.
 fn go_rule(text: &RuleText<'_>) -> String {
     let quoted = |text: &str| go_json(&Value::from(text));
     format!(

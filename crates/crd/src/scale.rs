@@ -1,4 +1,4 @@
-//! The `scale` subresource: which fields of a custom resource a Scale stands for.
+//! The `scale` subresource, which maps fields of a custom resource to a Scale object.
 
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
@@ -6,17 +6,17 @@ use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
 use super::go_value::{self, go_type};
 
-/// The fields of one version of a definition.
+/// The paths of the desired replicas, current replicas and label selector in one version of a CRD.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScalePaths {
-    /// `specReplicasPath` as the definition has it.
+    /// The `specReplicasPath` as the CRD spells it.
     pub spec: String,
     status: String,
     selector: Option<String>,
 }
 
 impl ScalePaths {
-    /// Those of one entry of `spec.versions`, if it has the subresource.
+    /// Reads the paths from an entry of `spec.versions`, if that version has the subresource.
     pub fn of_version(version: &Value) -> Option<Self> {
         let scale = version.at(&["subresources", "scale"]).filter(|scale| !scale.is_null())?;
         let selector = scale.get("labelSelectorPath").and_then(Value::as_str).map(str::to_owned);
@@ -27,36 +27,37 @@ impl ScalePaths {
         })
     }
 
-    /// Those of the built-in workloads, whose selector is no text.
+    /// Returns the paths of built-in workloads, which have no selector path because their selector is an object.
     pub fn built_in() -> Self {
         Self { spec: ".spec.replicas".to_owned(), status: ".status.replicas".to_owned(), selector: None }
     }
 
-    /// The names on the way to the wanted number.
+    /// Returns the field names that lead to the desired number of replicas.
     pub fn names(&self) -> Vec<String> {
         split(&self.spec).map(str::to_owned).collect()
     }
 
-    /// The Scale of an object, and whether the object says how many are wanted.
+    /// Returns the Scale of an object, and whether the object sets its desired number of replicas.
     pub fn scale(&self, object: &Value) -> Result<(Value, bool), String> {
-        let wanted = integer(object, &self.spec)?;
-        let present = integer(object, &self.status)?;
+        let desired = integer(object, &self.spec)?;
+        let current = integer(object, &self.status)?;
         let selector = match self.selector.as_deref() {
             None | Some("") => None,
             Some(path) => text(object, path)?,
         };
+
         let mut scale = Value::object();
         scale.set_type("autoscaling/v1", "Scale");
         for name in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
             scale.set_str(&["metadata", name], object.meta_str(name));
         }
-        scale.set(&["spec", "replicas"], narrow(wanted.unwrap_or(0)));
-        scale.set(&["status", "replicas"], narrow(present.unwrap_or(0)));
+        scale.set(&["spec", "replicas"], narrow(desired.unwrap_or(0)));
+        scale.set(&["status", "replicas"], narrow(current.unwrap_or(0)));
         scale.set_str(&["status", "selector"], selector.unwrap_or_default());
-        Ok((scale, wanted.is_some()))
+        Ok((scale, desired.is_some()))
     }
 
-    /// Writes into an object how many are wanted.
+    /// Sets the desired number of replicas in an object.
     pub fn set(&self, object: &mut Value, replicas: i64) -> Result<(), String> {
         let names: Vec<&str> = split(&self.spec).collect();
         for depth in 1..names.len() {
@@ -69,7 +70,7 @@ impl ScalePaths {
         Ok(())
     }
 
-    /// What is wrong with the fields of an object; with those of its status alone, if asked.
+    /// Validates the replica counts and the selector. `status_only` skips the desired number of replicas.
     pub fn validate(&self, object: &Value, status_only: bool) -> FieldErrors {
         let mut errors = FieldErrors::new();
         let numbers = [(&self.spec, !status_only), (&self.status, true)];
@@ -95,7 +96,7 @@ impl ScalePaths {
         errors
     }
 
-    /// The columns of a table of Scales, as a definition would have them.
+    /// Returns the columns for a table of Scales, in the form of an entry of `spec.versions`.
     pub fn columns(&self) -> Value {
         let column = |name: &str, kind: &str, description: &str, path: &str| {
             Value::from([("name", name), ("type", kind), ("description", description), ("jsonPath", path)])
@@ -112,7 +113,7 @@ impl ScalePaths {
     }
 }
 
-/// As Go narrows a number to 32 bits.
+/// Truncates a number to 32 bits, as Go's conversion does.
 #[allow(clippy::cast_possible_truncation, reason = "as upstream does")]
 fn narrow(number: i64) -> i64 {
     i64::from(number as i32)
@@ -122,7 +123,7 @@ fn split(path: &str) -> impl Iterator<Item = &str> {
     path.strip_prefix('.').unwrap_or(path).split('.')
 }
 
-/// The value at a path, in upstream's words when something on the way is no object.
+/// Returns the value at a path, or upstream's error if the path leads through something that is no object.
 fn find<'v>(object: &'v Value, path: &str) -> Result<Option<&'v Value>, String> {
     let mut found = object;
     let mut walked = String::new();

@@ -1,4 +1,4 @@
-//! A version's schema, read once from the definition's tree.
+//! The OpenAPI schema of one CRD version, parsed once from JSON.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use super::pattern::{Pattern, Patterns};
 /// and they are most of the bytes.
 #[derive(Debug, Default)]
 pub struct Schema {
-    /// `type`; "" when there is none.
+    /// The `type`, or an empty string if there is none.
     pub kind: String,
-    /// `null` is a value.
+    /// Whether `null` is a valid value.
     pub nullable: bool,
-    /// What an absent value becomes.
+    /// The value that an absent field receives.
     pub default: Option<Value>,
     /// Fields of an object.
     pub properties: BTreeMap<String, Schema>,
-    /// Every other field of an object.
+    /// The schema of fields that `properties` does not list.
     pub additional: Additional,
     /// Items of a list.
     pub items: Option<Box<Schema>>,
-    /// Fields that must be there.
+    /// The names of the required fields.
     pub required: Vec<String>,
     /// `x-kubernetes-preserve-unknown-fields`.
     pub preserve_unknown: bool,
@@ -39,12 +39,12 @@ pub struct Schema {
     pub map_type: Option<String>,
     /// `x-kubernetes-validations`, as written.
     pub validations: Option<Value>,
-    /// What few nodes have.
+    /// The value constraints, which are boxed because few nodes have any.
     pub(crate) rules: Option<Box<Rules>>,
-    /// Has a title or a description, which is forbidden under `anyOf` and the like.
+    /// Whether the node has a title. Like a description, it is forbidden under `anyOf` and similar keywords.
     pub(crate) titled: bool,
     pub(crate) described: bool,
-    /// Keywords that are not supported.
+    /// The unsupported keywords that the node uses.
     pub(crate) unsupported: Vec<&'static str>,
     /// `items` is a list of schemas, which is not supported.
     pub(crate) list_of_items: bool,
@@ -55,7 +55,7 @@ pub struct Schema {
 /// `additionalProperties`.
 #[derive(Debug, Default)]
 pub enum Additional {
-    /// Not there.
+    /// The keyword is absent.
     #[default]
     Absent,
     /// `true` or `false`.
@@ -64,7 +64,7 @@ pub enum Additional {
     Schema(Box<Schema>),
 }
 
-/// Rules about values.
+/// The OpenAPI keywords that constrain a value, as opposed to describing its structure.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     pub(crate) values: Option<Vec<Value>>,
@@ -99,19 +99,19 @@ impl Schema {
         })
     }
 
-    /// Reads `openAPIV3Schema`. Nothing is refused here; the rules of a definition tell
-    /// what is wrong with it.
+    /// Parses an `openAPIV3Schema`. This never fails, because the CRD's validation reports any errors.
     pub fn parse(tree: &Value) -> Self {
         read(tree, &mut Patterns::default())
     }
 
-    /// The field `name`, if it is one that the schema names.
+    /// Returns the schema of the field `name` if `properties` lists it.
     pub fn property(&self, name: &str) -> Option<&Self> {
         self.properties.get(name)
     }
 
-    /// The schema of a field that is in no `properties`; the outer `None` means that
-    /// there may be no such field.
+    /// Returns the schema of fields that `properties` does not list.
+    ///
+    /// `None` means that `additionalProperties` is absent, and `Some(None)` that it is a boolean.
     pub(crate) fn additional_schema(&self) -> Option<Option<&Self>> {
         match &self.additional {
             Additional::Absent => None,
@@ -130,6 +130,7 @@ fn read(tree: &Value, patterns: &mut Patterns) -> Schema {
     };
     let optional = |name: &str| tree.get(name).and_then(Value::as_str).map(str::to_owned);
     let present = |name: &str| tree.get(name).filter(|value| !is_empty(value));
+
     Schema {
         kind: text("type"),
         nullable: flag("nullable"),
@@ -186,7 +187,10 @@ fn rules(tree: &Value, patterns: &mut Patterns) -> Option<Box<Rules>> {
         "oneOf",
         "not",
     ];
-    NAMES.iter().find(|name| tree.get(name).is_some())?;
+    if NAMES.iter().all(|name| tree.get(name).is_none()) {
+        return None;
+    }
+
     let number = |name: &str| match tree.get(name) {
         Some(Value::Int(number)) => Some(*number as f64),
         Some(Value::Float(number)) => Some(*number),
@@ -198,7 +202,10 @@ fn rules(tree: &Value, patterns: &mut Patterns) -> Option<Box<Rules>> {
         let items = tree.get(name).and_then(Value::as_array).unwrap_or_default();
         items.iter().map(|tree| read(tree, patterns)).collect()
     };
-    let (all_of, any_of, one_of) = (list("allOf"), list("anyOf"), list("oneOf"));
+    let all_of = list("allOf");
+    let any_of = list("anyOf");
+    let one_of = list("oneOf");
+
     Some(Box::new(Rules {
         values: tree
             .get("enum")
@@ -227,7 +234,7 @@ fn rules(tree: &Value, patterns: &mut Patterns) -> Option<Box<Rules>> {
     }))
 }
 
-/// Whether Go would see the zero value.
+/// Whether Go would decode the value as its type's zero value, which counts as an absent keyword.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,

@@ -1,4 +1,4 @@
-//! The rules of a definition's schema beyond being structural.
+//! Validates the keywords and defaults of a CRD's schema. [`super::structural`] checks its structure.
 
 use coffer_types::Value;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown};
@@ -13,15 +13,16 @@ const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "st
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-/// Every rule that `schema` breaks.
+/// Checks the keywords and Kubernetes extensions of `schema` and all of its children.
 pub(super) fn check(schema: &Schema, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    walk(schema, path, Place { is_root: true, in_metadata: false, no_defaults: None }, &mut errors);
+    walk(schema, path, Position { is_root: true, in_metadata: false, no_defaults: None }, &mut errors);
     errors
 }
 
-/// Defaults that are not what they would be after a write. Only asked of a structural schema, which is
-/// read from `tree`; rules of expressions take their cost from `budget`.
+/// Checks that every default has no unknown fields and satisfies its schema and CEL rules.
+///
+/// `schema` must be structural and parsed from `tree`. The cost of the CEL rules is taken from `budget`.
 pub(super) fn check_defaults(
     tree: &Value,
     schema: &Schema,
@@ -32,12 +33,14 @@ pub(super) fn check_defaults(
     if *budget < 0 {
         return;
     }
+
     if let Some(default) = &schema.default {
         let at = path.child("default");
         let mut pruned = default.clone();
         if !prune(&mut pruned, schema).is_empty() || pruned != *default {
             errors.push(FieldError::invalid(&at, default, "must not have unknown fields"));
         }
+
         let found = validate(default, None, schema);
         if found.is_empty()
             && let Some(rules) = Validations::compile(tree, schema, false)
@@ -52,6 +55,7 @@ pub(super) fn check_defaults(
             error
         }));
     }
+
     for (name, property) in &schema.properties {
         if let Some(tree) = tree.at(&["properties", name]) {
             check_defaults(tree, property, &path.child("properties").key(name), budget, errors);
@@ -68,65 +72,66 @@ pub(super) fn check_defaults(
 }
 
 #[derive(Debug, Clone)]
-struct Place {
+struct Position {
     is_root: bool,
     in_metadata: bool,
-    /// Why there may be no default here.
+    /// Why a default is forbidden at this node, if it is.
     no_defaults: Option<String>,
 }
 
-fn walk(schema: &Schema, path: &Path, place: Place, errors: &mut FieldErrors) {
-    keywords(schema, path, &place, errors);
-    let below = Place { is_root: false, ..place.clone() };
-    match &schema.additional {
-        Additional::Absent | Additional::Flag(true) => {}
-        Additional::Flag(false) | Additional::Schema(_) if !schema.properties.is_empty() => {
-            let detail = "additionalProperties and properties are mutual exclusive";
-            errors.push(FieldError::forbidden(&path.child("additionalProperties"), detail));
-        }
-        Additional::Flag(false) | Additional::Schema(_) => {}
+fn walk(schema: &Schema, path: &Path, position: Position, errors: &mut FieldErrors) {
+    check_keywords(schema, path, &position, errors);
+    let child = Position { is_root: false, ..position.clone() };
+
+    let restricts_additional = matches!(schema.additional, Additional::Flag(false) | Additional::Schema(_));
+    if restricts_additional && !schema.properties.is_empty() {
+        let detail = "additionalProperties and properties are mutual exclusive";
+        errors.push(FieldError::forbidden(&path.child("additionalProperties"), detail));
     }
     if let Additional::Schema(additional) = &schema.additional {
-        let mut below = below.clone();
-        if place.in_metadata {
-            below.no_defaults = Some("inside additionalProperties applying to object metadata".to_owned());
+        let mut child = child.clone();
+        if position.in_metadata {
+            child.no_defaults = Some("inside additionalProperties applying to object metadata".to_owned());
         }
-        walk(additional, &path.child("additionalProperties"), below, errors);
+        walk(additional, &path.child("additionalProperties"), child, errors);
     }
+
     for (name, property) in &schema.properties {
-        let mut below = below.clone();
-        let of_every_object = matches!(name.as_str(), "metadata" | "kind" | "apiVersion");
-        if of_every_object && (place.is_root || schema.embedded_resource) {
-            below.in_metadata = true;
-            if place.is_root {
-                below.no_defaults = Some(format!("in top-level {name}"));
+        let mut child = child.clone();
+        let is_meta_field = matches!(name.as_str(), "metadata" | "kind" | "apiVersion");
+        if is_meta_field && (position.is_root || schema.embedded_resource) {
+            child.in_metadata = true;
+            if position.is_root {
+                child.no_defaults = Some(format!("in top-level {name}"));
             }
         }
-        walk(property, &path.child("properties").key(name), below, errors);
+        walk(property, &path.child("properties").key(name), child, errors);
     }
+
     if let Some(rules) = &schema.rules {
         if let Some(not) = &rules.not {
-            walk(not, &path.child("not"), below.clone(), errors);
+            walk(not, &path.child("not"), child.clone(), errors);
         }
         for (name, list) in [("allOf", &rules.all_of), ("oneOf", &rules.one_of), ("anyOf", &rules.any_of)] {
             for (index, nested) in list.iter().enumerate() {
-                walk(nested, &path.child(name).index(index), below.clone(), errors);
+                walk(nested, &path.child(name).index(index), child.clone(), errors);
             }
         }
     }
     if let Some(items) = &schema.items {
-        walk(items, &path.child("items"), below, errors);
+        walk(items, &path.child("items"), child, errors);
     }
-    list_and_map_types(schema, path, errors);
-    validations(schema, path, errors);
+
+    check_list_and_map_types(schema, path, errors);
+    check_validations(schema, path, errors);
 }
 
-fn keywords(schema: &Schema, path: &Path, place: &Place, errors: &mut FieldErrors) {
+fn check_keywords(schema: &Schema, path: &Path, position: &Position, errors: &mut FieldErrors) {
     let kind = schema.kind.as_str();
     if !kind.is_empty() && !TYPES.contains(&kind) {
         errors.push(FieldError::not_supported(&path.child("type"), kind, &TYPES));
     }
-    if let (Some(_), Some(reason)) = (&schema.default, &place.no_defaults) {
+    if let (Some(_), Some(reason)) = (&schema.default, &position.no_defaults) {
         errors.push(FieldError::forbidden(&path.child("default"), format!("must not be set {reason}")));
     }
     for name in &schema.unsupported {
@@ -146,7 +151,7 @@ fn keywords(schema: &Schema, path: &Path, place: &Place, errors: &mut FieldError
         let detail = "items must be a schema object and not an array";
         errors.push(FieldError::forbidden(&path.child("items"), detail));
     }
-    if place.in_metadata && schema.embedded_resource {
+    if position.in_metadata && schema.embedded_resource {
         let detail = "must not be used inside of resource meta";
         errors.push(FieldError::forbidden(&path.child("x-kubernetes-embedded-resource"), detail));
     }
@@ -156,7 +161,7 @@ fn keywords(schema: &Schema, path: &Path, place: &Place, errors: &mut FieldError
     }
 }
 
-fn list_and_map_types(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
+fn check_list_and_map_types(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let wrong_type = |expected: &str, detail: &str| match schema.kind.as_str() {
         kind if kind == expected => None,
         "" => Some(FieldError::required(&path.child("type"), detail)),
@@ -169,6 +174,7 @@ fn list_and_map_types(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
             errors.push(FieldError::not_supported(&path.child("x-kubernetes-map-type"), map_type, &known));
         }
     }
+
     let at = path.child("x-kubernetes-list-type");
     if let Some(list_type) = &schema.list_type {
         errors.extend(wrong_type("array", "must be array if x-kubernetes-list-type is specified"));
@@ -177,6 +183,7 @@ fn list_and_map_types(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
             errors.push(FieldError::not_supported(&at, list_type, &known));
         }
     }
+
     if !schema.list_map_keys.is_empty() {
         let detail = "must be map if x-kubernetes-list-map-keys is non-empty";
         match schema.list_type.as_deref() {
@@ -185,14 +192,15 @@ fn list_and_map_types(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
             Some(other) => errors.push(FieldError::invalid(&at, other, detail)),
         }
     }
+
     match schema.list_type.as_deref() {
-        Some("map") => map_list(schema, path, errors),
-        Some("set") if schema.kind == "array" => set_list(schema, path, errors),
+        Some("map") => check_map_list(schema, path, errors),
+        Some("set") if schema.kind == "array" => check_set_list(schema, path, errors),
         _ => {}
     }
 }
 
-fn set_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
+fn check_set_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let Some(items) = &schema.items else { return };
     let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
     match (items.kind.as_str(), items.list_type.as_deref(), items.map_type.as_deref()) {
@@ -209,17 +217,17 @@ fn set_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
         }
         _ => {}
     }
-    not_nullable(items, "set", path, errors);
+    check_not_nullable(items, "set", path, errors);
 }
 
-fn not_nullable(items: &Schema, list_type: &str, path: &Path, errors: &mut FieldErrors) {
+fn check_not_nullable(items: &Schema, list_type: &str, path: &Path, errors: &mut FieldErrors) {
     if items.nullable {
         let detail = format!("cannot be nullable when x-kubernetes-list-type is {list_type}");
         errors.push(FieldError::forbidden(&path.child("items").child("nullable"), detail));
     }
 }
 
-fn map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
+fn check_map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let at = path.child("x-kubernetes-list-map-keys");
     let keys = &schema.list_map_keys;
     if keys.is_empty() {
@@ -230,6 +238,7 @@ fn map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
         errors.push(FieldError::required(&path.child("items"), detail));
         return;
     };
+
     if items.kind != "object" {
         let detail = "must be object if parent array's x-kubernetes-list-type is map";
         errors.push(FieldError::invalid(&path.child("items").child("type"), &items.kind, detail));
@@ -253,7 +262,8 @@ fn map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
             }
         }
     }
-    not_nullable(items, "map", path, errors);
+
+    check_not_nullable(items, "map", path, errors);
     for key in keys {
         let Some(property) = items.property(key) else { continue };
         let at = path.child("items").child("properties").key(key);
@@ -269,24 +279,27 @@ fn map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// The form of `x-kubernetes-validations`; the expressions are read by [`super::rule_checks`].
-fn validations(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
+/// Checks the fields of each `x-kubernetes-validations` entry. [`super::rule_checks`] compiles the rules.
+fn check_validations(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let rules = schema.validations.as_ref().and_then(Value::as_array).unwrap_or_default();
     for (index, rule) in rules.iter().enumerate() {
         let at = path.child("x-kubernetes-validations").index(index);
         let text = |name: &str| rule.str_at(&[name]);
-        let broken = |text: &str| text.contains(['\n', '\r']);
-        let (expression, message) = (text("rule").trim(), text("message"));
+        let has_line_break = |text: &str| text.contains(['\n', '\r']);
+
+        let expression = text("rule").trim();
+        let message = text("message");
         if expression.is_empty() {
             errors.push(FieldError::required(&at.child("rule"), "rule is not specified"));
         } else if !message.is_empty() && message.trim().is_empty() {
             errors.push(FieldError::invalid(&at.child("message"), message, "must be non-empty if specified"));
-        } else if broken(message.trim()) {
+        } else if has_line_break(message.trim()) {
             errors.push(FieldError::invalid(&at.child("message"), message, "must not contain line breaks"));
-        } else if broken(expression) && message.trim().is_empty() {
+        } else if has_line_break(expression) && message.trim().is_empty() {
             let detail = "message must be specified if rule contains line breaks";
             errors.push(FieldError::required(&at.child("message"), detail));
         }
+
         let expression = text("messageExpression");
         if !expression.is_empty() && expression.trim().is_empty() {
             let detail = "messageExpression must be non-empty if specified";
@@ -297,11 +310,12 @@ fn validations(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
         {
             errors.push(FieldError::not_supported(&at.child("reason"), reason, &REASONS));
         }
+
         let field = text("fieldPath");
         if !field.is_empty() && field.trim().is_empty() {
             errors.push(FieldError::invalid(&at.child("fieldPath"), field, "must be non-empty if specified"));
         }
-        if broken(field) {
+        if has_line_break(field) {
             errors.push(FieldError::invalid(&at.child("fieldPath"), field, "must not contain line breaks"));
         }
         if !field.is_empty() && field_path::normalize(field, schema).is_none() {

@@ -1,4 +1,4 @@
-//! Fields by which objects of a definition are selected.
+//! The `selectableFields` of a CRD, which field selectors can match.
 
 use coffer_types::Value;
 
@@ -8,13 +8,13 @@ use super::schema::{Additional, Schema};
 /// One of `selectableFields`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelectableField {
-    /// As a selector names it: the path without its leading dot.
+    /// The field's name in a selector, which is its path without the leading dot.
     pub name: String,
     names: Vec<String>,
 }
 
 impl SelectableField {
-    /// Those of one entry of `spec.versions`.
+    /// Reads the selectable fields of an entry of `spec.versions`.
     pub fn of_version(version: &Value) -> Vec<Self> {
         let fields = version.get("selectableFields").and_then(Value::as_array).unwrap_or_default();
         fields.iter().map(|field| Self::new(field.str_at(&["jsonPath"]))).collect()
@@ -25,7 +25,7 @@ impl SelectableField {
         Self { name: name.to_owned(), names: name.split('.').map(str::to_owned).collect() }
     }
 
-    /// What a selector compares; "" when the object does not have the field.
+    /// Returns the string that a selector compares, which is empty if the object lacks the field.
     pub fn value(&self, object: &Value) -> String {
         let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         match object.at(&names) {
@@ -35,7 +35,7 @@ impl SelectableField {
     }
 }
 
-/// The schema that a path of fields leads to, and the path as errors name it.
+/// Follows `json_path` through the schema, and returns the path's elements and the field's schema, if any.
 pub(super) fn resolve<'s>(
     json_path: &str,
     root: &'s Schema,
@@ -50,6 +50,7 @@ pub(super) fn resolve<'s>(
             "." => {}
             other => return Err(format!("expected [ or . but got: {other}")),
         }
+
         let name = tokens.next().ok_or("unexpected end of JSON path")?;
         let parent = schema.ok_or(NO_FIELD)?;
         if !parent.properties.is_empty() {
@@ -67,7 +68,7 @@ pub(super) fn resolve<'s>(
     Ok((path, schema))
 }
 
-/// Dots and brackets, and what is between them; a text in single quotes is one.
+/// Splits a path into dots, brackets and names. A name in single quotes is one token.
 fn tokens(mut text: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     while !text.is_empty() {

@@ -1,14 +1,14 @@
-//! Whether a schema is structural: whether pruning and defaulting know every field.
+//! Checks that a schema is structural, so that pruning and defaulting know the type of every field.
 
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
 use super::schema::{Additional, Rules, Schema};
 
-/// Every rule of structural schemas that `schema` breaks, sorted by text.
+/// Reports every way in which `schema` is not structural, sorted by message.
 pub(super) fn validate(schema: &Schema, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    invariants(schema, Level::Root, path, &mut errors);
-    completeness(schema, schema, path, path, &mut errors);
+    check_invariants(schema, Level::Root, path, &mut errors);
+    check_completeness(schema, schema, path, path, &mut errors);
     errors.sort_by_cached_key(ToString::to_string);
     errors
 }
@@ -20,30 +20,32 @@ enum Level {
     Field,
 }
 
-fn invariants(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
+fn check_invariants(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
     if schema.kind == "array" && schema.items.is_none() {
         errors.push(FieldError::required(&path.child("items"), "must be specified"));
     }
     if let Some(items) = &schema.items {
-        invariants(items, Level::Item, &path.child("items"), errors);
+        check_invariants(items, Level::Item, &path.child("items"), errors);
     }
     for (name, property) in &schema.properties {
-        invariants(property, Level::Field, &path.child("properties").key(name), errors);
+        check_invariants(property, Level::Field, &path.child("properties").key(name), errors);
     }
+
     let additional = path.child("additionalProperties");
     if level == Level::Root && !matches!(schema.additional, Additional::Absent) {
         errors.push(FieldError::forbidden(&additional, "must not be used at the root"));
     }
     if let Additional::Schema(below) = &schema.additional {
-        invariants(below, Level::Field, &additional, errors);
+        check_invariants(below, Level::Field, &additional, errors);
     }
-    extensions(schema, path, errors);
-    value_rules(schema, int_or_string_in_any_of(schema), int_or_string_in_all_of(schema), path, errors);
-    types(schema, level, path, errors);
-    object_fields(schema, level, path, errors);
+
+    check_int_or_string(schema, path, errors);
+    check_value_rules(schema, int_or_string_in_any_of(schema), int_or_string_in_all_of(schema), path, errors);
+    check_type(schema, level, path, errors);
+    check_meta_fields(schema, level, path, errors);
 }
 
-fn extensions(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
+fn check_int_or_string(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     if !schema.int_or_string {
         return;
     }
@@ -56,7 +58,7 @@ fn extensions(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-fn types(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
+fn check_type(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
     let at = path.child("type");
     let kind = &schema.kind;
     if schema.embedded_resource && kind != "object" {
@@ -73,6 +75,7 @@ fn types(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
         };
         errors.push(FieldError::required(&at, detail));
     }
+
     if schema.embedded_resource && !matches!(schema.additional, Additional::Absent) {
         let detail = "must not be used if x-kubernetes-embedded-resource is set";
         errors.push(FieldError::forbidden(&path.child("additionalProperties"), detail));
@@ -82,13 +85,13 @@ fn types(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// What a schema may say about the fields that every object has.
-fn object_fields(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
-    let is_object = level == Level::Root || schema.embedded_resource;
+/// Checks what the schema of a resource says about `kind`, `apiVersion` and `metadata`.
+fn check_meta_fields(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
+    let is_resource = level == Level::Root || schema.embedded_resource;
     let properties = path.child("properties");
     for name in ["kind", "apiVersion"] {
         if let Some(property) =
-            schema.property(name).filter(|property| is_object && property.kind != "string")
+            schema.property(name).filter(|property| is_resource && property.kind != "string")
         {
             errors.push(FieldError::invalid(
                 &properties.key(name).child("type"),
@@ -97,9 +100,10 @@ fn object_fields(schema: &Schema, level: Level, path: &Path, errors: &mut FieldE
             ));
         }
     }
+
     if let Some(metadata) = schema.property("metadata") {
         let at = properties.key("metadata");
-        if is_object && metadata.kind != "object" {
+        if is_resource && metadata.kind != "object" {
             errors.push(FieldError::invalid(&at.child("type"), &metadata.kind, "must be object"));
         }
         if level == Level::Root && !restricts_names_only(metadata) {
@@ -108,6 +112,7 @@ fn object_fields(schema: &Schema, level: Level, path: &Path, errors: &mut FieldE
             errors.push(FieldError::forbidden(&at, detail));
         }
     }
+
     if schema.embedded_resource && !schema.preserve_unknown && schema.properties.is_empty() {
         let detail = "must not be empty if x-kubernetes-embedded-resource is true without \
                       x-kubernetes-preserve-unknown-fields";
@@ -116,7 +121,6 @@ fn object_fields(schema: &Schema, level: Level, path: &Path, errors: &mut FieldE
 }
 
 fn restricts_names_only(metadata: &Schema) -> bool {
-    let plain = Schema { kind: String::new(), ..Schema::default() };
     metadata.properties.keys().all(|name| matches!(name.as_str(), "name" | "generateName"))
         && metadata.items.is_none()
         && matches!(metadata.additional, Additional::Absent)
@@ -126,35 +130,44 @@ fn restricts_names_only(metadata: &Schema) -> bool {
         && metadata.list_type.is_none()
         && metadata.map_type.is_none()
         && metadata.list_map_keys.is_empty()
-        && (metadata.nullable, metadata.preserve_unknown, metadata.embedded_resource)
-            == (plain.nullable, plain.preserve_unknown, plain.embedded_resource)
+        && !metadata.nullable
+        && !metadata.preserve_unknown
+        && !metadata.embedded_resource
         && !metadata.int_or_string
         && !metadata.titled
         && !metadata.described
 }
 
-/// The rules about values; `any_of` and `first_all_of` are the two places in which an
-/// integer-or-string may say so.
-fn value_rules(schema: &Schema, any_of: bool, first_all_of: bool, path: &Path, errors: &mut FieldErrors) {
+/// Checks the schemas under `anyOf`, `allOf`, `oneOf` and `not`, and the `pattern`.
+///
+/// The two flags exempt the `anyOf: [{type: integer}, {type: string}]` of an int-or-string, which may
+/// appear directly or in the first `allOf`, although nested schemas may otherwise have no type.
+fn check_value_rules(
+    schema: &Schema,
+    skip_any_of: bool,
+    skip_first_all_of: bool,
+    path: &Path,
+    errors: &mut FieldErrors,
+) {
     let Some(rules) = &schema.rules else { return };
-    if !any_of {
+    if !skip_any_of {
         for (index, below) in rules.any_of.iter().enumerate() {
-            nested(below, false, &path.child("anyOf").index(index), errors);
+            check_nested(below, false, &path.child("anyOf").index(index), errors);
         }
     }
     for (index, below) in rules.all_of.iter().enumerate() {
-        nested(below, first_all_of && index == 0, &path.child("allOf").index(index), errors);
+        check_nested(below, skip_first_all_of && index == 0, &path.child("allOf").index(index), errors);
     }
     for (index, below) in rules.one_of.iter().enumerate() {
-        nested(below, false, &path.child("oneOf").index(index), errors);
+        check_nested(below, false, &path.child("oneOf").index(index), errors);
     }
     if let Some(below) = &rules.not {
-        nested(below, false, &path.child("not"), errors);
+        check_nested(below, false, &path.child("not"), errors);
     }
-    pattern(rules, path, errors);
+    check_pattern(rules, path, errors);
 }
 
-fn pattern(rules: &Rules, path: &Path, errors: &mut FieldErrors) {
+fn check_pattern(rules: &Rules, path: &Path, errors: &mut FieldErrors) {
     let Some(pattern) = &rules.pattern else { return };
     if let Err(error) = pattern.regex() {
         let detail = format!("must be a valid regular expression, but isn't: {error}");
@@ -162,15 +175,16 @@ fn pattern(rules: &Rules, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// What may not stand under `allOf`, `anyOf`, `oneOf` and `not`.
-fn nested(schema: &Schema, any_of: bool, path: &Path, errors: &mut FieldErrors) {
-    value_rules(schema, any_of, false, path, errors);
+/// Rejects the keywords that are forbidden under `allOf`, `anyOf`, `oneOf` and `not`.
+fn check_nested(schema: &Schema, skip_any_of: bool, path: &Path, errors: &mut FieldErrors) {
+    check_value_rules(schema, skip_any_of, false, path, errors);
     if let Some(items) = &schema.items {
-        nested(items, false, &path.child("items"), errors);
+        check_nested(items, false, &path.child("items"), errors);
     }
     for (name, property) in &schema.properties {
-        nested(property, false, &path.child("properties").key(name), errors);
+        check_nested(property, false, &path.child("properties").key(name), errors);
     }
+
     let forbidden = [
         (!schema.kind.is_empty(), "type", "must be empty to be structural"),
         (
@@ -212,7 +226,7 @@ fn is_int_or_string(alternatives: &[Schema]) -> bool {
     matches!(alternatives, [first, second] if is_only(first, "integer") && is_only(second, "string"))
 }
 
-/// Whether the schema says this type and nothing else.
+/// Whether the schema has the type `kind` and no other keyword.
 fn is_only(schema: &Schema, kind: &str) -> bool {
     schema.kind == kind
         && schema.properties.is_empty()
@@ -225,38 +239,57 @@ fn is_only(schema: &Schema, kind: &str) -> bool {
         && !schema.described
 }
 
-/// Every field that a nested schema has a rule about is specified outside of it as well.
-fn completeness(rules: &Schema, schema: &Schema, at: &Path, of: &Path, errors: &mut FieldErrors) {
+/// Checks that every field that a schema nested in `rules` constrains is also specified in `schema`.
+fn check_completeness(
+    rules: &Schema,
+    schema: &Schema,
+    schema_path: &Path,
+    rules_path: &Path,
+    errors: &mut FieldErrors,
+) {
     let Some(value_rules) = &rules.rules else { return };
     let lists =
         [("allOf", &value_rules.all_of), ("anyOf", &value_rules.any_of), ("oneOf", &value_rules.one_of)];
     for (name, list) in lists {
         for (index, below) in list.iter().enumerate() {
-            nested_completeness(below, Some(schema), at, &of.child(name).index(index), errors);
+            check_nested_completeness(
+                below,
+                Some(schema),
+                schema_path,
+                &rules_path.child(name).index(index),
+                errors,
+            );
         }
     }
     if let Some(below) = &value_rules.not {
-        nested_completeness(below, Some(schema), at, &of.child("not"), errors);
+        check_nested_completeness(below, Some(schema), schema_path, &rules_path.child("not"), errors);
     }
 }
 
-fn nested_completeness(
+fn check_nested_completeness(
     rules: &Schema,
     schema: Option<&Schema>,
-    at: &Path,
-    of: &Path,
+    schema_path: &Path,
+    rules_path: &Path,
     errors: &mut FieldErrors,
 ) {
     let Some(schema) = schema else {
-        errors.push(FieldError::required(at, format!("because it is defined in {of}")));
+        errors.push(FieldError::required(schema_path, format!("because it is defined in {rules_path}")));
         return;
     };
-    completeness(rules, schema, at, of, errors);
+    check_completeness(rules, schema, schema_path, rules_path, errors);
     if let Some(items) = &rules.items {
-        nested_completeness(items, schema.items.as_deref(), &at.child("items"), &of.child("items"), errors);
+        check_nested_completeness(
+            items,
+            schema.items.as_deref(),
+            &schema_path.child("items"),
+            &rules_path.child("items"),
+            errors,
+        );
     }
     for (name, property) in &rules.properties {
-        let (at, of) = (at.child("properties").key(name), of.child("properties").key(name));
-        nested_completeness(property, schema.property(name), &at, &of, errors);
+        let schema_path = schema_path.child("properties").key(name);
+        let rules_path = rules_path.child("properties").key(name);
+        check_nested_completeness(property, schema.property(name), &schema_path, &rules_path, errors);
     }
 }

@@ -1,4 +1,4 @@
-//! Trees from JSON text.
+//! Helpers that parse and print values for tests.
 
 use coffer_types::Value;
 

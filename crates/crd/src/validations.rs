@@ -1,7 +1,7 @@
-//! The rules of a schema, compiled once, and what they say against an object.
+//! Compiles the CEL rules of a schema once, and evaluates them against objects.
 //!
-//! Rules see only objects that pass the schema. Their cost is counted: one evaluation and all
-//! evaluations for an object each have a budget, and running out of one ends the validation with an error.
+//! Rules see only objects that pass the schema. Each evaluation has a cost budget, and so do all evaluations
+//! for one object together. Exceeding either budget ends the validation with an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use super::correlation::{Correlation, KeyedItems, Pair};
 use super::rule::{self, Compiled, Known, Scope};
 use super::schema::{Additional, Schema};
 
-/// Most bytes of a message that an expression makes.
-const MESSAGE: usize = 5 * 1024;
-/// How upstream prints the path of nothing.
+/// The maximum length in bytes of the result of a `messageExpression`.
+const MAX_MESSAGE_LEN: usize = 5 * 1024;
+/// How upstream prints an empty field path.
 const NO_FIELD: &str = "<nil>";
 
-/// The rules of one node of a schema and of those below it.
+/// The compiled rules of one schema node and of its children.
 #[derive(Debug)]
 pub struct Validations {
     rules: Vec<Rule>,
-    /// What the rules see; none where there are none here.
+    /// The CEL type of `self`, or `None` if this node has no rules or no CEL type.
     declared: Option<Arc<DeclaredType>>,
-    /// A rule here compares with what was.
+    /// Whether a rule of this node refers to `oldSelf`.
     uses_old_self: bool,
     properties: BTreeMap<String, Validations>,
     additional: Option<Box<Validations>>,
@@ -52,18 +52,19 @@ impl std::fmt::Debug for Rule {
     }
 }
 
-/// What rules say against an object.
+/// The result of evaluating the rules against an object.
 #[derive(Debug, Default)]
 pub struct Said {
-    /// What is wrong with it.
+    /// The violations, which reject the object.
     pub errors: FieldErrors,
-    /// What was wrong with it before, and has not changed.
+    /// The violations by values that the update did not change, which are tolerated.
     pub warnings: Vec<String>,
 }
 
 impl Validations {
-    /// Compiles the rules of a schema, which is read from `tree`; none if there are none. `root` says
-    /// that it is that of a whole resource.
+    /// Compiles the rules of `schema`, which was parsed from `tree`, or returns `None` if there are no rules.
+    ///
+    /// `root` says whether the schema describes a whole resource.
     pub fn compile(tree: &Value, schema: &Schema, root: bool) -> Option<Self> {
         if !rule::has_rules(schema) {
             return None;
@@ -76,25 +77,10 @@ impl Validations {
         if !rule::has_rules(schema) {
             return None;
         }
-        let mut rules = Vec::new();
-        if schema.validations.is_some() {
-            let scope = declared.map(|declared| Scope::new(declared, Known::All));
-            rules.extend(rule::of(tree).map(|text| {
-                let compiled = match &scope {
-                    Some(scope) => rule::compile(&text, schema, scope, Known::All),
-                    None => Compiled { error: Some(UNDECLARED.to_owned()), ..Compiled::default() },
-                };
-                Rule {
-                    compiled,
-                    name: text.name().to_owned(),
-                    message: (!text.message().is_empty()).then(|| text.message().trim().to_owned()),
-                    message_expression: text.message_expression().to_owned(),
-                    reason: text.reason().map(str::to_owned),
-                    optional_old_self: text.optional_old_self().unwrap_or(false),
-                }
-            }));
-        }
+        let rules =
+            if schema.validations.is_some() { compile_node(tree, schema, declared) } else { Vec::new() };
         let uses_old_self = rules.iter().any(|rule| rule.compiled.uses_old_self);
+
         let below = |tree: Option<&Value>, schema: &Schema| {
             Self::build(tree?, schema, declared.and_then(|declared| element(declared))).map(Box::new)
         };
@@ -103,30 +89,33 @@ impl Validations {
             Additional::Schema(additional) => below(tree.get("additionalProperties"), additional),
             Additional::Absent | Additional::Flag(_) => None,
         };
+
         let mut properties = BTreeMap::new();
         for (name, property) in schema.properties.iter().filter(|(_, property)| rule::has_rules(property)) {
             let Some(tree) = tree.at(&["properties", name]) else { continue };
-            // Fields that expressions cannot see are left out, with all that is below.
+            // A field that is invisible to CEL is skipped together with its children.
             let Some(declared) = declared_field(declared, name, tree, property) else { continue };
             if let Some(built) = Self::build(tree, property, Some(&declared)) {
                 properties.insert(name.clone(), built);
             }
         }
+
         let declared = declared.filter(|_| !rules.is_empty()).cloned();
         Some(Self { rules, declared, uses_old_self, properties, additional, items })
     }
 
-    /// What the rules say against `object`, which was `old`.
+    /// Evaluates the rules against `object`. `old` is the stored object in an update.
     pub fn validate(&self, object: &Value, old: Option<&Value>, schema: &Schema) -> Said {
         let pair = old.map(|old| Pair::new(object, old, schema));
         let correlation = pair.as_ref().map(Correlation::root).unwrap_or_default();
-        let mut run = Run::new(PER_OBJECT as i64);
-        run.node(self, schema, Place::root(), object, old, correlation);
-        run.said
+        let mut validator = Validator::new(PER_OBJECT as i64);
+        validator.node(self, schema, FieldPath::root(), object, old, correlation);
+        validator.outcome
     }
 
-    /// What the rules say against a default at `path`, as a value that stays and as one that comes; takes what that
-    /// costs from `budget`.
+    /// Evaluates the rules against the default at `path`, first as an unchanged value and then as a new one.
+    ///
+    /// The cost of the more expensive evaluation is taken from `budget`.
     pub(super) fn validate_default(
         &self,
         default: &Value,
@@ -137,10 +126,10 @@ impl Validations {
         let mut found = FieldErrors::new();
         let start = *budget;
         for old in [Some(default), None] {
-            let mut run = Run::new(start);
-            run.node(self, schema, Place(path.to_owned()), default, old, Correlation::default());
-            *budget = run.budget.min(*budget);
-            found = run.said.errors;
+            let mut validator = Validator::new(start);
+            validator.node(self, schema, FieldPath(path.to_owned()), default, old, Correlation::default());
+            *budget = validator.budget.min(*budget);
+            found = validator.outcome.errors;
             if !found.is_empty() {
                 break;
             }
@@ -151,6 +140,26 @@ impl Validations {
 
 const UNDECLARED: &str = "failed to convert to declType for CEL validation rules";
 
+/// Compiles the rules of one schema node, without those of its children.
+fn compile_node(tree: &Value, schema: &Schema, declared: Option<&Arc<DeclaredType>>) -> Vec<Rule> {
+    let scope = declared.map(|declared| Scope::new(declared, Known::All));
+    let rules = rule::of(tree).map(|text| {
+        let compiled = match &scope {
+            Some(scope) => rule::compile(&text, schema, scope, Known::All),
+            None => Compiled { error: Some(UNDECLARED.to_owned()), ..Compiled::default() },
+        };
+        Rule {
+            compiled,
+            name: text.name().to_owned(),
+            message: (!text.message().is_empty()).then(|| text.message().trim().to_owned()),
+            message_expression: text.message_expression().to_owned(),
+            reason: text.reason().map(str::to_owned),
+            optional_old_self: text.optional_old_self().unwrap_or(false),
+        }
+    });
+    rules.collect()
+}
+
 /// The type of a list's items or of a map's values.
 pub(super) fn element(declared: &DeclaredType) -> Option<&Arc<DeclaredType>> {
     match &declared.shape {
@@ -159,8 +168,8 @@ pub(super) fn element(declared: &DeclaredType) -> Option<&Arc<DeclaredType>> {
     }
 }
 
-/// The type of a property, if its object's expressions see it; that of one which they cannot name is
-/// its own.
+/// Returns the CEL type of a property from the type of its object. A property whose name cannot be written
+/// in CEL is not part of that type, so its type is computed from `tree`.
 fn declared_field(
     declared: Option<&Arc<DeclaredType>>,
     name: &str,
@@ -173,10 +182,10 @@ fn declared_field(
     }
 }
 
-/// Where in the object a node's value is.
-struct Place(String);
+/// The path of a value in the object, which is empty for the root.
+struct FieldPath(String);
 
-impl Place {
+impl FieldPath {
     fn root() -> Self {
         Self(String::new())
     }
@@ -198,10 +207,10 @@ impl Place {
     }
 }
 
-/// One validation.
-struct Run {
-    said: Said,
-    /// What is left; negative once nothing more may be evaluated.
+/// The state of one validation of an object.
+struct Validator {
+    outcome: Said,
+    /// The remaining cost budget, which is negative once the validation has been aborted.
     budget: i64,
 }
 
@@ -219,24 +228,25 @@ impl<'v> Variables<'v> {
     }
 }
 
-/// Why there is no message.
+/// Why a `messageExpression` produced no message.
 enum NoMessage {
-    /// The expression has none, and the rule's own is told.
+    /// The expression failed or its result is unusable, so the rule's static message applies.
     Unusable,
-    /// Nothing more may be evaluated.
+    /// A cost limit was exceeded, which aborts the validation with this message.
     Ended(String),
 }
 
-impl Run {
+impl Validator {
     fn new(budget: i64) -> Self {
-        Self { said: Said::default(), budget }
+        Self { outcome: Said::default(), budget }
     }
 
+    /// Evaluates the rules of `node` against `value`, and then those of its items or fields.
     fn node<'v>(
         &mut self,
         node: &Validations,
         schema: &'v Schema,
-        place: Place,
+        location: FieldPath,
         value: &'v Value,
         old: Option<&'v Value>,
         correlation: Correlation<'_, 'v>,
@@ -244,7 +254,7 @@ impl Run {
         if value.is_null() {
             return;
         }
-        self.rules(node, schema, &place, value, old.filter(|old| !old.is_null()), correlation);
+        self.rules(node, schema, &location, value, old.filter(|old| !old.is_null()), correlation);
         match value {
             Value::Array(items) => {
                 let (Some(below), Some(schema_below)) = (&node.items, schema.items.as_deref()) else {
@@ -257,18 +267,18 @@ impl Run {
                     }
                     let pair = correlation.item(index);
                     let correlation = correlation.below(pair.as_ref());
-                    self.node(below, schema_below, place.index(index), item, old.get(item), correlation);
+                    self.node(below, schema_below, location.index(index), item, old.get(item), correlation);
                 }
             }
             Value::Object(members) => {
                 for (name, member) in members {
-                    let (below, schema, place) = match (node.properties.get(name), &node.additional) {
+                    let (below, schema, location) = match (node.properties.get(name), &node.additional) {
                         (Some(below), _) => match schema.property(name) {
-                            Some(property) => (below, property, place.child(name)),
+                            Some(property) => (below, property, location.child(name)),
                             None => continue,
                         },
                         (None, Some(below)) => match &schema.additional {
-                            Additional::Schema(additional) => (&**below, &**additional, place.key(name)),
+                            Additional::Schema(additional) => (&**below, &**additional, location.key(name)),
                             Additional::Absent | Additional::Flag(_) => continue,
                         },
                         (None, None) => continue,
@@ -277,24 +287,25 @@ impl Run {
                         return;
                     }
                     let old = old.and_then(|old| old.get(name));
-                    // The type of the object itself is the request's, whatever it was.
+                    // The object's own `apiVersion` and `kind` come from the request, so they are never ratcheted.
                     if correlation.is_root() && matches!(name.as_str(), "apiVersion" | "kind") {
-                        self.node(below, schema, place, member, old, Correlation::default());
+                        self.node(below, schema, location, member, old, Correlation::default());
                         continue;
                     }
                     let pair = correlation.member(name);
-                    self.node(below, schema, place, member, old, correlation.below(pair.as_ref()));
+                    self.node(below, schema, location, member, old, correlation.below(pair.as_ref()));
                 }
             }
             _ => {}
         }
     }
 
+    /// Evaluates the rules of one node in order, until the budget runs out.
     fn rules<'v>(
         &mut self,
         node: &Validations,
         schema: &Schema,
-        place: &Place,
+        location: &FieldPath,
         value: &'v Value,
         old: Option<&'v Value>,
         correlation: Correlation<'_, '_>,
@@ -302,37 +313,39 @@ impl Run {
         if self.budget < 0 || node.rules.is_empty() {
             return;
         }
-        let invalid = |detail: String| FieldError::invalid(&place.path(), &schema.kind, detail);
+        let invalid = |detail: String| FieldError::invalid(&location.path(), &schema.kind, detail);
         let Some(declared) = &node.declared else {
-            self.said.errors.push(invalid(format!("rule compiler initialization error: {UNDECLARED}")));
+            self.outcome.errors.push(invalid(format!("rule compiler initialization error: {UNDECLARED}")));
             return;
         };
         if self.budget == 0 {
-            self.end(invalid(OUT_OF_BUDGET.to_owned()));
+            self.abort(invalid(OUT_OF_BUDGET.to_owned()));
             return;
         }
+
         let variables = Variables {
             new: CelValue::view(value, declared),
             old: old.filter(|_| node.uses_old_self).map(|old| CelValue::view(old, declared)),
         };
         for rule in &node.rules {
             if let Some(error) = &rule.compiled.error {
-                self.said.errors.push(invalid(format!("rule compile error: {error}")));
+                self.outcome.errors.push(invalid(format!("rule compile error: {error}")));
                 continue;
             }
             let Some(program) = &rule.compiled.program else { continue };
             if rule.compiled.uses_old_self && old.is_none() && !rule.optional_old_self {
                 continue;
             }
+
             let (result, cost) = evaluate(program, &variables, rule.optional_old_self);
             if !self.charge(cost) {
-                self.end(invalid(OUT_OF_BUDGET.to_owned()));
+                self.abort(invalid(OUT_OF_BUDGET.to_owned()));
                 return;
             }
             match result {
                 Ok(CelValue::Bool(true)) => {}
                 Ok(_) => {
-                    self.refuse(rule, schema, place, value, &variables, correlation);
+                    self.report_violation(rule, schema, location, value, &variables, correlation);
                     if self.budget < 0 {
                         return;
                     }
@@ -342,52 +355,45 @@ impl Run {
                         "'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {}",
                         rule.name
                     );
-                    self.end(invalid(detail));
+                    self.abort(invalid(detail));
                     return;
                 }
                 Err(error) if error.message().starts_with("no such overload") => {
-                    self.said.errors.push(invalid(format!(
+                    self.outcome.errors.push(invalid(format!(
                         "'{error}': call arguments did not match a supported operator, function or macro signature for \
                          rule: {}",
                         rule.name
                     )));
                 }
                 Err(error) => {
-                    self.said.errors.push(invalid(format!("{error} evaluating rule: {}", rule.name)));
+                    self.outcome.errors.push(invalid(format!("{error} evaluating rule: {}", rule.name)));
                 }
             }
         }
     }
 
-    /// A rule does not hold.
-    fn refuse(
+    /// Reports a rule that does not hold. Unless it uses `oldSelf`, an unchanged value only causes a warning.
+    fn report_violation(
         &mut self,
         rule: &Rule,
         schema: &Schema,
-        place: &Place,
+        location: &FieldPath,
         value: &Value,
         variables: &Variables<'_>,
         correlation: Correlation<'_, '_>,
     ) {
         let path = match rule.compiled.field_path.as_str() {
-            "" => place.path(),
-            below => place.child(below).path(),
+            "" => location.path(),
+            below => location.child(below).path(),
         };
-        let mut ended = None;
-        let message = rule.compiled.message.as_ref().and_then(|program| {
-            match self.message(program, &rule.message_expression, variables) {
-                Ok(message) => Some(message),
-                Err(NoMessage::Unusable) => None,
-                Err(NoMessage::Ended(why)) => {
-                    ended = Some(why);
-                    None
-                }
-            }
-        });
-        let error = match ended {
-            Some(why) => FieldError::invalid(&path, &schema.kind, why),
-            None => {
+        let message = rule.compiled.message.as_ref();
+        let message = message.map(|program| self.message(program, &rule.message_expression, variables));
+
+        let error = match message {
+            Some(Err(NoMessage::Ended(why))) => FieldError::invalid(&path, &schema.kind, why),
+            message => {
                 let detail = message
+                    .and_then(Result::ok)
                     .or_else(|| rule.message.clone())
                     .unwrap_or_else(|| format!("failed rule: {}", rule.name));
                 let shown = match schema.kind.as_str() {
@@ -402,10 +408,11 @@ impl Run {
                 }
             }
         };
-        if !rule.compiled.uses_old_self && correlation.is_same() {
-            self.said.warnings.push(error.to_string());
+
+        if !rule.compiled.uses_old_self && correlation.is_unchanged() {
+            self.outcome.warnings.push(error.to_string());
         } else {
-            self.said.errors.push(error);
+            self.outcome.errors.push(error);
         }
     }
 
@@ -415,7 +422,7 @@ impl Run {
         text: &str,
         variables: &Variables<'_>,
     ) -> Result<String, NoMessage> {
-        // As upstream: a message's `oldSelf` is never optional.
+        // As upstream, `oldSelf` is never optional in a `messageExpression`.
         let (result, cost) = evaluate(program, variables, false);
         if !self.charge(cost) {
             self.budget = -1;
@@ -425,10 +432,11 @@ impl Run {
                     .to_owned(),
             ));
         }
+
         match result {
             Ok(CelValue::String(message)) => {
                 let message = message.trim();
-                if message.is_empty() || message.len() > MESSAGE || message.contains('\n') {
+                if message.is_empty() || message.len() > MAX_MESSAGE_LEN || message.contains('\n') {
                     return Err(NoMessage::Unusable);
                 }
                 Ok(message.to_owned())
@@ -444,7 +452,7 @@ impl Run {
         }
     }
 
-    /// Takes a cost from the budget, if that much is left.
+    /// Subtracts `cost` from the budget, or returns false if the budget is too small.
     fn charge(&mut self, cost: u64) -> bool {
         match i64::try_from(cost).ok().filter(|cost| *cost <= self.budget) {
             Some(cost) => self.budget -= cost,
@@ -453,8 +461,8 @@ impl Run {
         true
     }
 
-    fn end(&mut self, error: FieldError) {
-        self.said.errors.push(error);
+    fn abort(&mut self, error: FieldError) {
+        self.outcome.errors.push(error);
         self.budget = -1;
     }
 }
@@ -472,17 +480,17 @@ fn evaluate<'v>(
             let evaluation = program.evaluate(&values, Budget::default());
             (evaluation.result, evaluation.cost)
         }
-        // Looking at what does not fit costs as much as looking at what does.
+        // A value that does not fit its declared type is still charged the cost of reading a variable.
         Err(error) => (Err(error), 1),
     }
 }
 
-/// Whether a schema has rules.
+/// Whether a schema or any of its fields or items has a CEL rule.
 pub fn has_any(schema: &Schema) -> bool {
     rule::has_rules(schema)
 }
 
-/// What an object that fails its schema is told of the rules, if what is wrong keeps them from being checked.
+/// Returns the error that says that the CEL rules were skipped, if one of the schema `errors` requires that.
 pub fn blocked(errors: &FieldErrors) -> Option<FieldError> {
     let blocks = |error: &FieldError| {
         matches!(

@@ -1,4 +1,4 @@
-//! Definitions: defaults, rules, names.
+//! Defaulting and validation of CRDs, and the acceptance of their names.
 
 use coffer_types::Value;
 
@@ -8,7 +8,7 @@ use crate::definition::{
 use crate::names::{accept, establish, is_established};
 use crate::testing::{json, texts, tree};
 
-/// A good definition, shaped like those of an operator: two versions, one of them served.
+/// A valid CRD like those of an operator, with two versions of which one is served.
 fn good() -> Value {
     let mut definition = tree(
         r#"{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition",
@@ -127,7 +127,7 @@ fn conversions() {
         ],
     );
 
-    // Authorities that cannot be read keep a definition from being established; later they are refused.
+    // An invalid `caBundle` keeps a new CRD from being established, and is rejected in later updates.
     let junk = with(&webhook(r#"{"url":"https://a","caBundle":"aGVsbG8="}"#, r#"["v1"]"#));
     assert!(validate(&junk).is_empty());
     let mut old = with(&webhook(url, r#"["v1"]"#));
@@ -254,9 +254,9 @@ fn exactly_one_version_is_stored() {
     assert!(found[0].ends_with("must contain unique version names"), "{found:?}");
 }
 
-/// As kube-apiserver 1.37 was seen to say it of a definition with one version.
+/// The expected errors were recorded from kube-apiserver 1.37 for a CRD with one version.
 #[test]
-fn what_the_only_version_says_is_named_at_the_top() {
+fn errors_of_a_single_version_name_no_version() {
     let check = |change: fn(&mut Value), expected: &[&str]| {
         let definition = changed(|d| {
             let first = version(d, 0).clone();
@@ -379,7 +379,7 @@ fn names_are_given_once() {
     set_established(&mut first);
     assert!(is_established(&first) && establish(&first, true).is_none());
 
-    // Another definition of the group wants the same short name and kind. The last conflict is told.
+    // Another CRD of the group requests the same short name and kind. The last conflict is reported.
     let mut second = changed(|d| {
         d.set(&["spec", "names", "plural"], "grizzlies");
         d.set(&["spec", "names", "singular"], "grizzly");
@@ -396,14 +396,14 @@ fn names_are_given_once() {
         (false, "NotAccepted", "not all names are accepted")
     );
 
-    // Once the first one is gone, or is of another group, the second gets everything.
+    // The second CRD gets all its names once the first is gone or belongs to another group.
     let mut elsewhere = first.clone();
     elsewhere.set(&["spec", "group"], "other.example");
     for all in [Vec::new(), vec![elsewhere]] {
         assert!(accept(&second, all.iter()).1.holds);
     }
     second.set(&["status", "acceptedNames"], accept(&second, std::iter::empty()).0);
-    // Names that are its own are no conflict, and an established definition stays so.
+    // A CRD's own names do not conflict, and an established CRD stays established.
     assert!(accept(&first, [&first.clone()].into_iter()).1.holds);
     first.set(&["spec", "names", "shortNames"], Value::Array(vec!["pd".into(), "grizzly".into()]));
     let (names, verdict) = accept(&first, [&second].into_iter());
@@ -414,7 +414,7 @@ fn names_are_given_once() {
 
 /// Cases of upstream's TestWarningsOnCreate and TestWarningsOnUpdate.
 #[test]
-fn what_has_no_effect_is_told() {
+fn features_without_effect_cause_warnings() {
     let with = |properties: &str| {
         let mut definition = changed(|_| {});
         for index in 0..2 {
@@ -440,7 +440,8 @@ fn what_has_no_effect_is_told() {
         let expected: &[String] = if known { &[] } else { &[format!("unrecognized format \"{name}\"")] };
         assert_eq!(super::super::definition::warnings(&format(kind, name), None), expected, "{kind} {name}");
     }
-    let (old, new) = (format("string", "old"), format("string", "new"));
+    let old = format("string", "old");
+    let new = format("string", "new");
     assert!(super::super::definition::warnings(&old, Some(&old)).is_empty());
     assert_eq!(super::super::definition::warnings(&new, Some(&old)), ["unrecognized format \"new\""]);
     let set = with(

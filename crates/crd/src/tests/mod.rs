@@ -1,4 +1,4 @@
-//! The steps of a write, one table each. Texts are those of kube-apiserver.
+//! Table tests for each step of a write. The expected messages are kube-apiserver's.
 
 mod definitions;
 mod objects;

@@ -27,14 +27,14 @@ fn unknown_fields_are_pruned_and_named() {
         r#"{"other":{"b":1},"spec":{"a":"1"}}"#,
         &["spec.b"],
     );
-    // `additionalProperties: true` names the fields, but not what is in them.
+    // `additionalProperties: true` keeps every field, but prunes the fields inside them.
     check(
         r#"{"type":"object","properties":{"spec":{"type":"object","additionalProperties":true}}}"#,
         r#"{"spec":{"a":1,"b":{"c":1}}}"#,
         r#"{"spec":{"a":1,"b":{}}}"#,
         &["spec.b.c"],
     );
-    // An embedded resource keeps what every object has.
+    // An embedded resource keeps `apiVersion`, `kind` and `metadata`.
     check(
         r#"{"type":"object","properties":{"spec":{"type":"object","x-kubernetes-embedded-resource":true,"properties":{"data":{"type":"string"}}}}}"#,
         r#"{"spec":{"apiVersion":"v1","kind":"K","metadata":{"name":"n"},"data":"1","other":1}}"#,

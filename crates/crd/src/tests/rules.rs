@@ -1,4 +1,4 @@
-//! Rules of expressions: what a definition may have, and what they say against objects.
+//! CEL validation rules: which ones a CRD may contain, and what they report for objects.
 
 use coffer_types::Value;
 use coffer_types::validation::field::Path;
@@ -10,9 +10,9 @@ use crate::schema::Schema;
 use crate::testing::{texts, tree, yaml};
 use crate::validations::{Validations, blocked};
 
-/// What is wrong with the rules of a schema, whose stored form has the expressions of `before`.
+/// Returns the errors in a schema's rules. The expressions of `before` count as already stored.
 fn refused(schema: &str, before: Option<&str>) -> Vec<String> {
-    let mut expressions = rule::Stored::default();
+    let mut expressions = rule::StoredExpressions::default();
     if let Some(before) = before {
         expressions.add(&Schema::parse(&tree(before)));
     }
@@ -36,7 +36,8 @@ fn said(schema: &str, new: &str, old: Option<&str>) -> (Vec<String>, Vec<String>
     let schema_tree = tree(schema);
     let schema = Schema::parse(&schema_tree);
     let rules = Validations::compile(&schema_tree, &schema, true).expect("there are rules");
-    let (new, old) = (tree(new), old.map(tree));
+    let new = tree(new);
+    let old = old.map(tree);
     let said = rules.validate(&new, old.as_ref(), &schema);
     (texts(&said.errors), said.warnings)
 }
@@ -82,7 +83,7 @@ fn expressions_must_compile_to_the_right_type() {
 }
 
 #[test]
-fn expressions_may_not_be_too_dear() {
+fn expressions_may_not_exceed_the_cost_limit() {
     let dear = r#"{"type":"array","items":{"type":"string"},
         "x-kubernetes-validations":[{"rule":"self.all(x, self.all(y, x == y))"}]}"#;
     let found = refused(&property(dear), None);
@@ -126,7 +127,7 @@ fn an_expression_costs_as_often_as_its_value_can_be_there() {
 }
 
 #[test]
-fn a_schema_that_has_not_changed_is_not_too_dear() {
+fn an_unchanged_schema_is_exempt_from_the_cost_limit() {
     let dear = property(
         r#"{"type":"array","items":{"type":"array","items":{"type":"boolean"}},
         "x-kubernetes-validations":[{"rule":"self.all(x, x.all(y, y))"}]}"#,
@@ -196,7 +197,7 @@ fn spec(rules: &str) -> String {
 }
 
 #[test]
-fn rules_that_do_not_hold_are_told() {
+fn violated_rules_are_reported() {
     let object = r#"{"spec":{"min":3,"max":2,"name":"a"}}"#;
     create(&spec(r#"{"rule":"self.min <= self.max"}"#), r#"{"spec":{"min":1,"max":2}}"#, &[]);
     create(
@@ -265,7 +266,7 @@ fn evaluations_can_fail() {
 }
 
 #[test]
-fn transitions_are_held_against_what_was() {
+fn transition_rules_compare_with_the_old_value() {
     let schema = property(
         r#"{"type":"integer","x-kubernetes-validations":[{"rule":"self >= oldSelf","message":"must not shrink"}]}"#,
     );
@@ -419,7 +420,7 @@ fn costs_end_a_validation() {
 
 #[test]
 fn an_expression_that_takes_much_memory_ends_a_validation() {
-    // A character costs a tenth however many bytes it has: more than 12 MiB are within the budget.
+    // Each character costs 0.1 regardless of its bytes, so the cost budget allows more than 12 MiB.
     let text = "😀".repeat(1000);
     let schema = property(&format!(
         r#"{{"type":"array","items":{{"type":"integer"}},"x-kubernetes-validations":[

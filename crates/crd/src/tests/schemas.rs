@@ -1,4 +1,4 @@
-//! What may be a schema.
+//! Validation of a CRD's schema.
 
 use coffer_types::validation::field::Path;
 
@@ -75,7 +75,7 @@ fn nested_schemas_hold_rules_only() {
         r#"{"type":"object","oneOf":[{"properties":{"a":{"minimum":1}}}]}"#,
         &["s.properties[a]: Required value: because it is defined in s.oneOf[0].properties[a]"],
     );
-    // Upstream looks at the root's rules only.
+    // Upstream checks only the rules at the root.
     field(r#"{"type":"object","oneOf":[{"properties":{"a":{"minimum":1}}}]}"#, &[]);
     field(
         r#"{"type":"string","not":{"pattern":"("}}"#,
@@ -210,7 +210,8 @@ fn keywords_and_list_types() {
 fn defaults_must_be_what_a_write_would_leave() {
     let check = |rules: &str, expected: &[&str]| {
         let tree = tree(&format!(r#"{{"type":"object","properties":{{"x":{rules}}}}}"#));
-        let (mut errors, mut budget) = (Vec::new(), 10_000_000);
+        let mut errors = Vec::new();
+        let mut budget = 10_000_000;
         schema_rules::check_defaults(&tree, &Schema::parse(&tree), &Path::new("s"), &mut budget, &mut errors);
         assert_eq!(texts(&errors), expected, "{rules}");
     };

@@ -4,7 +4,7 @@ use crate::list_type;
 use crate::testing::{schema, texts, tree};
 use crate::validate::{validate, validate_status};
 
-/// Holds `{"x": value}` against a schema whose field `x` is `rules`.
+/// Validates `{"x": value}` against a schema whose field `x` has the keywords `rules`.
 fn check(rules: &str, value: &str, expected: &[&str]) {
     let schema = schema(&format!(r#"{{"type":"object","properties":{{"x":{rules}}}}}"#));
     let found = texts(&validate(&tree(&format!(r#"{{"x":{value}}}"#)), None, &schema));
@@ -152,7 +152,8 @@ fn lists_and_objects() {
 #[test]
 fn composed() {
     let required = |name: &str| format!(r#"{{"required":["{name}"]}}"#);
-    let (a, b) = (required("a"), required("b"));
+    let a = required("a");
+    let b = required("b");
     let one_of = format!(r#"{{"type":"object","oneOf":[{a},{b}]}}"#);
     check(&one_of, r#"{"a":1}"#, &[]);
     check(
@@ -238,7 +239,7 @@ fn sets_and_maps() {
     check(r#"{"type":"array","items":{"type":"string"}}"#, r#"["a","a"]"#, &[]);
 }
 
-/// Rules that upstream's TestRatchetingFunctionality tries: what was invalid and is unchanged is forgiven.
+/// Cases of upstream's TestRatchetingFunctionality: an invalid value is accepted while it is unchanged.
 #[test]
 fn what_was_invalid_may_stay_as_it_is() {
     let schema = crate::schema::Schema::parse(&crate::testing::yaml(
@@ -281,7 +282,7 @@ properties:
     );
     check("{needed: x, nested: {w: 1}}", "{needed: z, nested: {w: 1}}", &[]);
     check("{needed: x, nested: {w: 1}}", "{needed: x, nested: {w: 2}}", &["nested.x: Required value"]);
-    // Items of a list are known again by their keys alone.
+    // List items are matched with old ones only by their keys.
     check("{needed: x, atomic: [ab, cd]}", "{needed: z, atomic: [ab, cd]}", &[]);
     check(
         "{needed: x, atomic: [ab]}",

@@ -27,7 +27,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("kebabcase", &[Str], |c, a| c.string(delimited(&utf8(a[0].bytes()), '-'))),
 ];
 
-/// Converts each rune, given the one before it.
+/// Maps each rune with `convert`, which receives the previous rune and the current one.
 fn map<'a>(context: &'a Context<'a>, text: Value<'a>, convert: fn(char, char) -> char) -> Outcome<'a> {
     let mut before = ' ';
     let mut out = String::with_capacity(text.bytes().len());
@@ -43,14 +43,17 @@ fn is_connector(rune: char) -> bool {
     matches!(rune, '-' | '_') || rune.is_whitespace()
 }
 
+/// Implements sprig's `camelcase`, which also capitalizes the first word.
 fn pascal(text: &str) -> String {
     let words = text.trim_start_matches(is_connector);
     let mut out = text[..text.len() - words.len()].to_owned();
     if words.is_empty() {
-        // sprig repeats the last of nothing but connectors.
+        // sprig repeats the last character of a string that consists only of connectors.
         out.extend(text.chars().last());
     }
-    let (mut starts_word, mut in_capitals) = (true, false);
+
+    let mut starts_word = true;
+    let mut in_capitals = false;
     for (at, rune) in words.char_indices() {
         if starts_word && !is_connector(rune) {
             if at != 0 {
@@ -94,37 +97,46 @@ fn is_punctuation(rune: char) -> bool {
     PUNCTUATION.as_ref().is_some_and(|set| set.is_match(rune.encode_utf8(&mut [0; 4])))
 }
 
-/// The first word with its class, and the rest. In `HTTPServer`, the last capital starts a new word.
+/// Splits off the first word, and returns its class, the word and the rest. `HTTPServer` splits after `HTTP`.
 fn first_word(text: &str) -> Option<(Class, &str, &str)> {
-    let own = class(text.chars().next()?);
+    let word_class = class(text.chars().next()?);
     let mut rest = text.trim_start_matches(|rune| {
-        class(rune) == own || (own == Class::Punctuation && matches!(rune, '-' | '_'))
+        class(rune) == word_class || (word_class == Class::Punctuation && matches!(rune, '-' | '_'))
     });
     let is_lower = |rune| class(rune) == Class::Lower;
-    if own == Class::Upper && rest.starts_with(is_lower) {
+    if word_class == Class::Upper && rest.starts_with(is_lower) {
         rest = match text[..text.len() - rest.len()].char_indices().last()? {
             (0, _) => rest.trim_start_matches(is_lower),
             (last, _) => &text[last..],
         };
     }
-    Some((own, &text[..text.len() - rest.len()], rest))
+    Some((word_class, &text[..text.len() - rest.len()], rest))
 }
 
+/// Implements `snakecase` and `kebabcase`.
+///
 /// A number joins the lower-case letters after it (`http_2xx`), or else the word before it (`http2`).
 fn delimited(mut text: &str, connector: char) -> String {
     let mut out = String::new();
-    let (mut before, mut after_number) = (Class::Connector, false);
-    while let Some((own, word, rest)) = first_word(text) {
-        let separate = match (before, own) {
+    let mut before = Class::Connector;
+    let mut after_number = false;
+    while let Some((word_class, word, rest)) = first_word(text) {
+        let separate = match (before, word_class) {
             (Class::Connector | Class::Punctuation, _) | (_, Class::Connector | Class::Punctuation) => false,
             (_, Class::Lower | Class::Number) if after_number => false,
             (_, Class::Number) => rest.starts_with(|rune| class(rune) == Class::Lower),
             _ => true,
         };
-        out.extend(separate.then_some(connector));
-        out.extend(word.chars().map(|rune| if own == Class::Connector { connector } else { lower(rune) }));
-        after_number = own == Class::Number || (after_number && own == Class::Lower);
-        (before, text) = (own, rest);
+        if separate {
+            out.push(connector);
+        }
+        out.extend(
+            word.chars().map(|rune| if word_class == Class::Connector { connector } else { lower(rune) }),
+        );
+
+        after_number = word_class == Class::Number || (after_number && word_class == Class::Lower);
+        before = word_class;
+        text = rest;
     }
     out
 }

@@ -14,10 +14,10 @@ use super::{Function, Outcome, function, random, variadic};
 use crate::context::Context;
 use crate::value::Value;
 
-/// Prices in steps: one render may compute about 50 bcrypt hashes or 10 derived passwords.
+/// The costs in steps, which let one render compute about 50 bcrypt hashes or 10 derived passwords.
 const BCRYPT_STEPS: usize = 95_000;
 const SCRYPT_STEPS: usize = 475_000;
-/// The table that scrypt builds with the parameters of `derivePassword`.
+/// The size of the table that scrypt builds with the parameters of `derivePassword`.
 const SCRYPT_MEMORY: usize = 32 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -37,28 +37,34 @@ fn sum<'a>(context: &'a Context<'a>, algorithm: &'static digest::Algorithm, text
     context.string(data_encoding::HEXLOWER.encode(digest::digest(algorithm, text.bytes()).as_ref()))
 }
 
-/// How many a call tries, to get past those that others have put into the Secret. Each costs as much as a new one.
+/// How many earlier hashes a call tries, in order to skip hashes that others have added to the Secret.
+/// Each attempt takes as long as computing a new hash.
 const EARLIER_HASHES: usize = 3;
 
+/// Returns an earlier hash that matches the password, so that the Secret does not change, or else a new one.
 fn bcrypt<'a>(context: &'a Context<'a>, user: Option<&[u8]>, password: &[u8]) -> Outcome<'a> {
     if 72 < password.len() {
         return Ok(Value::Str(
             b"failed to encrypt string with bcrypt: bcrypt: password length exceeds 72 bytes",
         ));
     }
+
     context.spend(BCRYPT_STEPS)?;
     for earlier in std::iter::from_fn(|| context.engine.draws.as_ref()?.take_hash(user)).take(EARLIER_HASHES)
     {
-        if str::from_utf8(earlier.expose()).is_ok_and(|it| bcrypt::verify(password, it).unwrap_or(false)) {
+        if str::from_utf8(earlier.expose()).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false))
+        {
             return context.string(earlier.expose());
         }
     }
+
     let hash = bcrypt::hash_with_salt(password, 10, random::bytes(context)?).map_err(|_| "bcrypt failed")?;
     context.string(hash.format_for_version(bcrypt::Version::TwoA))
 }
 
 fn htpasswd<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    let (user, password) = (arguments[0].bytes(), arguments[1].bytes());
+    let user = arguments[0].bytes();
+    let password = arguments[1].bytes();
     context.string(match arguments[2..] {
         [_, _, ..] => return Err("too many arguments".into()),
         _ if user.contains(&b':') => [b"invalid username: ", user].concat(),
@@ -69,7 +75,7 @@ fn htpasswd<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a
     })
 }
 
-/// sprig uses the password itself as the key, cut or padded with zeros.
+/// sprig uses the password itself as the key, truncated or padded with zeros to 32 bytes.
 fn aes_key(password: Value<'_>) -> Result<UnboundCipherKey, Unspecified> {
     let key: [u8; 32] = std::array::from_fn(|at| password.bytes().get(at).copied().unwrap_or(0));
     UnboundCipherKey::new(&AES_256, &key)
@@ -80,6 +86,7 @@ fn encrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a>
     if buffer.is_empty() {
         return Ok(Value::EMPTY);
     }
+
     let iv: [u8; 16] = random::bytes(context)?;
     aes_key(arguments[0])
         .and_then(PaddedBlockEncryptingKey::cbc_pkcs7)
@@ -93,6 +100,7 @@ fn decrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a>
     if arguments[1].bytes().is_empty() {
         return Ok(Value::EMPTY);
     }
+
     let mut buffer = from_base64(arguments[1].bytes()).ok_or("illegal base64 data")?;
     let (iv, blocks) =
         buffer.split_first_chunk_mut::<16>().filter(|(_, blocks)| !blocks.is_empty()).ok_or(FAILED)?;
@@ -104,14 +112,15 @@ fn decrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a>
     Ok(Value::Str(&context.keep(buffer)?[16..16 + length]))
 }
 
-/// The Master Password algorithm. Its specification fixes the shapes and alphabets.
+/// Implements the Master Password algorithm, whose specification fixes the templates and alphabets.
 fn derive_password<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     let [kind, password, user, site] = [1, 2, 3, 4].map(|at| arguments[at].bytes());
-    let Some(shapes) = shapes(kind) else {
+    let Some(templates) = templates(kind) else {
         return context.string([b"cannot find password template ", kind].concat());
     };
     context.fits(SCRYPT_MEMORY)?;
     context.spend(SCRYPT_STEPS)?;
+
     let scoped =
         |name: &[u8]| [&b"com.lyndir.masterpassword"[..], &(name.len() as u32).to_be_bytes(), name].concat();
     let mut key = vec![0; 64];
@@ -119,12 +128,14 @@ fn derive_password<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Out
     scrypt::scrypt(password, &scoped(user), &cost, &mut key).map_err(|_| "scrypt failed")?;
     let message = [&scoped(site)[..], &(arguments[0].int() as u32).to_be_bytes()].concat();
     let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, context.keep(key)?), &message);
-    let shape = shapes.split(' ').cycle().nth(seed.as_ref()[0].into()).unwrap_or_default();
-    let characters = shape.bytes().map(alphabet).zip(&seed.as_ref()[1..]);
+
+    let template = templates.split(' ').cycle().nth(seed.as_ref()[0].into()).unwrap_or_default();
+    let characters = template.bytes().map(alphabet).zip(&seed.as_ref()[1..]);
     context.string(characters.map(|(set, pick)| set[usize::from(*pick) % set.len()]).collect::<Vec<_>>())
 }
 
-fn shapes(kind: &[u8]) -> Option<&'static str> {
+/// Returns the space-separated templates for a password type. Each letter selects an [`alphabet`].
+fn templates(kind: &[u8]) -> Option<&'static str> {
     Some(match kind {
         b"maximum" => "anoxxxxxxxxxxxxxxxxx axxxxxxxxxxxxxxxxxno",
         b"long" => {

@@ -68,7 +68,8 @@ pub(super) const TIME_METHODS: &[Function] = &[
     }),
     function("Truncate", &[Duration], |_, a| shift(a[0], -excess(a))),
     function("Round", &[Duration], |_, a| {
-        let (excess, unit) = (excess(a), i128::from(a[1].int().max(1)));
+        let excess = excess(a);
+        let unit = i128::from(a[1].int().max(1));
         shift(a[0], if 2 * excess < unit { -excess } else { unit - excess })
     }),
     function("Sub", &[Type::Time], |_, a| Ok(Value::Int(difference(a), IntType::Duration))),
@@ -92,7 +93,7 @@ fn now(context: &Context<'_>) -> Time {
     Time::from_timestamp(context.engine.clock.now())
 }
 
-/// sprig takes any other type to mean the current time.
+/// Converts a time or Unix seconds to a time. As in sprig, any other type means the current time.
 fn instant(context: &Context<'_>, value: Value<'_>) -> Fallible<Time> {
     match value {
         Value::Time(time) => Ok(time),
@@ -133,7 +134,7 @@ fn difference(times: &[Value<'_>]) -> i64 {
     times[0].time().since(times[1].time())
 }
 
-/// The distance of a time from the previous multiple of a duration.
+/// Returns the nanoseconds by which the time in the first argument exceeds a multiple of the second.
 fn excess(arguments: &[Value<'_>]) -> i128 {
     (arguments[0].time().nanoseconds() - Time::ZERO.nanoseconds())
         .rem_euclid(arguments[1].int().max(1).into())

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::Fallible;
 use crate::value::Value;
 
-/// Decimal places of a quotient.
+/// The number of decimal places to which a quotient is rounded.
 const PLACES: i64 = 16;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -26,13 +26,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("divf", &[Any], Any, |c, a| fold(c, a[0], &a[1..], divide)),
 ];
 
+/// The number `digits * 10^exponent`.
 struct Decimal {
     digits: BigInt,
     exponent: i64,
 }
 
 impl Decimal {
-    /// The shortest decimal that reads back as the same float.
+    /// Converts a value to the shortest decimal that parses back to the same float. Fails if it is not finite.
     fn new(value: Value<'_>) -> Option<Self> {
         let text = format!("{:e}", to_float(value));
         let (mantissa, exponent) = text.split_once('e')?;
@@ -43,7 +44,7 @@ impl Decimal {
         })
     }
 
-    /// The digits for a smaller exponent.
+    /// Returns the digits that represent this number with `exponent`, which must not exceed its own.
     fn scaled(self, exponent: i64) -> BigInt {
         self.digits * BigInt::from(10).pow((self.exponent - exponent) as u32)
     }
@@ -69,7 +70,7 @@ fn add(left: Decimal, right: Decimal) -> Fallible<Decimal> {
     Ok(Decimal { digits: left.scaled(exponent) + right.scaled(exponent), exponent })
 }
 
-/// Rounds half away from zero.
+/// Divides to [`PLACES`] decimal places, rounding half away from zero.
 fn divide(left: Decimal, right: Decimal) -> Fallible<Decimal> {
     let exponent = (left.exponent + PLACES).min(right.exponent);
     let dividend: BigInt = left.scaled(exponent - PLACES) * 2;

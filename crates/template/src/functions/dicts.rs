@@ -72,7 +72,8 @@ fn merge_all<'a>(context: &'a Context<'a>, dicts: &[Value<'a>], overwrite: bool)
     Ok(target)
 }
 
-/// Even without `overwrite`, an empty value such as `false` or `0` is replaced.
+/// Merges `source` into `target` recursively. Even without `overwrite`, an empty value such as `false` or
+/// `0` is replaced.
 fn merge<'a>(
     context: &Context<'a>,
     target: Map<'a>,
@@ -93,6 +94,7 @@ fn merge<'a>(
     Ok(())
 }
 
+/// Follows keys through nested dictionaries. The last two arguments are the default and the dictionary.
 fn dig<'a>(arguments: &[Value<'a>]) -> Outcome<'a> {
     let [_, .., default, mut current] = *arguments else {
         return Err("dig needs at least three arguments".into());

@@ -19,7 +19,8 @@ use crate::value::Value;
 pub(super) const FUNCTIONS: &[Function] = &[
     function("b64enc", &[Str], |c, a| c.string(to_base64(a[0].bytes()))),
     function("b64dec", &[Str], |c, a| {
-        let error = || format!("illegal base64 data at input byte {}", base64_fault(a[0].bytes())).into();
+        let error =
+            || format!("illegal base64 data at input byte {}", base64_error_offset(a[0].bytes())).into();
         c.string(from_base64(a[0].bytes()).unwrap_or_else(error))
     }),
     function("b32enc", &[Str], |c, a| c.string(BASE32.encode(a[0].bytes()))),
@@ -39,24 +40,25 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Go ignores line breaks and trailing bits.
+/// Decodes base64 as Go does, ignoring line breaks and trailing bits.
 pub(super) fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     static LENIENT: GeneralPurpose =
         GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
-    LENIENT.decode(text).or_else(|_| LENIENT.decode(one_line(text))).ok()
+    LENIENT.decode(text).or_else(|_| LENIENT.decode(without_line_breaks(text))).ok()
 }
 
-fn one_line(text: &[u8]) -> Vec<u8> {
+fn without_line_breaks(text: &[u8]) -> Vec<u8> {
     text.iter().copied().filter(|byte| !b"\r\n".contains(byte)).collect()
 }
 
 /// The offset that Go reports for invalid base64.
-fn base64_fault(text: &[u8]) -> usize {
+fn base64_error_offset(text: &[u8]) -> usize {
     let mut symbols = text.iter().copied().enumerate().filter(|(_, byte)| !b"\r\n".contains(byte)).peekable();
     let valid = std::iter::from_fn(|| {
         symbols.next_if(|(_, byte)| byte.is_ascii_alphanumeric() || b"+/".contains(byte))
     })
     .count();
+
     match (valid % 4, symbols.next(), symbols.next(), symbols.next()) {
         (partial, None, ..) => text.len() - partial,
         (2, Some((_, b'=')), None, _) => text.len(),
@@ -66,15 +68,18 @@ fn base64_fault(text: &[u8]) -> usize {
     }
 }
 
+/// Decodes base32 as Go does. The error is the offset that Go reports.
 fn from_base32(text: &[u8]) -> Result<Vec<u8>, usize> {
     static LENIENT: LazyLock<Encoding> = LazyLock::new(|| {
         let mut specification = BASE32_NOPAD.specification();
         specification.check_trailing_bits = false;
         specification.encoding().unwrap_or(BASE32_NOPAD)
     });
-    let text = one_line(text);
+
+    let text = without_line_breaks(text);
     let valid = text.iter().take_while(|byte| matches!(byte, b'A'..=b'Z' | b'2'..=b'7')).count();
-    let (partial, rest) = (valid % 8, &text[valid..]);
+    let partial = valid % 8;
+    let rest = &text[valid..];
     match rest {
         [] if partial == 0 => {}
         [] => return Err(valid - partial),
@@ -86,9 +91,11 @@ fn from_base32(text: &[u8]) -> Result<Vec<u8>, usize> {
         }
         _ => return Err(valid),
     }
+
     LENIENT.decode(&text[..valid]).map_err(|_| valid)
 }
 
+/// Decodes hexadecimal text, or returns Go's error message as the result.
 fn from_hex(text: &[u8]) -> Vec<u8> {
     HEXLOWER_PERMISSIVE.decode(text).unwrap_or_else(|_| {
         match text.iter().find(|byte| !byte.is_ascii_hexdigit()) {
@@ -98,6 +105,7 @@ fn from_hex(text: &[u8]) -> Vec<u8> {
     })
 }
 
+/// Prints `values` and escapes each rune with `write`, which also receives the rune's original bytes.
 fn escape<'a>(
     context: &'a Context<'a>,
     values: &[Value<'a>],
@@ -113,6 +121,7 @@ fn escape<'a>(
             context.keep(format::print(context, &shown)?)?
         }
     };
+
     context.fits(6 * text.len())?;
     let mut out = Vec::with_capacity(text.len() + 32);
     runes(text).for_each(|(rune, raw)| write(&mut out, rune, raw));

@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("fromYaml", &[Str], from_yaml),
 ];
 
-/// Ignores invalid input, but not an exceeded limit.
+/// Replaces an error about invalid input with `fallback`. An exceeded limit remains an error.
 pub(super) fn or_else<'a>(outcome: Outcome<'a>, fallback: Value<'a>) -> Outcome<'a> {
     if let Err(Fault::Invalid(_)) = outcome { Ok(fallback) } else { outcome }
 }
@@ -36,6 +36,7 @@ fn from_json<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'
     }
 }
 
+/// Decodes a YAML map. Invalid input yields a map with the message under the key `Error`.
 fn from_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     context.meter.decode_yaml(arguments[0].bytes())?;
     let message = match yaml::decode_untyped(arguments[0].bytes()).map(|decoded| decoded.object) {
@@ -47,6 +48,7 @@ fn from_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'
     context.map(MapType::Any, Entries::from([(&b"Error"[..], context.string(message)?)]))
 }
 
+/// Converts a decoded document to template values.
 fn import<'a>(context: &'a Context<'a>, tree: Tree, depth: usize) -> Outcome<'a> {
     context.visit(depth)?;
     match tree {
@@ -168,7 +170,8 @@ impl<'a> Encoder<'a> {
     }
 
     fn string(&mut self, mut rest: &[u8]) {
-        // Each part is quoted alone; the unescaped character replaces the two quotes between parts.
+        // The raw style splits the string at each `<`, `>` and `&`, and quotes the parts separately. The
+        // unescaped character then replaces the two quotation marks between neighbouring parts.
         let mut opening = b'"';
         loop {
             let end = if self.style == Style::Raw { memchr::memchr3(b'<', b'>', b'&', rest) } else { None };
@@ -177,7 +180,8 @@ impl<'a> Encoder<'a> {
             self.out[start] = opening;
             let Some(end) = end else { return };
             self.out.pop();
-            (opening, rest) = (rest[end], &rest[end + 1..]);
+            opening = rest[end];
+            rest = &rest[end + 1..];
         }
     }
 }

@@ -62,13 +62,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The items that are not nil, as strings. Any other value counts as a list of one.
+/// Converts a list's items to strings, skipping nil. A value that is not a list counts as a list of one.
 pub(super) fn strings<'a>(context: &'a Context<'a>, value: Value<'a>) -> Fallible<Vec<&'a [u8]>> {
     let items = if let Value::List(list) = value { list.items } else { &[value] };
     items.iter().try_for_each(|item| context.scan(item.bytes()))?;
     items.iter().filter(|item| !item.is_nil()).map(|item| format::to_bytes(context, *item)).collect()
 }
 
+/// Returns the items of a list. `action` completes sprig's error message for any other type.
 fn items<'a>(value: Value<'a>, action: &str) -> Fallible<&'a [Value<'a>]> {
     match value {
         Value::List(list) => Ok(list.items),
@@ -76,6 +77,7 @@ fn items<'a>(value: Value<'a>, action: &str) -> Fallible<&'a [Value<'a>]> {
     }
 }
 
+/// Makes a list that shares `items`. `None` gives a nil list.
 fn view<'a>(items: Option<&'a [Value<'a>]>) -> Value<'a> {
     Value::List(List { of: ListType::Any, nil: items.is_none(), items: items.unwrap_or_default() })
 }
@@ -89,7 +91,7 @@ fn contains<'a>(context: &Context<'a>, items: &[Value<'a>], wanted: Value<'a>) -
     Ok(false)
 }
 
-/// Receives the items that were kept so far and the next one.
+/// Decides whether to drop an item, given the items that have been kept so far.
 type Unwanted<'f, 'a> = &'f dyn Fn(&[Value<'a>], Value<'a>) -> Fallible<bool>;
 
 fn remove<'a>(context: &'a Context<'a>, items: &[Value<'a>], unwanted: Unwanted<'_, 'a>) -> Outcome<'a> {

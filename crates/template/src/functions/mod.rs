@@ -91,7 +91,7 @@ pub(crate) struct Function {
     pub(crate) parameters: &'static [Type],
     /// The type of any further arguments.
     pub(crate) rest: Option<Type>,
-    /// For `and` and `or`: the first argument with this truth is the result.
+    /// For `and` and `or`, the truth value that ends evaluation. The first argument that has it is the result.
     pub(crate) stops_at: Option<bool>,
     body: Body,
 }
@@ -109,7 +109,7 @@ impl Function {
         self.parameters.get(index).copied().or(self.rest).unwrap_or(Type::Any)
     }
 
-    /// Pays for one pass over the string arguments. A function pays for any further work itself.
+    /// Calls the function after charging one pass over its string arguments. It charges further work itself.
     pub(crate) fn invoke<'a>(&self, context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
         arguments.iter().try_for_each(|argument| context.scan(argument.bytes()))?;
         (self.body)(context, arguments)
@@ -151,7 +151,7 @@ impl Type {
         }
     }
 
-    /// Checks an argument. Go converts nothing, not even `int64` to `int`.
+    /// Checks that an argument has this type. Go converts nothing, not even `int64` to `int`.
     pub(crate) fn accept(self, value: Value<'_>) -> Outcome<'_> {
         let got = match (self, value) {
             (Self::Any | Self::List | Self::Dict, Value::Missing) => return Ok(Value::Nil),

@@ -42,7 +42,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     variadic("seq", &[], Int, seq),
 ];
 
-/// `strconv.Atoi` without its error: out of range saturates.
+/// Parses like `strconv.Atoi` with the error ignored: invalid text gives 0, and an overflow saturates.
 pub(super) fn atoi(text: &[u8]) -> i64 {
     utf8(text).parse::<i64>().unwrap_or_else(|error| match error.kind() {
         std::num::IntErrorKind::PosOverflow => i64::MAX,
@@ -55,7 +55,7 @@ pub(super) fn to_int(value: Value<'_>) -> i64 {
     match value {
         Value::Bool(flag) => flag.into(),
         Value::Float(number) if number.abs() < i64::MAX as f64 => number as i64,
-        // Go's result on amd64.
+        // Go's conversion gives this result on amd64 for NaN and for a float that is out of range.
         Value::Float(_) => i64::MIN,
         Value::Str(bytes) => {
             let text = utf8(bytes);
@@ -91,6 +91,7 @@ fn divide<'a>(values: &[Value<'a>], operation: fn(i64, i64) -> i64) -> Outcome<'
     }
 }
 
+/// Lists the numbers from `start` up to but excluding `stop`. A step of the wrong sign gives an empty list.
 fn sequence<'a>(context: &'a Context<'a>, start: i64, stop: i64, step: i64) -> Outcome<'a> {
     let numbers = std::iter::successors((step != 0).then_some(start), |number| number.checked_add(step));
     context.list(

@@ -25,6 +25,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("urlJoin", &[Dict], join_url),
 ];
 
+/// Splits a path after its last slash.
 fn split(path: &[u8]) -> (&[u8], &[u8]) {
     path.split_at(memchr::memrchr(b'/', path).map_or(0, |slash| slash + 1))
 }
@@ -40,7 +41,9 @@ fn clean(path: &[u8]) -> Vec<u8> {
                 out.truncate(split(&out).0.len().saturating_sub(1).max(root))
             }
             _ => {
-                out.extend((root < out.len()).then_some(b'/'));
+                if root < out.len() {
+                    out.push(b'/');
+                }
                 out.extend_from_slice(name);
             }
         }
@@ -74,13 +77,15 @@ fn join_url<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a
         }
     };
     let text = |key: &str| bytes(key).map(|part| utf8(&part).into_owned());
+
     let mut url = match text("userinfo")?.as_str() {
         "" => Url::default(),
         user => {
             Url::parse(&format!("proto://{user}@host")).map_err(|_| "unable to parse userinfo in dict")?
         }
     };
-    (url.scheme, url.host) = (text("scheme")?, text("host")?);
+    url.scheme = text("scheme")?;
+    url.host = text("host")?;
     context.string(
         url.with_resource(text("opaque")?, bytes("path")?, text("query")?, bytes("fragment")?).to_string(),
     )

@@ -14,8 +14,8 @@ use crate::regexp::Regexp;
 use crate::text::utf8;
 use crate::value::{ListType, Value};
 
-/// The most bytes of compiled patterns that an engine keeps: 128 ordinary ones.
-const CACHED: usize = 2 << 20;
+/// The size at which an engine's cache of compiled patterns is cleared, which is about 128 ordinary patterns.
+const MAX_CACHE_BYTES: usize = 2 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("mustRegexMatch", &[Str, Str], is_match),
@@ -41,20 +41,22 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Compiling takes far longer than a whole render.
+/// Compiled patterns by their source. Compiling one takes far longer than a typical render.
 #[derive(Default)]
 pub(crate) struct PatternCache(Mutex<BTreeMap<String, Regexp>>);
 
 impl PatternCache {
-    /// Returns a clone, so that the states of its searches are freed with it.
+    /// Returns a clone of the cached pattern, so that its search state is freed when the caller is done.
     fn get(&self, meter: &Meter, source: &str) -> Result<Regexp, String> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pattern) = lock().get(source) {
             return Ok(pattern.clone());
         }
+
         let pattern = Regexp::new(meter, source)?;
         let mut cache = lock();
-        if CACHED < cache.iter().map(|(source, cached)| source.len() + cached.size()).sum::<usize>() {
+        if MAX_CACHE_BYTES < cache.iter().map(|(source, cached)| source.len() + cached.size()).sum::<usize>()
+        {
             cache.clear();
         }
         cache.insert(source.to_owned(), pattern.clone());
@@ -62,7 +64,7 @@ impl PatternCache {
     }
 }
 
-/// Compiles the first argument.
+/// Compiles the first argument. An error quotes the pattern only if it is a literal of the template.
 fn compile(context: &Context<'_>, arguments: &[Value<'_>]) -> Fallible<Regexp> {
     let source = arguments[0].bytes();
     let source_text = str::from_utf8(source).map_err(|_| "error parsing regexp: invalid UTF-8")?;
@@ -79,12 +81,13 @@ fn is_match<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a
     Ok(Value::Bool(compile(context, arguments)?.is_match(context.meter, &utf8(arguments[1].bytes()))?))
 }
 
-/// A negative count finds all matches.
+/// Finds up to `count` matches of the first argument in the second. A negative count finds all.
 fn find(context: &Context<'_>, arguments: &[Value<'_>], count: i64) -> Fallible<Vec<Range<usize>>> {
     let most = usize::try_from(count).unwrap_or(usize::MAX);
     Ok(compile(context, arguments)?.find_all(context.meter, arguments[1].bytes(), most)?)
 }
 
+/// Iterates over the parts of `text` before, between and after the matches.
 fn between<'a>(text: &'a [u8], found: &[Range<usize>]) -> impl Iterator<Item = &'a [u8]> {
     let starts = [0].into_iter().chain(found.iter().map(|range| range.end));
     starts
@@ -93,11 +96,13 @@ fn between<'a>(text: &'a [u8], found: &[Range<usize>]) -> impl Iterator<Item = &
 }
 
 fn split<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
-    let (text, count) = (arguments[1].bytes(), arguments[2].int());
+    let text = arguments[1].bytes();
+    let count = arguments[2].int();
     let mut found = find(context, arguments, count)?;
     if count == 0 {
         return Ok(Value::nil_list(ListType::Strings));
     }
+
     // An empty match at either end separates nothing.
     found.retain(|range| range.end != 0 && range.start != text.len());
     found.truncate(usize::try_from(count).unwrap_or(usize::MAX) - 1);

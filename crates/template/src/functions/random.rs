@@ -43,7 +43,7 @@ pub(super) fn bytes<const N: usize>(context: &Context<'_>) -> Fallible<[u8; N]> 
     Ok(bytes)
 }
 
-/// With 128 random bits, the bias of the remainder is below 2^-64.
+/// Returns a random number below `bound`. With 128 random bits, the modulo bias is below 2^-64.
 fn below(context: &Context<'_>, bound: usize) -> Fallible<usize> {
     Ok((u128::from_le_bytes(bytes(context)?) % bound as u128) as usize)
 }

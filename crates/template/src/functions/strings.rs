@@ -36,14 +36,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Str(if a[0].int() < 0 { &bytes[bytes.len() - kept..] } else { &bytes[..kept] }))
     }),
     function("substr", &[Int, Int, Str], |_, a| {
-        let (bytes, end) = (a[2].bytes(), usize::try_from(a[1].int()).unwrap_or(usize::MAX));
+        let bytes = a[2].bytes();
+        let end = usize::try_from(a[1].int()).unwrap_or(usize::MAX);
         let range = usize::try_from(a[0].int()).map_or(0..end, |start| start..end.min(bytes.len()));
         Ok(Value::Str(bytes.get(range).ok_or("slice bounds out of range")?))
     }),
     function("abbrev", &[Int, Str], |c, a| abbreviate(c, 0, a[0].int(), a[1].bytes())),
     function("abbrevboth", &[Int, Int, Str], |c, a| abbreviate(c, a[0].int(), a[1].int(), a[2].bytes())),
     function("repeat", &[Int, Str], |c, a| c.string(repeat(c, a[0].int(), a[1].bytes())?)),
-    // These two read each byte as a Latin-1 character, as sprig does.
+    // As in sprig, `nospace` and `initials` read each byte as a Latin-1 character.
     function("nospace", &[Str], |c, a| {
         if !a[0].bytes().iter().any(is_latin1_space) {
             return Ok(a[0]);
@@ -115,6 +116,7 @@ pub(super) fn join<'a>(
     context.string(out)
 }
 
+/// Collects `parts` into a map with the keys `_0`, `_1` and so on, as sprig's `split` does.
 fn numbered<'a>(context: &'a Context<'a>, parts: impl Iterator<Item = &'a [u8]>) -> Outcome<'a> {
     let mut entries = Entries::new();
     for (index, part) in parts.enumerate() {
@@ -124,7 +126,7 @@ fn numbered<'a>(context: &'a Context<'a>, parts: impl Iterator<Item = &'a [u8]>)
     context.map(MapType::Strings, entries)
 }
 
-/// Joins the values that are not nil with spaces.
+/// Formats the values that are not nil, applies `decorate` to each, and joins them with spaces.
 fn words<'a>(context: &'a Context<'a>, values: &[Value<'a>], decorate: fn(&[u8]) -> Vec<u8>) -> Outcome<'a> {
     let mut out = Vec::new();
     for (index, value) in values.iter().filter(|value| !value.is_nil()).enumerate() {
@@ -163,7 +165,7 @@ fn abbreviate<'a>(context: &'a Context<'a>, offset: i64, width: i64, text: &'a [
     })
 }
 
-/// With an explicit line break, words longer than a line are split too.
+/// Wraps text at `width` bytes. Words longer than a line are split only if `line_break` is given.
 fn wrap<'a>(context: &'a Context<'a>, width: i64, line_break: Option<&[u8]>, mut rest: &[u8]) -> Outcome<'a> {
     let width = width.max(1) as usize;
     let mut out = Vec::new();

@@ -12,7 +12,7 @@ use crate::text::utf8;
 use crate::value::{IntType, Value};
 
 /// The longest version and constraint, in bytes.
-const LENGTH: usize = 512;
+const MAX_LENGTH: usize = 512;
 const INVALID: &str = "invalid semantic version";
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -20,9 +20,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("semverCompare", &[Str, Str], |_, a| {
         let alternatives = constraints(&utf8(a[0].bytes())).ok_or("improper constraint")?;
         let version = parse(a[1].bytes())?;
-        Ok(Value::Bool(alternatives.iter().any(|all| {
-            let eligible = version.pre.is_empty() || all.iter().any(|one| !one.bound.pre.is_empty());
-            eligible && all.iter().all(|one| one.allows(&version))
+        Ok(Value::Bool(alternatives.iter().any(|conjunction| {
+            let eligible = version.pre.is_empty()
+                || conjunction.iter().any(|constraint| !constraint.bound.pre.is_empty());
+            eligible && conjunction.iter().all(|constraint| constraint.allows(&version))
         })))
     }),
 ];
@@ -48,18 +49,19 @@ pub(super) const METHODS: &[Function] = &[
     function("GreaterThanEqual", &[Type::Version], |_, a| Ok(Value::Bool(compare(a)?.is_ge()))),
 ];
 
-/// Also accepts a leading `v`, leading zeros and missing numbers.
+/// Parses a version. Unlike strict SemVer, it accepts a leading `v`, leading zeros and missing numbers.
 pub(crate) fn parse(text: &[u8]) -> Fallible<Version> {
-    Ok(partial(&utf8(text), &[]).ok_or(INVALID)?.0)
+    Ok(parse_partial(&utf8(text), &[]).ok_or(INVALID)?.0)
 }
 
-/// The version, and how many numbers precede the first wildcard.
-fn partial(text: &str, wildcards: &[&str]) -> Option<(Version, usize)> {
+/// Parses a version that may end in wildcards, and also returns how many numbers precede the first one.
+fn parse_partial(text: &str, wildcards: &[&str]) -> Option<(Version, usize)> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let (core, suffix) = text.split_at(text.find(['-', '+']).unwrap_or(text.len()));
-    if LENGTH < text.len() || 3 < core.split('.').count() {
+    if MAX_LENGTH < text.len() || 3 < core.split('.').count() {
         return None;
     }
+
     let numbers: Vec<u64> = core
         .split('.')
         .take_while(|part| !wildcards.contains(part))
@@ -93,11 +95,12 @@ struct Constraint {
     given: usize,
 }
 
-/// Alternatives, each a list of constraints that must all hold.
+/// Parses alternatives that are separated by `||`, each a list of constraints that must all hold.
 fn constraints(text: &str) -> Option<Vec<Vec<Constraint>>> {
-    if LENGTH < text.len() { None } else { text.split("||").map(conjunction).collect() }
+    if MAX_LENGTH < text.len() { None } else { text.split("||").map(conjunction).collect() }
 }
 
+/// Parses constraints that are separated by commas or spaces. The range `a - b` becomes two of them.
 fn conjunction(mut rest: &str) -> Option<Vec<Constraint>> {
     const OPERATORS: [&str; 13] = [">=", "=>", "<=", "=<", "!=", "~>", "- ", ">", "<", "=", "~", "^", ""];
     let mut all: Vec<Constraint> = Vec::new();
@@ -107,10 +110,12 @@ fn conjunction(mut rest: &str) -> Option<Vec<Constraint>> {
         if operator == "- " {
             all.last_mut().filter(|low| low.operator.is_empty())?.operator = ">=";
         }
+
         rest = rest[operator.len()..].trim_start();
         let text = rest.split(|c: char| c == ',' || c.is_whitespace()).next()?;
-        let (bound, given) = partial(text, &["x", "X", "*"])?;
+        let (bound, given) = parse_partial(text, &["x", "X", "*"])?;
         all.push(Constraint { operator, bound, given });
+
         rest = rest[text.len()..].trim_start();
         if rest.is_empty() {
             return Some(all);
@@ -122,11 +127,13 @@ fn conjunction(mut rest: &str) -> Option<Vec<Constraint>> {
 impl Constraint {
     fn allows(&self, version: &Version) -> bool {
         let numbers = |version: &Version| [version.major, version.minor, version.patch];
-        let (own, bound) = (numbers(version), numbers(&self.bound));
+        let own = numbers(version);
+        let bound = numbers(&self.bound);
         let prefix = |length: usize| own[..length].cmp(&bound[..length]);
         let full = version.cmp_precedence(&self.bound);
         let is_partial = matches!(self.given, 1 | 2);
         let as_given = if is_partial { prefix(self.given) } else { full };
+
         match self.operator {
             "<" => full.is_lt(),
             ">=" | "=>" => full.is_ge(),

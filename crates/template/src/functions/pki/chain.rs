@@ -20,6 +20,7 @@ pub(super) fn parse(der: &[u8]) -> Fallible<X509Certificate<'_>> {
     }
 }
 
+/// A certificate with the key identifiers of its subject and its issuer, which are empty if absent.
 #[derive(Clone, Copy)]
 pub(super) struct Link<'d> {
     der: &'d [u8],
@@ -47,10 +48,13 @@ impl<'d> Link<'d> {
     }
 }
 
-/// From the leaf to the root; never empty. As upstream, two absent identifiers are equal.
+/// Orders certificates from the leaf to the root. The result is never empty.
+///
+/// As upstream, two absent key identifiers count as equal.
 pub(super) fn order<'d>(context: &Context<'_>, links: &[Link<'d>]) -> Fallible<Vec<Link<'d>>> {
     let count = links.len();
     context.spend(count * (count + 200))?;
+
     let parent =
         |child: usize| (0..count).find(|at| *at != child && links[*at].subject == links[child].authority);
     let parents: Vec<_> = (0..count).map(parent).collect();
@@ -59,6 +63,7 @@ pub(super) fn order<'d>(context: &Context<'_>, links: &[Link<'d>]) -> Fallible<V
     if leaves.next().is_some() {
         return Err("found multiple leaf or disjunct certificates".into());
     }
+
     let chain: Vec<_> =
         std::iter::successors(Some(leaf), |at| parents[*at]).take(count + 1).map(|at| links[at]).collect();
     if count < chain.len() { Err("constructing chain resulted in cycle".into()) } else { Ok(chain) }
@@ -68,6 +73,7 @@ pub(super) fn to_pem<'d>(links: impl IntoIterator<Item = Link<'d>>) -> Vec<u8> {
     links.into_iter().flat_map(|link| pem::encode("CERTIFICATE", link.der)).collect()
 }
 
+/// Implements `filterCertChain`, which selects the `leaf`, `intermediate` or `root` part of a chain.
 pub(super) fn filter(context: &Context<'_>, part: &[u8], text: &[u8]) -> Fallible<Vec<u8>> {
     let blocks: Vec<_> = Blocks(text).collect();
     let links = blocks.iter().map(|block| Link::new(block.der.expose())).collect::<Fallible<Vec<_>>>()?;
@@ -80,25 +86,29 @@ pub(super) fn filter(context: &Context<'_>, part: &[u8], text: &[u8]) -> Fallibl
     })
 }
 
-/// DNS names, then IP addresses, email addresses and URIs.
+/// Implements `certSANs`: lists a certificate's DNS names, then its IP addresses, email addresses and URIs.
 pub(super) fn alternative_names<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     let der = Blocks::after_junk(arguments[0].bytes()).first()?;
     let certificate = parse(der.expose())?;
     let extension = certificate.subject_alternative_name().map_err(|_| MALFORMED)?;
-    let mut groups: [Vec<Value<'a>>; 4] = Default::default();
+
+    let mut dns_names = Vec::new();
+    let mut addresses = Vec::new();
+    let mut emails = Vec::new();
+    let mut uris = Vec::new();
     for name in extension.iter().flat_map(|extension| &extension.value.general_names) {
         match *name {
-            GeneralName::DNSName(name) => groups[0].push(context.string(name)?),
+            GeneralName::DNSName(name) => dns_names.push(context.string(name)?),
             GeneralName::IPAddress(bytes) => {
                 let address = <[u8; 4]>::try_from(bytes)
                     .map(IpAddr::from)
                     .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
-                groups[1].push(context.string(address.map_err(|_| MALFORMED)?.to_canonical().to_string())?);
+                addresses.push(context.string(address.map_err(|_| MALFORMED)?.to_canonical().to_string())?);
             }
-            GeneralName::RFC822Name(name) => groups[2].push(context.string(name)?),
-            GeneralName::URI(name) => groups[3].push(context.string(name)?),
+            GeneralName::RFC822Name(name) => emails.push(context.string(name)?),
+            GeneralName::URI(name) => uris.push(context.string(name)?),
             _ => {}
         }
     }
-    context.list(ListType::Strings, groups.concat())
+    context.list(ListType::Strings, [dns_names, addresses, emails, uris].concat())
 }

@@ -18,13 +18,14 @@ use crate::functions::{Outcome, Type, random};
 use crate::text::utf8;
 use crate::value::{ListType, Value};
 
+/// A certificate that is ready to be signed.
 pub(super) struct Request<'a> {
     context: &'a Context<'a>,
     parameters: CertificateParams,
 }
 
 impl<'a> Request<'a> {
-    /// Takes a common name and a lifetime in days.
+    /// Prepares a CA certificate. The arguments are a common name and a lifetime in days.
     pub(super) fn authority(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Fallible<Self> {
         let mut parameters = parameters(context, arguments[0].bytes(), arguments[1].int())?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -32,10 +33,11 @@ impl<'a> Request<'a> {
         Ok(Self { context, parameters })
     }
 
-    /// Takes a common name, IP addresses, DNS names and a lifetime in days.
+    /// Prepares a leaf certificate. The arguments are a common name, IP addresses, DNS names and days.
     pub(super) fn leaf(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Fallible<Self> {
         let mut parameters = parameters(context, arguments[0].bytes(), arguments[3].int())?;
         parameters.is_ca = IsCa::ExplicitNoCa;
+
         let text = |value: &Value<'a>| -> Fallible<String> {
             context.spend(16 + value.bytes().len())?;
             Ok(utf8(Type::Str.accept(*value)?.bytes()).into_owned())
@@ -52,7 +54,7 @@ impl<'a> Request<'a> {
         Ok(Self { context, parameters })
     }
 
-    /// Self-signs without an issuer, and generates a key if none is given.
+    /// Signs the certificate with `issuer`, or else with its own key. An RSA key is generated if `key` is `None`.
     pub(super) fn sign(self, issuer: Option<Value<'a>>, key: Option<Value<'a>>) -> Outcome<'a> {
         let Self { context, mut parameters } = self;
         let key = match key {
@@ -60,13 +62,14 @@ impl<'a> Request<'a> {
             None => Key::generate_rsa(context, KeySize::Rsa2048)?,
         };
         let signer = |key: &Key| KeyPair::try_from(key.0.expose()).map_err(|_| UNREADABLE);
+
         let certificate = match issuer {
             Some(Value::Certificate([certificate, issuer_key])) => {
                 let der = Blocks(certificate.bytes()).first()?;
                 let issuer_key = signer(&Key::from_pem(context, issuer_key.bytes())?)?;
-                if *chain::parse(der.expose())?.public_key().subject_public_key.data
-                    != *issuer_key.public_key_raw()
-                {
+                let matches_certificate = *chain::parse(der.expose())?.public_key().subject_public_key.data
+                    == *issuer_key.public_key_raw();
+                if !matches_certificate {
                     return Err(
                         "error creating certificate: the CA's key does not match its certificate".into()
                     );
@@ -78,6 +81,7 @@ impl<'a> Request<'a> {
             }
             _ => parameters.self_signed(&signer(&key)?),
         };
+
         let certificate = certificate.map_err(|_| "error creating certificate")?;
         pair(context, pem::encode("CERTIFICATE", certificate.der()), key.traditional_pem().ok_or(UNREADABLE)?)
     }
@@ -91,6 +95,7 @@ fn parameters(context: &Context<'_>, name: &[u8], days: i64) -> Fallible<Certifi
         }
         _ => Err("the validity is outside the years 1970 to 9999"),
     };
+
     let mut parameters = CertificateParams::default();
     parameters.not_before = date(now)?;
     parameters.not_after = date(days.saturating_mul(86_400).saturating_add(now))?;
@@ -105,7 +110,7 @@ fn parameters(context: &Context<'_>, name: &[u8], days: i64) -> Fallible<Certifi
     Ok(parameters)
 }
 
-/// `buildCustomCert`: a certificate and a key, each PEM in base64.
+/// Implements `buildCustomCert`, whose arguments are a certificate and a key, each as base64 of PEM.
 pub(super) fn custom<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     let certificate = from_base64(arguments[0].bytes()).ok_or("unable to decode base64 certificate")?;
     let key = from_base64(arguments[1].bytes()).ok_or("unable to decode base64 private key")?;

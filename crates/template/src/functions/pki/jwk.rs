@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::error::Fallible;
 
 /// The largest JWK in bytes, with room for a certificate chain.
-const SIZE: usize = 64 << 10;
+const MAX_JWK_BYTES: usize = 64 << 10;
 
 pub(super) fn public_pem(json: &[u8]) -> Fallible<Vec<u8>> {
     let der = parse(json).and_then(public_der).ok_or("the value is not a public RSA, EC or Ed25519 JWK")?;
@@ -28,9 +28,10 @@ pub(super) fn private_pem(context: &Context<'_>, json: &[u8]) -> Fallible<Vec<u8
         .pkcs8_pem())
 }
 
-/// Upstream also accepts padded and standard base64.
+/// Parses a JWK. As upstream, its numbers may also be in padded or standard base64.
 fn parse(json: &[u8]) -> Option<Jwk> {
-    let mut jwk: Json = serde_json::from_slice(Some(json).filter(|json| json.len() <= SIZE)?).ok()?;
+    let mut jwk: Json =
+        serde_json::from_slice(Some(json).filter(|json| json.len() <= MAX_JWK_BYTES)?).ok()?;
     for member in jwk.as_object_mut()?.values_mut() {
         if let Json::String(text) = member {
             *text = text.trim_end_matches('=').replace('+', "-").replace('/', "_");
@@ -39,7 +40,7 @@ fn parse(json: &[u8]) -> Option<Jwk> {
     serde_json::from_value(jwk).ok()
 }
 
-/// The algorithm, the identifier and the bytes of one coordinate.
+/// Returns a curve's algorithm, its object identifier, and the length of one coordinate in bytes.
 fn curve(name: EcCurves) -> Option<(&'static agreement::Algorithm, &'static str, usize)> {
     match name {
         EcCurves::P256 => Some((&ECDH_P256, "1.2.840.10045.3.1.7", 32)),
@@ -53,6 +54,7 @@ fn uint(bytes: &[u8]) -> Option<UintRef<'_>> {
     UintRef::new(bytes).ok()
 }
 
+/// Pads a big-endian number with leading zeros to `size` bytes, or fails if it is longer.
 fn fixed_width(number: &[u8], size: usize) -> Option<Vec<u8>> {
     let digits = uint(number)?.as_bytes();
     Some([&vec![0; size.checked_sub(digits.len())?], digits].concat())

@@ -19,7 +19,7 @@ pub(super) const ED25519: AlgorithmIdentifierRef<'static> =
 pub(super) const UNREADABLE: &str = "could not parse private key: unable to parse private key type";
 const NOT_GENERATED: &str = "failed to generate private key";
 
-/// The price of loading and using a key, in steps.
+/// The cost of loading and using a key, in steps.
 pub(super) const KEY_STEPS: usize = 20_000;
 
 /// A PKCS#8 document without attributes.
@@ -31,7 +31,7 @@ impl Key {
         Ok(Self::from_der(Blocks(text).first()?.expose()).ok_or(UNREADABLE)?)
     }
 
-    /// Reads PKCS#1, PKCS#8 or SEC 1.
+    /// Reads a private key in PKCS#1, PKCS#8 or SEC 1 format.
     pub(super) fn from_der(der: &[u8]) -> Option<Self> {
         if pkcs1::RsaPrivateKeyRef::from_der(der).is_ok() {
             return Self::wrap(pkcs1::ALGORITHM_ID, der);
@@ -58,7 +58,7 @@ impl Key {
         Some(Self(PrivateKeyInfoRef::new(algorithm, OctetStringRef::new(inner).ok()?).to_der().ok()?.into()))
     }
 
-    /// One render may generate four keys of 4096 bits, or about twenty of 2048.
+    /// Generates an RSA key. The step limit allows one render four keys of 4096 bits, or about twenty of 2048.
     pub(super) fn generate_rsa(context: &Context<'_>, size: KeySize) -> Fallible<Self> {
         context.spend(if size == KeySize::Rsa2048 { 200_000 } else { 1_200_000 })?;
         Ok(rsa::KeyPair::generate(size).ok().and_then(|key| Self::export(&key)).ok_or(NOT_GENERATED)?)
@@ -68,7 +68,7 @@ impl Key {
         pem::encode("PRIVATE KEY", self.0.expose())
     }
 
-    /// The algorithm's own format, if it has one.
+    /// Encodes an RSA key as PKCS#1, an EC key as SEC 1, and any other key as PKCS#8.
     pub(super) fn traditional_pem(&self) -> Option<Vec<u8>> {
         let info = PrivateKeyInfoRef::from_der(self.0.expose()).ok()?;
         let inner = info.private_key.as_bytes();
@@ -104,11 +104,13 @@ pub(super) fn rsa_decrypt<'a>(context: &'a Context<'a>, arguments: &[Value<'a>])
         (b"RSA-OAEP", _) => &rsa::OAEP_SHA256_MGF1SHA256,
         _ => return Err("decryption scheme is not supported; use RSA-OAEP or None".into()),
     };
+
     let key = PrivateDecryptingKey::from_pkcs8(Key::from_pem(context, arguments[3].bytes())?.0.expose());
     let key = key
         .ok()
         .and_then(|key| OaepPrivateDecryptingKey::new(key).ok())
         .ok_or("could not parse RSA private key")?;
+
     let mut plaintext = vec![0; key.min_output_size()];
     let length =
         key.decrypt(algorithm, arguments[2].bytes(), &mut plaintext, None).map(|plaintext| plaintext.len());

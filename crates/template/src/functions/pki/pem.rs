@@ -19,11 +19,11 @@ pub(super) struct Block<'t> {
     pub(super) der: SecretBytes,
 }
 
-/// Iterates over the well-formed blocks. The field is the text after the last one.
+/// Iterates over the well-formed PEM blocks of a text. The field is the text after the last block returned.
 pub(super) struct Blocks<'t>(pub(super) &'t [u8]);
 
 impl<'t> Blocks<'t> {
-    /// Also accepts a first block that does not start a line.
+    /// Starts at the first BEGIN marker, even if that is not at the start of a line.
     pub(super) fn after_junk(text: &'t [u8]) -> Self {
         Self(&text[memmem::find(text, BEGIN.trim_ascii()).unwrap_or(0)..])
     }
@@ -37,7 +37,10 @@ impl<'t> Iterator for Blocks<'t> {
     type Item = Block<'t>;
 
     fn next(&mut self) -> Option<Block<'t>> {
-        let (text, mut offset, mut open) = (self.0, 0, None);
+        let text = self.0;
+        let mut offset = 0;
+        // The label of the last BEGIN line, and the offset of the body after it.
+        let mut open = None;
         for line in text.split_inclusive(|byte| *byte == b'\n') {
             let label = |marker| line.trim_ascii_end().strip_prefix(marker)?.strip_suffix(DASHES);
             if let Some(label) = label(BEGIN) {
@@ -65,6 +68,7 @@ impl<'t> Block<'t> {
             headers.insert(body[..colon].trim_ascii(), body[colon + 1..end].trim_ascii());
             body = &body[end + 1..];
         }
+
         let mut base64 = body.to_vec();
         base64.retain(|byte| !matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
         Some(Self { label, headers, der: from_base64(SecretBytes::new(base64).expose())?.into() })
@@ -72,6 +76,7 @@ impl<'t> Block<'t> {
 
     fn encode(mut self) -> Vec<u8> {
         let mut out = [BEGIN, self.label, DASHES, b"\n"].concat();
+
         if !self.headers.is_empty() {
             for (name, value) in self.headers.remove_entry(&b"Proc-Type"[..]).into_iter().chain(self.headers)
             {
@@ -79,6 +84,7 @@ impl<'t> Block<'t> {
             }
             out.push(b'\n');
         }
+
         for line in SecretBytes::from(to_base64(self.der.expose())).expose().chunks(64) {
             out.extend_from_slice(line);
             out.push(b'\n');
@@ -92,6 +98,7 @@ pub(super) fn encode(label: &str, der: &[u8]) -> Vec<u8> {
     Block { label: label.as_bytes(), headers: BTreeMap::new(), der: der.to_vec().into() }.encode()
 }
 
+/// Implements `filterPEM`, which keeps the blocks with the given label.
 pub(super) fn filter(label: &[u8], text: &[u8]) -> Fallible<Vec<u8>> {
     let mut blocks = Blocks::after_junk(text);
     let found: Vec<_> =

@@ -14,11 +14,11 @@ use crate::functions::encoding::to_base64;
 use crate::text::utf8;
 use crate::value::Value;
 
-/// Key derivation rounds of a written archive, as upstream.
+/// The number of key derivation rounds in a written archive, which is the same as upstream's.
 const ITERATIONS: u32 = 2048;
-/// The price of one archive, in steps.
+/// The cost of reading or writing one archive, in steps.
 const ARCHIVE_STEPS: usize = 100_000;
-/// The price of one round of key derivation when an archive is read.
+/// The cost in steps of each round of key derivation when an archive is read.
 const ROUND_STEPS: usize = 2;
 /// Upstream leaves the key unnamed, and Java calls an unnamed entry `1`.
 const KEY_ALIAS: &str = "1";
@@ -28,7 +28,7 @@ pub(super) fn key<'a>(context: &'a Context<'a>, password: Value<'_>, archive: Va
     context.string(Key::from_der(archive.keys[0].key.as_der()).ok_or(UNREADABLE)?.pkcs8_pem())
 }
 
-/// Leaf first, or in the archive's order if the certificates do not form one chain.
+/// Returns an archive's certificates as PEM: leaf first, or in the archive's order if they form no chain.
 pub(super) fn certificates<'a>(
     context: &'a Context<'a>,
     password: Value<'_>,
@@ -59,11 +59,16 @@ fn read(
     Err(format!("unable to decode {what} with password: {reason}").into())
 }
 
-/// Takes certificates, a key and an optional password, and stores the first `most` certificates.
-pub(super) fn key_store<'a>(context: &'a Context<'a>, arguments: &[Value<'a>], most: usize) -> Outcome<'a> {
-    let certificates = from_pem(arguments[0].bytes(), most)?;
+/// Builds an archive from the arguments, which are certificates, a key and an optional password.
+pub(super) fn key_store<'a>(
+    context: &'a Context<'a>,
+    arguments: &[Value<'a>],
+    max_certificates: usize,
+) -> Outcome<'a> {
+    let certificates = from_pem(arguments[0].bytes(), max_certificates)?;
     let key = PrivateKey::from_der(Key::from_pem(context, arguments[1].bytes())?.0.expose())
         .map_err(|_| UNREADABLE)?;
+
     let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, certificates.first().ok_or(MALFORMED)?.as_der());
     let mut store = KeyStore::new();
     store.add_entry(
@@ -76,7 +81,8 @@ pub(super) fn key_store<'a>(context: &'a Context<'a>, arguments: &[Value<'a>], m
 pub(super) fn trust_store<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
     let mut store = KeyStore::new();
     for (index, certificate) in from_pem(arguments[0].bytes(), usize::MAX)?.into_iter().enumerate() {
-        // The subject in the order of RFC 2253. A renewed CA repeats its subject and must not replace the old one.
+        // The alias is the subject in the order of RFC 2253. A renewed CA has the same subject as the old
+        // one and must not replace it, so a repeated alias gets a suffix.
         let mut alias = certificate.subject().rsplit(", ").collect::<Vec<_>>().join(",");
         while store.entry(&alias).is_some() {
             alias = format!("{alias}#{index}");
@@ -86,11 +92,16 @@ pub(super) fn trust_store<'a>(context: &'a Context<'a>, arguments: &[Value<'a>])
     write(context, &store, arguments.get(1))
 }
 
-fn from_pem(text: &[u8], most: usize) -> Fallible<Vec<Certificate>> {
+fn from_pem(text: &[u8], max_certificates: usize) -> Fallible<Vec<Certificate>> {
     let mut blocks = Blocks(text);
-    let all: Option<Vec<_>> =
-        blocks.by_ref().take(most).map(|block| Certificate::from_der(block.der.expose()).ok()).collect();
-    Ok(all.filter(|all| all.len() == most || blocks.0.trim_ascii().is_empty()).ok_or(MALFORMED)?)
+    let all: Option<Vec<_>> = blocks
+        .by_ref()
+        .take(max_certificates)
+        .map(|block| Certificate::from_der(block.der.expose()).ok())
+        .collect();
+    Ok(all
+        .filter(|all| all.len() == max_certificates || blocks.0.trim_ascii().is_empty())
+        .ok_or(MALFORMED)?)
 }
 
 fn write<'a>(context: &'a Context<'a>, store: &KeyStore, password: Option<&Value<'a>>) -> Outcome<'a> {

@@ -1,4 +1,6 @@
-//! The rounds of key derivation that a PKCS#12 archive asks for. Its author chooses them, once for every bag.
+//! Counts the rounds of key derivation in a PKCS#12 archive, so that reading it can be charged in advance.
+//!
+//! The archive's author chooses the number of rounds, separately for every bag.
 
 use memchr::memmem;
 
@@ -7,7 +9,9 @@ const PBKDF2: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0c";
 const PKCS12_CIPHER: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
 const SCRYPT: &[u8] = b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x04\x0b";
 
-/// The sum over all bags that are visible without the password. `None` for scrypt, which upstream rejects too.
+/// Sums the rounds of all bags that are visible without the password.
+///
+/// Returns `None` if the archive uses scrypt, which upstream rejects too.
 pub(super) fn total(archive: &[u8]) -> Option<usize> {
     if memmem::find(archive, SCRYPT).is_some() {
         return None;
@@ -19,7 +23,7 @@ pub(super) fn total(archive: &[u8]) -> Option<usize> {
     Some(parameters.filter_map(rounds).fold(0, usize::saturating_add))
 }
 
-/// Both kinds of parameters are a sequence that starts with the salt and the rounds.
+/// Reads the rounds from the parameters of PBKDF2 or a PKCS#12 cipher, which both start with salt and rounds.
 fn rounds(parameters: &[u8]) -> Option<usize> {
     let (sequence, _) = element(parameters)?;
     let (_salt, rest) = element(sequence)?;

@@ -32,14 +32,16 @@ fn main() -> ExitCode {
     if !std::env::args().any(|argument| argument == "--bench") {
         return ExitCode::SUCCESS;
     }
-    let (engine, data) = (support::engine(), support::data(support::VALUES));
+    let engine = support::engine();
+    let data = support::data(support::VALUES);
     println!("{:<14} {:>10} {:>10} {:>9}", "template", "ESO µs", "Coffer µs", "speed-up");
     let mut product = 1.0;
     for (name, source) in CASES {
         let render =
             || engine.render("t", black_box(source.as_bytes()), Data::Flat(&data)).expect("a valid template");
         // The best of five alternating runs on each side.
-        let (mut theirs, mut ours) = (f64::MAX, f64::MAX);
+        let mut theirs = f64::MAX;
+        let mut ours = f64::MAX;
         for _ in 0..5 {
             theirs = theirs.min(upstream_seconds(source, render().expose()));
             let started = Instant::now();

@@ -14,11 +14,14 @@ use crate::limits;
 use crate::meter::Meter;
 use crate::value::{Entries, List, ListType, Map, MapType, Value};
 
-/// Estimated bytes of an allocation's bookkeeping, a map entry and a map's first tree node.
+/// The estimated bookkeeping of one allocation, in bytes.
 const OVERHEAD: usize = 48;
+/// The estimated size of one map entry, in bytes.
 pub(crate) const ENTRY: usize = 96;
+/// The estimated size of a map's first B-tree node, in bytes.
 const NODE: usize = 600;
 
+/// The template being rendered, the meter that limits the render, and the arenas that own its values.
 pub(crate) struct Context<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) name: &'a str,
@@ -46,17 +49,17 @@ impl<'a> Context<'a> {
         Ok(self.meter.spend(steps)?)
     }
 
-    /// Pays for reading `bytes` once.
+    /// Charges the steps for reading `bytes` once.
     pub(crate) fn scan(&self, bytes: &[u8]) -> Fallible {
         self.spend(1 + bytes.len() / 16)
     }
 
-    /// Pays for one element of a recursive walk over a value.
+    /// Charges one step of a recursive walk over a value, and enforces the depth limit.
     pub(crate) fn visit(&self, depth: usize) -> Fallible {
         if limits::DEPTH < depth { Err(Fault::Depth) } else { self.spend(1) }
     }
 
-    /// Checks a size before it is allocated.
+    /// Checks that `bytes` more would fit into the memory limit, without counting them as allocated.
     pub(crate) fn fits(&self, bytes: usize) -> Fallible {
         Ok(self.meter.fits(bytes)?)
     }
@@ -65,7 +68,7 @@ impl<'a> Context<'a> {
         Ok(self.meter.allocate(bytes)?)
     }
 
-    /// Appends to a string under construction.
+    /// Appends to a string under construction, if the result fits into the memory limit.
     pub(crate) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Fallible {
         self.fits(out.len() + bytes.len())?;
         out.extend_from_slice(bytes);
@@ -77,6 +80,7 @@ impl<'a> Context<'a> {
         self.source.as_ptr_range().contains(&bytes.as_ptr())
     }
 
+    /// Moves `bytes` into the arena and counts their memory, so that they live until the render ends.
     pub(crate) fn keep(&'a self, bytes: Vec<u8>) -> Fallible<&'a [u8]> {
         self.allocate(bytes.capacity() + OVERHEAD)?;
         Ok(self.strings.get_or_init(Arena::new).alloc(SecretBytes::new(bytes)).expose())

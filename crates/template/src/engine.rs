@@ -49,20 +49,19 @@ pub enum Data<'a> {
 impl Engine {
     /// An engine with the delimiters `{{` and `}}` that fails on a missing key.
     pub fn new(clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
-        let (left, right) = ("{{".into(), "}}".into());
         Self {
             clock,
             random,
             patterns: Arc::default(),
-            left,
-            right,
+            left: "{{".into(),
+            right: "}}".into(),
             missing_key: MissingKey::Error,
             draws: None,
             meter: None,
         }
     }
 
-    /// A copy with other delimiters. An empty string selects the default.
+    /// Returns a copy with other delimiters. An empty string selects the default.
     #[must_use]
     pub fn with_delimiters(&self, left: &str, right: &str) -> Self {
         let left = if left.is_empty() { "{{" } else { left }.into();
@@ -70,19 +69,19 @@ impl Engine {
         Self { left, right, ..self.clone() }
     }
 
-    /// A copy with another treatment of missing keys.
+    /// Returns a copy that treats missing keys as `missing_key` says.
     #[must_use]
     pub fn with_missing_key(&self, missing_key: MissingKey) -> Self {
         Self { missing_key, ..self.clone() }
     }
 
-    /// A copy whose renders all draw on `meter`. Otherwise each render has the full limits.
+    /// Returns a copy whose renders share the limits of `meter`. Otherwise each render has the full limits.
     #[must_use]
     pub fn with_meter(&self, meter: &Meter) -> Self {
         Self { meter: Some(meter.clone()), ..self.clone() }
     }
 
-    /// A copy whose random calls are recorded in `draws`.
+    /// Returns a copy whose random calls are recorded in `draws`.
     #[must_use]
     pub fn with_draws(&self, draws: &Draws) -> Self {
         Self { draws: Some(draws.clone()), ..self.clone() }
@@ -95,7 +94,7 @@ impl Engine {
         }
     }
 
-    /// The meter that the next render draws on.
+    /// Returns the meter for the next render: the shared one, or else a new one with the full limits.
     pub fn meter(&self) -> Meter {
         self.meter.clone().unwrap_or_default()
     }
@@ -106,8 +105,8 @@ impl Engine {
         meter.freeing(|| syntax::parse(&Context::new(self, &meter, name, source)).map(drop))
     }
 
-    /// Whether `source` has a call of a function whose name `wanted` accepts. Text, comments, strings and fields
-    /// are no calls. It fails only if the source cannot be split into tokens.
+    /// Whether `source` calls a function whose name `wanted` accepts. Names in text, comments, strings and
+    /// fields do not count. This fails only if the source cannot be split into tokens.
     pub fn calls(&self, source: &[u8], wanted: impl Fn(&str) -> bool) -> Result<bool, Error> {
         let meter = self.meter();
         meter.freeing(|| syntax::calls(&Context::new(self, &meter, "", source), wanted))

@@ -49,7 +49,7 @@ impl Error {
         self.0.column
     }
 
-    /// The position only, for templates whose source is itself secret.
+    /// Returns a message with only the position, for templates whose source is itself secret.
     pub fn without_source(&self) -> String {
         let what = if self.is_parse() { "syntax error" } else { "execution failed" };
         let Details { name, line, column, .. } = &*self.0;

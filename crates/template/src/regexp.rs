@@ -1,4 +1,4 @@
-//! Regular expressions in Go's dialect that pay for their work before they do it.
+//! Regular expressions in Go's dialect, which charge a meter for their work before they do it.
 
 use std::ops::Range;
 
@@ -6,17 +6,18 @@ use coffer_lang::regex::Pattern;
 
 use crate::meter::{Limit, Meter};
 
-/// The size of the smallest compiled pattern, to which prices are relative.
-const SMALL: usize = 16 << 10;
-/// Bytes of syntax tree for one byte of source.
+/// The size in bytes of the smallest compiled pattern. The cost of a search is relative to it.
+const SMALL_PATTERN_BYTES: usize = 16 << 10;
+/// The estimated bytes of syntax tree for each byte of a pattern's source.
 const SYNTAX_GROWTH: usize = 1024;
-/// The prices of a Unicode class, and of folding the case of any class, which may span all of Unicode.
+/// The cost of compiling one Unicode class, in steps.
 const UNICODE_STEPS: usize = 500;
+/// The cost of case-folding one character class, which may span all of Unicode.
 const FOLDING_STEPS: usize = 5000;
-/// Below this length of a subject, a small pattern need not count its matches.
-const SHORT: usize = 512;
-/// The most that a replacement builds before it fails.
-const REPLACED: usize = 32 << 20;
+/// For a subject shorter than this, a replacement with a small pattern estimates its matches without a search.
+const SHORT_SUBJECT_BYTES: usize = 512;
+/// The most bytes that a replacement builds before it fails.
+const MAX_REPLACED_BYTES: usize = 32 << 20;
 
 /// A compiled pattern. A clone has its own cache of search states, which can grow to megabytes.
 #[derive(Clone)]
@@ -29,11 +30,15 @@ impl Regexp {
     /// Compiles `source`. The error is Go's message, which quotes the pattern, or names a limit.
     pub fn new(meter: &Meter, source: &str) -> Result<Self, String> {
         let count = |signs: &[&str]| signs.iter().map(|sign| source.matches(sign).count()).sum::<usize>();
-        let flags = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
-        let folds = source.split("(?").skip(1).any(flags);
-        let folded = if folds { count(&["[", r"\p", r"\P", r"\D", r"\S", r"\W"]) } else { 0 };
+        let ignores_case =
+            |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
+        let folds_case = source.split("(?").skip(1).any(ignores_case);
+        let folded_classes = if folds_case { count(&["[", r"\p", r"\P", r"\D", r"\S", r"\W"]) } else { 0 };
+
         meter.fits(source.len().saturating_mul(SYNTAX_GROWTH))?;
-        meter.spend(4 * source.len() + UNICODE_STEPS * count(&[r"\p", r"\P"]) + FOLDING_STEPS * folded)?;
+        meter.spend(
+            4 * source.len() + UNICODE_STEPS * count(&[r"\p", r"\P"]) + FOLDING_STEPS * folded_classes,
+        )?;
         let pattern = Pattern::new(source)?;
         meter.spend(pattern.size() / 32)?;
         Ok(Self { pattern, groups: count(&["("]) })
@@ -44,55 +49,56 @@ impl Regexp {
         self.pattern.size()
     }
 
-    /// The pattern itself, for subjects of a known small size.
+    /// Returns the unmetered pattern, for subjects that are known to be small.
     pub fn into_pattern(self) -> Pattern {
         self.pattern
     }
 
     /// Go's `MatchString`.
     pub fn is_match(&self, meter: &Meter, text: &str) -> Result<bool, Limit> {
-        self.search(meter, text.as_bytes())?;
+        self.charge_search(meter, text.as_bytes())?;
         Ok(self.pattern.is_match(text))
     }
 
     /// Go's `ReplaceAll`. `None` if the result is longer than 16 MiB.
     pub fn replace_all(&self, meter: &Meter, text: &[u8], with: &[u8]) -> Result<Option<Vec<u8>>, Limit> {
         let matches = match self.weight().saturating_mul(text.len()) {
-            ..SHORT => text.len() + 1,
+            ..SHORT_SUBJECT_BYTES => text.len() + 1,
             _ => self.find_all(meter, text, usize::MAX)?.len(),
         };
-        self.search(meter, text)?;
+
+        self.charge_search(meter, text)?;
         let references = memchr::memchr_iter(b'$', with).count();
-        let most =
+        let max_len =
             matches.saturating_mul(with.len()).saturating_add(text.len().saturating_mul(references + 1));
-        meter.fits(most.min(REPLACED))?;
-        meter.copy(most.min(REPLACED))?;
+        meter.fits(max_len.min(MAX_REPLACED_BYTES))?;
+        meter.copy(max_len.min(MAX_REPLACED_BYTES))?;
         Ok(self.pattern.replace_all_bytes(text, with))
     }
 
-    /// The first `most` matches.
+    /// Returns the positions of up to `most` matches.
     pub(crate) fn find_all(
         &self,
         meter: &Meter,
         text: &[u8],
         most: usize,
     ) -> Result<Vec<Range<usize>>, Limit> {
-        self.search(meter, text)?;
+        self.charge_search(meter, text)?;
         // Each search can read to the end of the subject, so finding all matches can be quadratic.
-        let price = 2 + self.weight() * text.len() / SHORT;
-        let found = self.pattern.find_all(text, most.min(meter.steps_left() / price + 1));
-        meter.spend(price * found.len())?;
+        let cost_per_match = 2 + self.weight() * text.len() / SHORT_SUBJECT_BYTES;
+        let found = self.pattern.find_all(text, most.min(meter.steps_left() / cost_per_match + 1));
+        meter.spend(cost_per_match * found.len())?;
         Ok(found)
     }
 
-    /// Pays for one search. The slowest engine keeps the position of every group for every state.
-    fn search(&self, meter: &Meter, text: &[u8]) -> Result<(), Limit> {
+    /// Charges one search of `text`. The slowest engine stores the position of every group for every state.
+    fn charge_search(&self, meter: &Meter, text: &[u8]) -> Result<(), Limit> {
         meter.fits(self.size() / 2 * self.groups)?;
         meter.spend(32 + self.weight() * text.len() / 2)
     }
 
-    /// Large patterns pay more than their share, because they are the ones that need the slowest engine.
+    /// Returns the cost factor of this pattern. Large ones cost extra, because they need the slowest engine.
     fn weight(&self) -> usize {
-        if self.size() <= SMALL { 1 } else { 4 * self.size() / SMALL }
+        if self.size() <= SMALL_PATTERN_BYTES { 1 } else { 4 * self.size() / SMALL_PATTERN_BYTES }
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use coffer_types::codec::text::lossy;
 use coffer_types::go::quote::go_quote;
 
-/// Each rune with its bytes. An invalid byte is one U+FFFD.
+/// Iterates over the runes, each with its bytes. An invalid byte yields one U+FFFD.
 pub(crate) fn runes(mut bytes: &[u8]) -> impl Iterator<Item = (char, &[u8])> {
     std::iter::from_fn(move || {
         let first = *bytes.first()?;
@@ -23,7 +23,7 @@ pub(crate) fn utf8(bytes: &[u8]) -> Cow<'_, str> {
     str::from_utf8(bytes).map_or_else(|_| lossy(bytes).into(), Cow::Borrowed)
 }
 
-/// Go maps one rune to one rune, so `ß` stays.
+/// Converts a rune to upper case. Go maps one rune to one rune, so `ß` is unchanged.
 pub(crate) fn upper(rune: char) -> char {
     let mut mapped = rune.to_uppercase();
     if mapped.len() == 1 { mapped.next().unwrap_or(rune) } else { rune }
@@ -75,6 +75,7 @@ pub(crate) fn parse_int(text: &str) -> Option<i128> {
         [b'0', ..] => (8, unsigned),
         _ => (10, unsigned),
     };
+
     if digits.is_empty() || unsigned.split('_').any(str::is_empty) {
         return None;
     }
@@ -90,6 +91,7 @@ pub(crate) fn parse_float(text: &str) -> Option<f64> {
     if !text.match_indices('_').all(|(at, _)| digit(at.wrapping_sub(1)) && digit(at + 1)) {
         return None;
     }
+
     let text = text.replace('_', "").to_ascii_lowercase();
     let number = match text.split_once('p') {
         Some((mantissa, exponent)) if mantissa.contains("0x") => {
@@ -99,5 +101,6 @@ pub(crate) fn parse_float(text: &str) -> Option<f64> {
         }
         _ => text.parse().ok()?,
     };
+    // Infinity and NaN are valid only if they are spelled out, and all their spellings contain an `n`.
     (number.is_finite() || text.contains('n')).then_some(number)
 }

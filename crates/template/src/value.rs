@@ -71,7 +71,8 @@ pub(crate) enum MapType {
 
 pub(crate) type Entries<'a> = BTreeMap<&'a [u8], Value<'a>>;
 
-/// The accessors return Go's zero value for another type: arguments are checked before a call.
+/// Accessors such as `bytes` and `int` return Go's zero value for another type, because a function's
+/// arguments are checked before it is called.
 impl<'a> Value<'a> {
     pub(crate) const EMPTY: Self = Self::Str(b"");
 
@@ -112,7 +113,7 @@ impl<'a> Value<'a> {
         matches!(self, Self::Missing | Self::Nil)
     }
 
-    /// Truth for `if`, and the opposite of sprig's `empty`.
+    /// Whether `if` treats the value as true, which is the opposite of sprig's `empty`.
     pub(crate) fn is_true(self) -> bool {
         match self {
             Self::Missing | Self::Nil => false,
@@ -182,6 +183,7 @@ impl<'a> Value<'a> {
         if self.type_name() != other.type_name() || self.length() != other.length() {
             return Ok(false);
         }
+
         let all = |left: &[Self], right: &[Self]| {
             let mut results = left.iter().zip(right).map(|(a, b)| a.deep_equal(*b, context, depth + 1));
             results.find(|equal| !matches!(equal, Ok(true))).unwrap_or(Ok(true))
@@ -189,6 +191,7 @@ impl<'a> Value<'a> {
         let flat = |map: Map<'a>| -> Fallible<Vec<Self>> {
             Ok(map.entries(context)?.into_iter().flat_map(|(key, value)| [Self::Str(key), value]).collect())
         };
+
         Ok(match (self, other) {
             (Self::Bool(a), Self::Bool(b)) => a == b,
             (Self::Int(a, _), Self::Int(b, _)) => a == b,
@@ -221,7 +224,7 @@ impl<'a> Map<'a> {
         }
     }
 
-    /// A snapshot, sorted by key.
+    /// Returns a snapshot of the entries, sorted by key.
     pub(crate) fn entries(self, context: &Context<'a>) -> Fallible<Vec<(&'a [u8], Value<'a>)>> {
         let entries: Vec<_> = match self {
             Self::Data(data) => {
@@ -229,7 +232,7 @@ impl<'a> Map<'a> {
             }
             Self::Built(_, entries) => entries.borrow().iter().map(|(key, value)| (*key, *value)).collect(),
         };
-        // Priced so that nested snapshots run out of steps before they outgrow the memory limit.
+        // The cost is high enough that nested snapshots run out of steps before they outgrow the memory limit.
         context.spend(entries.iter().map(|(key, _)| 4 + key.len() / 16).sum())?;
         Ok(entries)
     }

@@ -18,26 +18,31 @@ struct Call<'t, 'a> {
 }
 
 impl<'a> Call<'_, 'a> {
+    /// Creates the inputs for an operand that receives no arguments.
     fn bare(span: Span, dot: Value<'a>) -> Self {
         Self { span, dot, arguments: &[], piped: None }
     }
 
+    /// Returns the number of arguments, including the piped value.
     fn count(&self) -> usize {
         self.arguments.len() + usize::from(self.piped.is_some())
     }
 }
 
 impl<'a> Executor<'_, 'a> {
+    /// Evaluates the commands of a pipeline, and stores the result in the variables that it declares or assigns.
     pub(super) fn pipeline(&mut self, dot: Value<'a>, pipeline: &Pipeline<'a>) -> Fallible<Value<'a>> {
         if let (Some(first), Some(last)) = (pipeline.commands.first(), pipeline.commands.last()) {
             self.at = Span { end: last.span.end, ..first.span };
         }
+
         let mut piped = None;
         for command in &pipeline.commands {
             let call = Call { span: command.span, dot, arguments: &command.arguments, piped };
             let value = self.operand(&command.head, &call)?;
             piped = Some(if value.is_nil() { Value::Missing } else { value });
         }
+
         let value = piped.unwrap_or(Value::Missing);
         for name in &pipeline.variables {
             if pipeline.assigns {
@@ -49,10 +54,12 @@ impl<'a> Executor<'_, 'a> {
         Ok(value)
     }
 
+    /// Evaluates a term and the fields after it. Only the last of them receives the arguments of `call`.
     fn operand(&mut self, operand: &Operand<'a>, call: &Call<'_, 'a>) -> Fallible<Value<'a>> {
         self.at = operand.span;
         self.context.scan(operand.fields)?;
         let Some(fields) = operand.fields.get(1..) else { return self.term(operand, call) };
+
         let bare = Call::bare(operand.span, call.dot);
         let mut value = self.term(operand, &bare)?;
         let mut fields = fields.split(|byte| *byte == b'.').peekable();
@@ -81,6 +88,7 @@ impl<'a> Executor<'_, 'a> {
         }
     }
 
+    /// Evaluates `.name` on `receiver`, as a map key, a field of a certificate or a method.
     fn field(&mut self, receiver: Value<'a>, name: &[u8], call: &Call<'_, 'a>) -> Fallible<Value<'a>> {
         let lenient = self.context.engine.missing_key == MissingKey::NoValue;
         let message = match receiver {
@@ -105,6 +113,7 @@ impl<'a> Executor<'_, 'a> {
         Err(message.into())
     }
 
+    /// Evaluates the arguments and calls a function or method. `and` and `or` stop at the deciding argument.
     fn call(
         &mut self,
         name: &str,
@@ -113,6 +122,7 @@ impl<'a> Executor<'_, 'a> {
         call: &Call<'_, 'a>,
     ) -> Fallible<Value<'a>> {
         check_count(name, function, call)?;
+
         let base = self.arguments.len();
         self.arguments.extend(receiver);
         for (index, operand) in call.arguments.iter().enumerate() {
@@ -126,6 +136,7 @@ impl<'a> Executor<'_, 'a> {
         if let Some(piped) = call.piped {
             self.arguments.push(function.parameter(call.arguments.len()).accept(piped)?);
         }
+
         let result = match &self.context.engine.draws {
             Some(draws) => draws.invoke(self.context, name, function, &self.arguments[base..]),
             None => function.invoke(self.context, &self.arguments[base..]),
@@ -137,6 +148,7 @@ impl<'a> Executor<'_, 'a> {
         })
     }
 
+    /// Evaluates an argument for a parameter of type `wanted`, to which a numeric constant is converted.
     fn argument(&mut self, dot: Value<'a>, operand: &Operand<'a>, wanted: Type) -> Fallible<Value<'a>> {
         self.at = operand.span;
         let expected = match (&operand.term, wanted) {
@@ -179,7 +191,7 @@ fn check_count(name: &str, function: &Function, call: &Call<'_, '_>) -> Fallible
     Err(format!("wrong number of args for {name}: want {bound}{fixed} got {got}").into())
 }
 
-/// A constant as a numeric parameter, if it can be represented.
+/// Converts a constant to the type of a numeric parameter, if that type can represent it.
 fn convert<'a>(number: Number, wanted: Type) -> Option<Value<'a>> {
     let (whole, float) = match number {
         Number::Int(number) => (Some(number), number as f64),

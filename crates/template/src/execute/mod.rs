@@ -16,7 +16,7 @@ use crate::value::{Map, MapType, Value};
 use crate::{format, limits};
 
 /// The most characters of source that an error quotes.
-const QUOTED: usize = 200;
+const MAX_QUOTED_CHARS: usize = 200;
 
 pub(crate) fn run<'a>(
     context: &'a Context<'a>,
@@ -37,9 +37,11 @@ pub(crate) fn run<'a>(
         executor.nodes(dot, &tree.root)?;
         Ok(context.meter.copy(executor.out.len())?)
     });
+
     let out = SecretBytes::new(mem::take(&mut executor.out));
     result.map(|()| out).map_err(|fault| {
-        let (name, node) = (quote(executor.frame.name), executor.source(executor.at));
+        let name = quote(executor.frame.name);
+        let node = executor.source(executor.at);
         let message = format!("executing {name} at <{node}>: {fault}");
         Error::new(context, Phase::Execute, executor.at.reported as usize, message)
     })
@@ -85,7 +87,7 @@ enum Flow {
 impl<'a> Executor<'_, 'a> {
     fn source(&self, span: Span) -> String {
         runes(&self.context.source[span.start as usize..span.end as usize])
-            .take(QUOTED)
+            .take(MAX_QUOTED_CHARS)
             .map(|(rune, _)| rune)
             .collect()
     }
@@ -113,8 +115,9 @@ impl<'a> Executor<'_, 'a> {
                 Node::Break => flow = Flow::Break,
                 Node::Continue => flow = Flow::Continue,
             }
+
             if limits::OUTPUT < self.out.len() {
-                // No target can hold that much either.
+                // Output of this size also exceeds the limit of any target that it could be written to.
                 self.context.meter.exceed(Limit::Target);
                 return Err(Fault::Output);
             }
@@ -135,6 +138,7 @@ impl<'a> Executor<'_, 'a> {
         }
     }
 
+    /// Runs the first branch of an `if`, `with` or `range` that applies, or else the `else` branch.
     fn block(&mut self, dot: Value<'a>, block: &Block<'a>) -> Fallible<Flow> {
         for (pipeline, body) in &block.branches {
             let value = self.pipeline(dot, pipeline)?;
@@ -152,7 +156,7 @@ impl<'a> Executor<'_, 'a> {
         }
     }
 
-    /// Returns whether there was an element.
+    /// Runs `body` for each element of `over`, and returns whether there was any.
     fn range(&mut self, over: Value<'a>, pipeline: &Pipeline<'a>, body: &[Node<'a>]) -> Fallible<bool> {
         let elements: &mut dyn Iterator<Item = (Value<'a>, Value<'a>)> = match over {
             Value::Missing => return Ok(false),
@@ -168,10 +172,11 @@ impl<'a> Executor<'_, 'a> {
             }
             _ => return Err(format!("range can't iterate over a value of type {}", over.type_name()).into()),
         };
+
         let scope = self.frame.variables.len();
-        let mut any = false;
+        let mut has_elements = false;
         for (key, element) in elements {
-            any = true;
+            has_elements = true;
             if let [name, _] = pipeline.variables[..] {
                 *self.variable(name)? = key;
             }
@@ -184,17 +189,19 @@ impl<'a> Executor<'_, 'a> {
                 break;
             }
         }
-        Ok(any)
+        Ok(has_elements)
     }
 
     fn template(&mut self, dot: Value<'a>, name: &'a [u8], argument: Option<&Pipeline<'a>>) -> Fallible {
-        // The caller's variables stay in memory during the call.
+        // The caller's variables stay in memory during the call, so each of them costs a step.
         self.context.spend(name.len() / 16 + self.frame.variables.len())?;
+
         let body = match self.tree.defined.get(name) {
             Some(body) => body,
             None if name == self.context.name.as_bytes() => &self.tree.root,
             None => return Err(format!("template {} not defined", quote(name)).into()),
         };
+
         let root = argument.map_or(Ok(Value::Missing), |pipeline| self.pipeline(dot, pipeline))?;
         let caller = mem::replace(&mut self.frame, Frame { name, root, variables: Vec::new() });
         self.nodes(root, body)?;
@@ -202,6 +209,7 @@ impl<'a> Executor<'_, 'a> {
         Ok(())
     }
 
+    /// Finds the innermost variable called `name`, and charges steps for the search.
     fn variable(&mut self, name: &[u8]) -> Fallible<&mut Value<'a>> {
         self.context.spend(self.frame.variables.len() * (16 + name.len()) / 256)?;
         match self.frame.variables.iter_mut().rfind(|(own, _)| *own == name) {

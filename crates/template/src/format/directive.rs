@@ -7,7 +7,7 @@ use crate::text::{runes, utf8};
 use crate::value::Value;
 
 /// Go's bound on a width or precision.
-const WIDTH: usize = 1_000_000;
+const MAX_WIDTH: usize = 1_000_000;
 
 /// `fmt.Sprintf`. As in Go, a mistake in the format is reported in the result.
 pub(crate) fn printf<'a>(context: &Context<'a>, format: &[u8], arguments: &[Value<'a>]) -> Fallible<Vec<u8>> {
@@ -17,12 +17,16 @@ pub(crate) fn printf<'a>(context: &Context<'a>, format: &[u8], arguments: &[Valu
     Ok(out)
 }
 
+/// Reads a format string from left to right and prints its directives.
 struct Scanner<'p, 'a> {
     printer: Printer<'p, 'a>,
     rest: &'p [u8],
     arguments: &'p [Value<'a>],
+    /// The index of the argument that the next directive prints.
     next: usize,
+    /// Whether any directive has used `[n]`, after which unused arguments are not reported.
     reordered: bool,
+    /// Whether the current directive has an invalid or misplaced `[n]`.
     bad_index: bool,
 }
 
@@ -34,6 +38,7 @@ impl<'a> Scanner<'_, 'a> {
             self.directive()?;
         }
         self.printer.out.extend_from_slice(self.rest);
+
         if !self.reordered && self.next < self.arguments.len() {
             for (index, extra) in self.arguments[self.next..].iter().enumerate() {
                 self.printer.push(if index == 0 { "%!(EXTRA " } else { ", " });
@@ -47,17 +52,19 @@ impl<'a> Scanner<'_, 'a> {
     fn directive(&mut self) -> Fallible {
         self.bad_index = false;
         let mut spec = self.flags();
-        self.sizes(&mut spec)?;
+        self.width_and_precision(&mut spec)?;
         let Some((verb, raw)) = runes(self.rest).next() else {
             self.printer.push("%!(NOVERB)");
             return Ok(());
         };
         self.rest = &self.rest[raw.len()..];
+
         spec.verb = verb;
         spec.zero &= !spec.minus;
         if verb == 'v' {
             spec = Spec { go_syntax: spec.sharp, sharp: false, plus: false, ..spec };
         }
+
         if verb == '%' {
             self.printer.push("%");
         } else if self.bad_index {
@@ -85,11 +92,11 @@ impl<'a> Scanner<'_, 'a> {
         }
     }
 
-    fn sizes(&mut self, spec: &mut Spec) -> Fallible {
+    fn width_and_precision(&mut self, spec: &mut Spec) -> Fallible {
         let mut indexed = self.index()?;
         if self.accept(b'*') {
             indexed = false;
-            let width = self.star();
+            let width = self.size_argument();
             self.printer.push(if width.is_none() { "%!(BADWIDTH)" } else { "" });
             spec.minus |= width.is_some_and(i64::is_negative);
             spec.width = width.unwrap_or(0).unsigned_abs() as usize;
@@ -97,17 +104,19 @@ impl<'a> Scanner<'_, 'a> {
             spec.width = width;
             self.bad_index |= indexed;
         }
+
         if 1 < self.rest.len() && self.accept(b'.') {
             self.bad_index |= indexed;
             indexed = self.index()?;
             if self.accept(b'*') {
                 indexed = false;
-                spec.precision = self.star().and_then(|precision| precision.try_into().ok());
+                spec.precision = self.size_argument().and_then(|precision| precision.try_into().ok());
                 self.printer.push(if spec.precision.is_none() { "%!(BADPREC)" } else { "" });
             } else {
                 spec.precision = self.number().or(Some(0));
             }
         }
+
         if !indexed {
             self.index()?;
         }
@@ -124,17 +133,19 @@ impl<'a> Scanner<'_, 'a> {
         Some(value)
     }
 
-    fn star(&mut self) -> Option<i64> {
+    /// Takes the next argument as the value of a `*` width or precision.
+    fn size_argument(&mut self) -> Option<i64> {
         match self.argument()? {
-            Value::Int(size, _) if size.unsigned_abs() <= WIDTH as u64 => Some(size),
+            Value::Int(size, _) if size.unsigned_abs() <= MAX_WIDTH as u64 => Some(size),
             _ => None,
         }
     }
 
+    /// Consumes a decimal number. As in Go, an excessive one discards the rest of the format.
     fn number(&mut self) -> Option<usize> {
         let mut number = None;
         while let [digit @ b'0'..=b'9', rest @ ..] = self.rest {
-            if Some(WIDTH) < number {
+            if Some(MAX_WIDTH) < number {
                 self.rest = &[];
                 return None;
             }
@@ -154,6 +165,7 @@ impl<'a> Scanner<'_, 'a> {
         self.printer.context.scan(&self.rest[..close.unwrap_or(self.rest.len())])?;
         let index = close.and_then(|close| utf8(&self.rest[..close]).parse::<usize>().ok());
         self.rest = &self.rest[close.map_or(0, |close| close + 1)..];
+
         match index {
             Some(index) if (1..=self.arguments.len()).contains(&index) => self.next = index - 1,
             _ => self.bad_index = true,

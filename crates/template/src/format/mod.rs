@@ -10,7 +10,7 @@ use crate::error::Fallible;
 use crate::value::{IntType, Value};
 use crate::{functions, time};
 
-/// Appends `%v`.
+/// Appends a value as `%v` prints it.
 pub(crate) fn write<'a>(context: &Context<'a>, out: &mut Vec<u8>, value: Value<'a>) -> Fallible {
     match value {
         Value::Str(bytes) => context.append(out, bytes),
@@ -18,7 +18,7 @@ pub(crate) fn write<'a>(context: &Context<'a>, out: &mut Vec<u8>, value: Value<'
     }
 }
 
-/// `%v` as a string: sprig's `toString`.
+/// Formats a value as `%v` does, which is also sprig's `toString`.
 pub(crate) fn to_bytes<'a>(context: &'a Context<'a>, value: Value<'a>) -> Fallible<&'a [u8]> {
     match value {
         Value::Str(bytes) => Ok(bytes),
@@ -52,7 +52,7 @@ struct Spec {
     sharp: bool,
     space: bool,
     zero: bool,
-    /// `%#v`.
+    /// Whether the directive is `%#v`, which prints values in Go syntax.
     go_syntax: bool,
 }
 
@@ -77,6 +77,7 @@ impl<'a> Printer<'_, 'a> {
         // Quoting and hexadecimal output grow a string at most fivefold.
         let growth = if matches!(spec.verb, 's' | 'v') && !spec.go_syntax { 1 } else { 5 };
         self.context.fits(self.out.len() + growth * value.bytes().len())?;
+
         let printed = match value {
             _ if spec.verb == 'T' => spec.string_as('s', self.out, value.type_name().as_bytes()),
             Value::Missing | Value::Nil if 0 < depth => {
@@ -100,6 +101,7 @@ impl<'a> Printer<'_, 'a> {
             }
             Value::Time(_) | Value::Version(_) => None,
         };
+
         if printed.is_none() {
             self.push(&format!("%!{}(", spec.verb));
             self.typed(value, Spec { verb: 'v', ..spec })?;
@@ -108,7 +110,7 @@ impl<'a> Printer<'_, 'a> {
         Ok(())
     }
 
-    /// `type=value`, as in Go's complaints about a format.
+    /// Prints `type=value`, as Go does when it reports a mistake in a format.
     fn typed(&mut self, value: Value<'a>, spec: Spec) -> Fallible {
         self.push(value.type_name());
         if value.is_nil() {
@@ -128,6 +130,7 @@ impl<'a> Printer<'_, 'a> {
         };
         self.push(if spec.go_syntax { value.type_name() } else { "" });
         self.push(open);
+
         let items = if let Value::Certificate(fields) = value { fields } else { value.items() };
         let entries = value.map().entries(self.context)?.into_iter().map(|(key, item)| (Some(key), item));
         for (index, (key, item)) in entries.chain(items.iter().map(|item| (None, *item))).enumerate() {

@@ -8,7 +8,7 @@ use super::Spec;
 use crate::text::{describe, quote, runes, utf8};
 
 /// A float has no nonzero digits beyond this precision.
-const EXACT: usize = 1100;
+const MAX_EXACT_DIGITS: usize = 1100;
 
 impl Spec {
     pub(super) fn pad(self, out: &mut Vec<u8>, text: &[u8]) {
@@ -24,13 +24,15 @@ impl Spec {
     }
 
     pub(super) fn string_as(self, verb: char, out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
-        let cut = self
-            .precision
-            .map_or(bytes, |most| &bytes[..runes(bytes).take(most).map(|(_, raw)| raw.len()).sum()]);
+        let truncated = self.precision.map_or(bytes, |precision| {
+            &bytes[..runes(bytes).take(precision).map(|(_, raw)| raw.len()).sum()]
+        });
         match verb {
-            's' | 'v' if !self.go_syntax => self.pad(out, cut),
-            'q' if self.sharp && can_backquote(cut) => self.pad(out, format!("`{}`", utf8(cut)).as_bytes()),
-            'q' | 'v' => self.pad(out, self.quote(cut).as_bytes()),
+            's' | 'v' if !self.go_syntax => self.pad(out, truncated),
+            'q' if self.sharp && can_backquote(truncated) => {
+                self.pad(out, format!("`{}`", utf8(truncated)).as_bytes())
+            }
+            'q' | 'v' => self.pad(out, self.quote(truncated).as_bytes()),
             'x' | 'X' => {
                 let mut hex = String::new();
                 for (index, byte) in bytes.iter().take(self.precision.unwrap_or(usize::MAX)).enumerate() {
@@ -55,6 +57,7 @@ impl Spec {
         if self.plus { quoted.chars().map(ascii).collect() } else { quoted }
     }
 
+    /// Converts the output to upper case if the verb asks for it.
     fn cased(self, text: String) -> String {
         if matches!(self.verb, 'X' | 'E' | 'G') { text.to_ascii_uppercase() } else { text }
     }
@@ -81,10 +84,11 @@ impl Spec {
             self.pad_with_spaces(out, "");
             return Some(());
         }
+
         let sign = self.sign(number < 0);
-        let least =
+        let min_digits =
             self.precision.unwrap_or(if self.zero { self.width.saturating_sub(sign.len()) } else { 0 });
-        let digits = zero_padded(digits, least);
+        let digits = zero_padded(digits, min_digits);
         let prefix = if self.sharp && !(prefix == "0" && digits.starts_with('0')) { prefix } else { "" };
         let octal = if self.verb == 'O' { "0o" } else { "" };
         self.pad_with_spaces(out, &self.cased([sign, octal, prefix, &digits].concat()));
@@ -125,9 +129,10 @@ impl Spec {
                 format!("{mantissa}e{exponent:+03}")
             }
             ('g' | 'G' | 'v', None) => go_float(magnitude),
-            ('g' | 'G' | 'v', Some(precision)) => general(magnitude, precision.clamp(1, EXACT)),
+            ('g' | 'G' | 'v', Some(precision)) => general(magnitude, precision.clamp(1, MAX_EXACT_DIGITS)),
             _ => return None,
         };
+
         let digits = if self.sharp { self.alternate(&digits) } else { digits };
         let sign = self.sign(number.is_sign_negative());
         let digits = zero_padded(digits, if self.zero { self.width.saturating_sub(sign.len()) } else { 0 });
@@ -151,20 +156,25 @@ fn can_backquote(bytes: &[u8]) -> bool {
     str::from_utf8(bytes).is_ok_and(|text| !text.contains(unfit))
 }
 
-fn zero_padded(digits: String, least: usize) -> String {
-    if least <= digits.len() { digits } else { "0".repeat(least - digits.len()) + &digits }
+fn zero_padded(digits: String, min_digits: usize) -> String {
+    if min_digits <= digits.len() { digits } else { "0".repeat(min_digits - digits.len()) + &digits }
 }
 
 fn fixed(number: f64, precision: usize) -> String {
-    format!("{number:.*}", precision.min(EXACT)) + &"0".repeat(precision.saturating_sub(EXACT))
+    format!("{number:.*}", precision.min(MAX_EXACT_DIGITS))
+        + &"0".repeat(precision.saturating_sub(MAX_EXACT_DIGITS))
 }
 
 fn scientific(number: f64, precision: usize) -> (String, i64) {
-    let text = format!("{number:.*e}", precision.min(EXACT));
+    let text = format!("{number:.*e}", precision.min(MAX_EXACT_DIGITS));
     let (mantissa, exponent) = text.split_once('e').unwrap_or_default();
-    (mantissa.to_owned() + &"0".repeat(precision.saturating_sub(EXACT)), exponent.parse().unwrap_or(0))
+    (
+        mantissa.to_owned() + &"0".repeat(precision.saturating_sub(MAX_EXACT_DIGITS)),
+        exponent.parse().unwrap_or(0),
+    )
 }
 
+/// Formats `%g` with a precision: in the fixed or scientific form, without trailing zeros.
 fn general(number: f64, precision: usize) -> String {
     let short = |text: String| {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }

@@ -35,7 +35,7 @@ impl Token<'_> {
     }
 }
 
-/// A copy serves as lookahead.
+/// A position in the source. The parser looks ahead by advancing a copy.
 #[derive(Clone, Copy)]
 pub(super) struct Lexer<'a> {
     pub(super) context: &'a Context<'a>,
@@ -52,13 +52,15 @@ impl<'a> Lexer<'a> {
         Error::new(self.context, Phase::Parse, offset, message.into())
     }
 
-    /// Consumes text and the left delimiter after it. Returns the delimiter's offset, if there is one.
+    /// Consumes text and the left delimiter after it. Returns the text and the delimiter's offset, if any.
     pub(super) fn text(&mut self) -> (&'a [u8], Option<usize>) {
-        let (rest, left) = (self.rest(), self.context.engine.left.as_bytes());
+        let rest = self.rest();
+        let left = self.context.engine.left.as_bytes();
         let Some(length) = memchr::memchr_iter(left[0], rest).find(|at| begins(&rest[*at..], left)) else {
             self.offset += rest.len();
             return (rest, None);
         };
+
         let open = self.offset + length;
         self.offset = open + left.len();
         let mut text = &rest[..length];
@@ -69,7 +71,7 @@ impl<'a> Lexer<'a> {
         (text, Some(open))
     }
 
-    /// Consumes the action if it is a comment.
+    /// Consumes the current action if it is a comment, and returns whether it was.
     pub(super) fn comment(&mut self) -> Result<bool, Error> {
         let start = self.offset;
         let Some(rest) = self.rest().strip_prefix(b"/*") else { return Ok(false) };
@@ -99,6 +101,7 @@ impl<'a> Lexer<'a> {
             self.offset += 1;
             after_space = true;
         }
+
         let start = self.offset;
         let kind = self.scan().map_err(|message| self.error(start, message))?;
         Ok(Token { kind, text: &self.context.source[start..self.offset], start, after_space })
@@ -108,7 +111,7 @@ impl<'a> Lexer<'a> {
         &self.context.source[self.offset..]
     }
 
-    /// Consumes a right delimiter and the space that it trims.
+    /// Consumes a right delimiter and the space that it trims, and returns the delimiter's offset.
     fn close(&mut self) -> Option<usize> {
         let right = self.context.engine.right.as_bytes();
         let trims = match self.rest() {
@@ -147,7 +150,7 @@ impl<'a> Lexer<'a> {
         Ok(Kind::Punctuation)
     }
 
-    /// The next rune; a space at the end of the source.
+    /// Returns the next rune without consuming it, or a space at the end of the source.
     fn rune(&self) -> char {
         runes(self.rest()).next().map_or(' ', |(rune, _)| rune)
     }
@@ -207,6 +210,7 @@ impl<'a> Lexer<'a> {
             self.accept(b"+-");
             self.skip(digits(10));
         }
+
         let next = self.rune();
         if is_word(next) || matches!(next, '+' | '-') {
             let text = &self.context.source[start..self.offset + next.len_utf8()];

@@ -38,11 +38,14 @@ pub(super) fn character(token: &[u8]) -> Result<Number, String> {
 
 /// `strconv.Unquote` of a token that has both its quotes.
 pub(super) fn string(token: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-    let (mark, mut rest) = (token[0], &token[1..token.len() - 1]);
+    let mark = token[0];
+    let mut rest = &token[1..token.len() - 1];
+    // A raw string drops carriage returns, and any other string has escapes.
     let special = if mark == b'`' { b'\r' } else { b'\\' };
     if !rest.contains(&special) {
         return Ok(rest.into());
     }
+
     let mut out = Vec::with_capacity(rest.len());
     while let Some(&byte) = rest.split_off_first() {
         if byte != special {
@@ -67,6 +70,7 @@ fn escape(rest: &[u8], mark: u8, out: &mut Vec<u8>) -> Option<usize> {
             return Some(1);
         }
     };
+
     let length = digits.end;
     let code = rest
         .get(digits)?

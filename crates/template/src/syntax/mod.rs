@@ -52,7 +52,7 @@ pub(crate) enum Node<'a> {
 
 pub(crate) struct Block<'a> {
     pub(crate) keyword: Keyword,
-    /// More than one after `else if` and `else with`, so that long chains do not nest.
+    /// The conditions and their bodies. `else if` and `else with` add branches, so that long chains do not nest.
     pub(crate) branches: Vec<(Pipeline<'a>, Vec<Node<'a>>)>,
     pub(crate) otherwise: Vec<Node<'a>>,
 }
@@ -66,7 +66,7 @@ pub(crate) enum Keyword {
 
 pub(crate) struct Pipeline<'a> {
     pub(crate) variables: Vec<&'a [u8]>,
-    /// `=` instead of `:=`.
+    /// Whether the variables are assigned with `=` rather than declared with `:=`.
     pub(crate) assigns: bool,
     pub(crate) commands: Vec<Command<'a>>,
 }
@@ -104,7 +104,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// Offsets fit because the size of the source is limited.
+    /// Narrows the offsets, which fit into 32 bits because the size of the source is limited.
     fn new(start: usize, end: usize, reported: usize) -> Self {
         Self { start: start as u32, end: end as u32, reported: reported as u32 }
     }

@@ -24,6 +24,7 @@ pub(crate) fn parse<'a>(context: &'a Context<'a>) -> Result<Tree<'a>, Error> {
         depth: 0,
         in_range: false,
     };
+
     if limits::SOURCE < context.source.len() {
         return Err(parser.error(format!("template is larger than {} MiB", limits::SOURCE >> 20)));
     }
@@ -33,6 +34,7 @@ pub(crate) fn parse<'a>(context: &'a Context<'a>) -> Result<Tree<'a>, Error> {
         (_, Stop::End) => return Err(parser.error("unexpected {{end}}")),
         (_, Stop::Else) => return Err(parser.error("unexpected {{else}}")),
     };
+
     // The source may define a template with its own name.
     let name = context.name.as_bytes();
     if parser.defined.contains_key(name) {
@@ -107,6 +109,7 @@ impl<'a> Parser<'a> {
         if self.token.kind == Kind::Close { Ok(()) } else { Err(self.unexpected(within)) }
     }
 
+    /// Parses nodes up to an `end`, an `else` or the end of the source.
     fn nodes(&mut self) -> Result<(Vec<Node<'a>>, Stop), Error> {
         let mut nodes = Vec::with_capacity(if self.depth == 0 { 16 } else { 0 });
         loop {
@@ -118,6 +121,7 @@ impl<'a> Parser<'a> {
             if self.lexer.comment()? {
                 continue;
             }
+
             self.advance()?;
             if self.token.is("end") {
                 self.advance()?;
@@ -156,8 +160,10 @@ impl<'a> Parser<'a> {
         Ok((nodes, stop))
     }
 
+    /// Parses an `if`, `with` or `range` with all its branches. `word` is the keyword as it is spelled.
     fn block(&mut self, keyword: Keyword, word: &str) -> Result<Node<'a>, Error> {
-        let (scope, in_range) = (self.variables.len(), self.in_range);
+        let scope = self.variables.len();
+        let in_range = self.in_range;
         let mut block = Block { keyword, branches: Vec::new(), otherwise: Vec::new() };
         let mut stop = loop {
             self.advance()?;
@@ -170,6 +176,7 @@ impl<'a> Parser<'a> {
                 break stop;
             }
         };
+
         if stop == Stop::Else {
             self.expect_close(if self.token.is("if") || self.token.is("with") { "input" } else { "else" })?;
             (block.otherwise, stop) = self.body()?;
@@ -181,13 +188,14 @@ impl<'a> Parser<'a> {
         Ok(Node::Block(block))
     }
 
+    /// Parses `break` or `continue`, which are valid only inside a `range`.
     fn jump(&mut self, node: Node<'a>, shown: &str) -> Result<Node<'a>, Error> {
         self.advance()?;
         self.expect_close(shown)?;
         if self.in_range { Ok(node) } else { Err(self.error(format!("{shown} outside {{{{range}}}}"))) }
     }
 
-    /// `template`, or `block`, which also defines the template that it calls.
+    /// Parses a `template` action, or a `block` action, which also defines the template that it calls.
     fn call(&mut self, open: usize, clause: &str) -> Result<Node<'a>, Error> {
         let defines = self.token.is("block");
         let (name, offset) = self.name(clause)?;
@@ -210,6 +218,7 @@ impl<'a> Parser<'a> {
         Ok(name)
     }
 
+    /// Parses the body of a named template, which sees neither the enclosing variables nor an enclosing `range`.
     fn definition(&mut self, name: &'a [u8], clause: &str) -> Result<(), Error> {
         self.expect_close(clause)?;
         let outer = (mem::take(&mut self.variables), mem::take(&mut self.in_range));
@@ -221,6 +230,7 @@ impl<'a> Parser<'a> {
         self.define(name, body)
     }
 
+    /// Registers a template. As in Go, a name may be defined twice only if one of the bodies is blank.
     fn define(&mut self, name: &'a [u8], body: Vec<Node<'a>>) -> Result<(), Error> {
         let blank = |nodes: &[Node<'_>]| {
             nodes.iter().all(|node| matches!(node, Node::Text(text) if text.trim_ascii().is_empty()))

@@ -8,7 +8,7 @@ use crate::functions;
 use crate::text::quote;
 
 impl<'a> Parser<'a> {
-    /// Parses up to a right delimiter or parenthesis. The lexer has checked which of them is due.
+    /// Parses a pipeline up to a right delimiter or parenthesis. The lexer has checked that parentheses balance.
     pub(super) fn pipeline(&mut self, within: &str) -> Result<Pipeline<'a>, Error> {
         let mut pipeline = Pipeline { variables: Vec::new(), assigns: false, commands: Vec::new() };
         self.declarations(&mut pipeline, within)?;
@@ -33,6 +33,7 @@ impl<'a> Parser<'a> {
         self.token.kind == Kind::Close || self.token.is(")")
     }
 
+    /// Parses the `$x :=`, `$x =` or `$key, $value :=` at the start of a pipeline, if there is one.
     fn declarations(&mut self, pipeline: &mut Pipeline<'a>, within: &str) -> Result<(), Error> {
         while self.token.kind == Kind::Variable {
             let mut ahead = self.lexer;
@@ -41,6 +42,7 @@ impl<'a> Parser<'a> {
             else {
                 break;
             };
+
             pipeline.variables.push(self.token.text);
             pipeline.assigns = operator.is("=");
             self.variables.push(self.token.text);
@@ -88,6 +90,7 @@ impl<'a> Parser<'a> {
             }
             self.advance()?;
         }
+
         // Go reports a chain at its second element.
         let reported = if term_end < self.consumed { term_end } else { first.start };
         let fields = &self.lexer.context.source[if is_field { first.start } else { term_end }..self.consumed];

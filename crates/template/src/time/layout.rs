@@ -3,7 +3,7 @@
 use super::{DAYS, MONTHS, Time};
 use crate::text::utf8;
 
-/// Longer elements precede their prefixes.
+/// The elements of a layout, separated by spaces. Each precedes any other that is a prefix of it.
 const ELEMENTS: &str = "January Jan Monday Mon MST 2006 002 __2 _2 01 02 03 04 05 06 15 1 2 3 4 5 PM pm \
     -070000 -07:00:00 -0700 -07:00 -07 Z070000 Z07:00:00 Z0700 Z07:00 Z07";
 
@@ -47,6 +47,7 @@ impl Time {
         let number = |number: i16| {
             if element.starts_with('_') { format!("{number:width$}") } else { format!("{number:0width$}") }
         };
+
         match element {
             "January" => month.into(),
             "Jan" => month[..3].into(),
@@ -79,7 +80,8 @@ impl Time {
         if self.offset == 0 && element.starts_with('Z') {
             return "Z".into();
         }
-        let (sign, seconds) = (if self.offset < 0 { '-' } else { '+' }, self.offset.abs());
+        let sign = if self.offset < 0 { '-' } else { '+' };
+        let seconds = self.offset.abs();
         let colon = if element.contains(':') { ":" } else { "" };
         let all =
             format!("{sign}{:02}{colon}{:02}{colon}{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);

@@ -27,6 +27,7 @@ impl Time {
     }
 }
 
+/// The unread text, and the parts of a time that have been read so far.
 #[derive(Default)]
 struct Reader<'t> {
     rest: &'t str,
@@ -44,6 +45,7 @@ struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
+    /// Consumes the text that corresponds to one element of the layout.
     fn element(&mut self, element: &str) -> Option<()> {
         let width = element.len();
         match element {
@@ -80,7 +82,9 @@ impl<'t> Reader<'t> {
             _ if fraction_length(element).is_some() => {
                 let is_fixed = element.ends_with('0');
                 let length = self.fraction(if is_fixed { width - 1 } else { usize::MAX });
-                (length == Some(width) || !is_fixed).then_some(())?;
+                if is_fixed && length != Some(width) {
+                    return None;
+                }
             }
             _ => self.literal(element)?,
         }
@@ -103,6 +107,7 @@ impl<'t> Reader<'t> {
         self
     }
 
+    /// Consumes a number whose length is within `digits` and whose value is at most `most`.
     fn number(&mut self, digits: RangeInclusive<usize>, most: i16) -> Option<i16> {
         let length = self.rest.bytes().take(*digits.end()).take_while(u8::is_ascii_digit).count();
         self.take(length)?.parse().ok().filter(|number| digits.contains(&length) && *number <= most)
@@ -116,7 +121,7 @@ impl<'t> Reader<'t> {
         self.take(name.len()).map(|_| index)
     }
 
-    /// Returns the length of the fraction with its separator.
+    /// Consumes a fraction of a second with up to `most` digits, and returns its length with the separator.
     fn fraction(&mut self, most: usize) -> Option<usize> {
         let digits =
             self.rest.strip_prefix(['.', ','])?.bytes().take(most).take_while(u8::is_ascii_digit).count();
@@ -138,12 +143,14 @@ impl<'t> Reader<'t> {
         Some(())
     }
 
+    /// Assembles the time. Fails if text is left over, or if the day of the year contradicts the month or day.
     fn finish(self) -> Option<Time> {
         let mut date =
             Date::new(self.year, self.month.unwrap_or(1) as i8, self.day.unwrap_or(1) as i8).ok()?;
         if let Some(day) = self.day_of_year {
             date = date.with().day_of_year(day).build().ok()?;
         }
+
         let agrees = |given: Option<i16>, own: i8| given.is_none_or(|given| given == i16::from(own));
         let hour = match self.afternoon {
             Some(true) if self.hour < 12 => self.hour + 12,

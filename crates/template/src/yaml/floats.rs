@@ -1,4 +1,4 @@
-//! Unquoted floats where a string is wanted.
+//! Converts unquoted YAML floats to strings, for a document whose values must be strings.
 //!
 //! The decoder holds numbers as JSON does, so it cannot tell `12345678.0` from `12345678` and has no infinity.
 //! Floats are therefore replaced by their strings before the document is decoded.
@@ -8,7 +8,7 @@ use std::ops::Range;
 use coffer_types::SecretBytes;
 use granit_parser::{Event, Parser, ScalarStyle};
 
-/// `document` with every float quoted. `None` if it has none.
+/// Returns `document` with every float replaced by a quoted string, or `None` if it has no floats.
 pub(super) fn quoted(document: &[u8]) -> Option<SecretBytes> {
     let source = str::from_utf8(document).ok()?;
     let source = source.strip_prefix('\u{feff}').unwrap_or(source);
@@ -26,8 +26,13 @@ pub(super) fn quoted(document: &[u8]) -> Option<SecretBytes> {
             edits.push((range, format!("\"{}\"", text(number as f32))));
         }
     }
-    edits.first()?;
-    let (mut out, mut copied) = (String::with_capacity(source.len() + 16 * edits.len()), 0);
+
+    if edits.is_empty() {
+        return None;
+    }
+
+    let mut out = String::with_capacity(source.len() + 16 * edits.len());
+    let mut copied = 0;
     for (range, replacement) in edits {
         out.extend([source.get(copied..range.start)?, replacement.as_str()]);
         copied = range.end;
@@ -36,7 +41,8 @@ pub(super) fn quoted(document: &[u8]) -> Option<SecretBytes> {
     Some(out.into())
 }
 
-/// Digits that do not fit 64 bits, or that are not octal after a leading zero, are a float.
+/// Whether Go reads the scalar as an integer. It is a float if it exceeds 64 bits, or if it has a leading
+/// zero but is not octal.
 fn is_integer(scalar: &str) -> bool {
     let plain = scalar.replace('_', "");
     let radix = if plain.trim_start_matches(['+', '-']).starts_with('0') { 8 } else { 10 };

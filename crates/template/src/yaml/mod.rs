@@ -30,7 +30,7 @@ pub fn string_map(document: &[u8]) -> Result<BTreeMap<String, SecretBytes>, Stri
     entries.collect()
 }
 
-/// Reads any document. The error contains nothing of it.
+/// Converts one YAML document to JSON. The error contains nothing of the document.
 pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
     convert(yaml::decode_untyped(document))
 }
@@ -47,7 +47,7 @@ fn convert(decoded: Result<json::Decoded, DecodeError>) -> Result<serde_json::Va
         .map_err(|_| "error converting YAML to JSON: nested too deeply".to_owned())
 }
 
-/// Keeps only the line number: the parser's message can quote the document.
+/// Formats a syntax error with only its line number, because the parser's message can quote the document.
 pub(crate) fn syntax_error(error: &DecodeError) -> String {
     let line =
         error.0.strip_prefix("yaml: line ").and_then(|rest| rest.split(':').next()?.parse::<usize>().ok());

@@ -14,25 +14,25 @@ pub fn diagnose(stream: &str) -> Option<String> {
 #[non_exhaustive]
 pub struct Outline {
     lines: HashMap<Vec<String>, usize>,
-    /// The path of the first key that its map has twice.
+    /// The path of the first key that appears twice in its map.
     pub repeated_key: Option<Vec<String>>,
     /// Why the text is not valid YAML. The keys before that error still have their lines.
     pub syntax_error: Option<SyntaxError>,
 }
 
-/// A place at which a text is not valid YAML.
+/// The position and cause of a YAML syntax error.
 #[non_exhaustive]
 pub struct SyntaxError {
-    /// It counts from 1.
+    /// The line, counted from 1.
     pub line: usize,
-    /// It counts from 1.
+    /// The column, counted from 1.
     pub column: usize,
     /// What is wrong there.
     pub cause: String,
 }
 
 impl Outline {
-    /// Reads the first document of `stream`, and checks the syntax of all.
+    /// Outlines the first document of `stream`, and checks the syntax of all documents.
     pub fn of(stream: &str) -> Self {
         let mut lines = HashMap::new();
         let mut repeated_key = None;
@@ -45,7 +45,7 @@ impl Outline {
         Self { lines, repeated_key, syntax_error }
     }
 
-    /// The line of what `path` leads to, or else of its nearest parent. It counts from 1.
+    /// Returns the line of the node at `path`, or else of its nearest ancestor. Lines count from 1.
     pub fn line(&self, path: &[String]) -> usize {
         let nearest = (1..=path.len()).rev().find_map(|steps| self.lines.get(&path[..steps]));
         nearest.or_else(|| self.lines.values().min()).copied().unwrap_or(1)
@@ -91,7 +91,11 @@ enum Next {
 
 /// Visits every key and list item with its document and path.
 fn walk(stream: &str, visit: &mut dyn FnMut(usize, &[String], Marker)) -> Result<(), (Marker, String)> {
-    let (mut document, mut open, mut path) = (0, Vec::new(), Vec::new());
+    let mut document = 0;
+    // What each enclosing collection expects next, from the outermost to the innermost.
+    let mut open = Vec::new();
+    let mut path = Vec::new();
+
     for next in Parser::new_from_str(stream) {
         let (event, span) = next.map_err(|error| match error.kind() {
             ErrorKind::UnexpectedCharacter { .. } => {
@@ -114,6 +118,7 @@ fn walk(stream: &str, visit: &mut dyn FnMut(usize, &[String], Marker)) -> Result
             }
             _ => continue,
         };
+
         let depth = open.len();
         if let Some(parent) = open.last_mut() {
             let (step, then) = match *parent {

@@ -1,25 +1,25 @@
-//! The tree of an expression.
+//! The syntax tree of an expression.
 
 use std::sync::Arc;
 
 use crate::cel::value::Value;
 
-/// Names what the checker found out about an expression, and where it stands.
+/// Identifies an expression, and indexes its source position and the checker's results.
 pub type Id = u32;
 
 /// An expression.
 #[derive(Clone)]
 pub struct Expr {
-    /// Its id.
+    /// The expression's ID, which is unique in its tree.
     pub id: Id,
-    /// What it is.
+    /// The expression's form and operands.
     pub kind: Kind,
 }
 
-/// What an expression is.
+/// The forms of expressions.
 #[derive(Clone)]
 pub enum Kind {
-    /// Wrong syntax, already reported.
+    /// A placeholder for a syntax error that has already been reported.
     Unspecified,
     /// A literal.
     Literal(Value<'static>),
@@ -27,18 +27,18 @@ pub enum Kind {
     Ident(Arc<str>),
     /// `operand.field`, or the test of it by `has()`.
     Select {
-        /// What has the field.
+        /// The value whose field is selected.
         operand: Box<Expr>,
         /// The field's name.
         field: Arc<str>,
-        /// Whether this only tests.
+        /// Whether this is a `has()` test rather than a read.
         test: bool,
     },
     /// A call of a function or an operator.
     Call {
         /// The function's name.
         function: Arc<str>,
-        /// What stands before the dot.
+        /// The receiver of a method call.
         target: Option<Box<Expr>>,
         /// The arguments.
         arguments: Vec<Expr>,
@@ -47,19 +47,19 @@ pub enum Kind {
     List {
         /// The elements.
         elements: Vec<Expr>,
-        /// Which of them are left out when they are none.
+        /// The indexes of the elements marked with `?`, which are omitted when they are empty optionals.
         optional: Vec<usize>,
     },
     /// A map.
     Map(Vec<Entry>),
     /// An object.
     Struct {
-        /// The name of its type.
+        /// The name of the object's type.
         type_name: Arc<str>,
         /// The fields that are set.
         fields: Vec<FieldSetting>,
     },
-    /// A loop that a macro made.
+    /// A loop that a macro expanded to.
     Comprehension(Box<Comprehension>),
 }
 
@@ -72,11 +72,11 @@ pub struct Entry {
     pub key: Expr,
     /// The value.
     pub value: Expr,
-    /// Whether it is left out when the value is none.
+    /// Whether the entry is marked with `?`, and is omitted when its value is an empty optional.
     pub optional: bool,
 }
 
-/// A field that is set.
+/// A field initializer in an object literal.
 #[derive(Clone)]
 pub struct FieldSetting {
     /// The setting's id.
@@ -85,28 +85,28 @@ pub struct FieldSetting {
     pub name: Arc<str>,
     /// The value.
     pub value: Expr,
-    /// Whether it is left out when the value is none.
+    /// Whether the field is marked with `?`, and is omitted when its value is an empty optional.
     pub optional: bool,
 }
 
-/// A loop.
+/// A loop that folds a list or map into an accumulator.
 #[derive(Clone)]
 pub struct Comprehension {
-    /// What is looped over.
+    /// The list or map to iterate over.
     pub range: Expr,
-    /// The variable of an element, or of an index or key where there are two.
+    /// The first loop variable: a map's key, or a list's element. With two variables, it is a list's index.
     pub variable: Arc<str>,
-    /// The variable of an element or value, where there are two.
+    /// The second loop variable, if there is one, which holds the element or value.
     pub second: Option<Arc<str>>,
-    /// The variable of what is gathered.
+    /// The variable that holds the intermediate result.
     pub accumulator: Arc<str>,
-    /// What it is at first.
+    /// The accumulator's initial value.
     pub initial: Expr,
-    /// Whether to go on.
+    /// Evaluated before each step. The loop ends when it is false.
     pub condition: Expr,
-    /// What it is after each step.
+    /// The accumulator's next value.
     pub step: Expr,
-    /// The value of the whole.
+    /// The result of the loop, computed from the final accumulator.
     pub result: Expr,
 }
 
@@ -152,10 +152,10 @@ pub mod operators {
     pub const OPTIONAL_INDEX: &str = "_[?_]";
     /// `a.?b`.
     pub const OPTIONAL_SELECT: &str = "_?._";
-    /// Whether a quantifier is still open.
+    /// True unless its argument is `false`, so that `all` and `exists` continue after an error.
     pub const NOT_STRICTLY_FALSE: &str = "@not_strictly_false";
-    /// Puts an entry into the map that a macro gathers.
+    /// Inserts entries into the map that a macro builds.
     pub const MAP_INSERT: &str = "cel.@mapInsert";
-    /// The variable in which macros gather.
+    /// The name of the accumulator variable of macros.
     pub const ACCUMULATOR: &str = "@result";
 }

@@ -1,4 +1,4 @@
-//! Lists, maps and objects, the rules of the grammar that they are made of.
+//! The grammar rules for list, map and object literals.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ impl Parser<'_, '_> {
         let id = self.id(open);
         self.state = 150;
         self.stream.sync(OPT_EXPR.with(ends))?;
+
         let mut elements = Vec::new();
         let mut optional = Vec::new();
         let mut depth = 0;
@@ -32,7 +33,7 @@ impl Parser<'_, '_> {
                     loop {
                         parser.state = 194;
                         let (question, node) = parser.opt_expr(or_end(set(Comma)));
-                        parser.alive()?;
+                        parser.check_not_stopped()?;
                         if question {
                             optional.push(elements.len());
                         }
@@ -47,8 +48,9 @@ impl Parser<'_, '_> {
                 },
                 |_| (),
             );
-            self.alive()?;
+            self.check_not_stopped()?;
         }
+
         self.state = 153;
         self.trailing_comma(ends, RightBracket)?;
         self.state = 155;
@@ -71,6 +73,7 @@ impl Parser<'_, '_> {
         let id = self.id(open);
         self.state = 158;
         self.stream.sync(OPT_EXPR.with(ends))?;
+
         let mut entries = Vec::new();
         let mut depth = 0;
         if OPT_EXPR.has(self.stream.token()) {
@@ -82,13 +85,13 @@ impl Parser<'_, '_> {
                     loop {
                         parser.state = 220;
                         let (optional, key) = parser.opt_expr(set(Colon));
-                        parser.alive()?;
+                        parser.check_not_stopped()?;
                         parser.state = 221;
                         let colon = parser.stream.expect(Colon, EXPR)?;
                         let id = parser.id(colon);
                         parser.state = 222;
                         let value = parser.expr(or_end(set(Comma)));
-                        parser.alive()?;
+                        parser.check_not_stopped()?;
                         depth = depth.max(key.depth).max(value.depth);
                         entries.push(Entry { id, key: key.expr, value: value.expr, optional });
                         if parser.stream.token() != Comma || !OPT_EXPR.has(parser.stream.look(1)) {
@@ -100,8 +103,9 @@ impl Parser<'_, '_> {
                 },
                 |_| (),
             );
-            self.alive()?;
+            self.check_not_stopped()?;
         }
+
         self.state = 161;
         self.trailing_comma(ends, RightBrace)?;
         self.state = 163;
@@ -120,6 +124,7 @@ impl Parser<'_, '_> {
             name.push('.');
             name.push_str(self.stream.text(next));
         }
+
         let ends = Set::of(&[Comma, RightBrace]);
         let first_field = ESCAPE_IDENT.with(set(Question));
         self.state = 175;
@@ -127,6 +132,7 @@ impl Parser<'_, '_> {
         let id = self.id(open);
         self.state = 177;
         self.stream.sync(first_field.with(ends))?;
+
         let mut fields = Vec::new();
         let mut depth = 0;
         if first_field.has(self.stream.token()) {
@@ -138,13 +144,13 @@ impl Parser<'_, '_> {
                     loop {
                         parser.state = 202;
                         let (optional, name) = parser.opt_field();
-                        parser.alive()?;
+                        parser.check_not_stopped()?;
                         parser.state = 203;
                         let colon = parser.stream.expect(Colon, EXPR)?;
                         let id = parser.id(colon);
                         parser.state = 204;
                         let value = parser.expr(or_end(set(Comma)));
-                        parser.alive()?;
+                        parser.check_not_stopped()?;
                         depth = depth.max(value.depth);
                         if let Some((_, name)) = name {
                             fields.push(FieldSetting { id, name, value: value.expr, optional });
@@ -158,8 +164,9 @@ impl Parser<'_, '_> {
                 },
                 |_| (),
             );
-            self.alive()?;
+            self.check_not_stopped()?;
         }
+
         self.state = 180;
         self.trailing_comma(ends, RightBrace)?;
         self.state = 182;

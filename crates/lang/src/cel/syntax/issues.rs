@@ -1,33 +1,33 @@
-//! What is wrong with an expression, printed as upstream does.
+//! Compile errors with their positions, printed as upstream does.
 
 use std::fmt;
 
-/// One thing that is wrong.
+/// One syntax or type error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issue {
-    /// The line, from 1; -1 where it is of the whole.
+    /// The line, counted from 1, or -1 for an error about the whole expression.
     pub line: i32,
-    /// The column in characters, from 0; -1 where it is of the whole.
+    /// The column in characters, counted from 0, or -1 for an error about the whole expression.
     pub column: i32,
-    /// What is wrong.
+    /// The error message.
     pub message: String,
 }
 
-/// All that is wrong with an expression.
+/// The errors of an expression, which print with the source lines that they refer to.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Issues {
-    /// In the order of the source.
+    /// The errors in source order.
     pub issues: Vec<Issue>,
     source: String,
     total: usize,
 }
 
-/// Most issues that are printed.
-const MAXIMUM: usize = 100;
-/// Longest line that is quoted.
-const SNIPPET: usize = 16_384;
-/// Most bytes that are quoted for all issues together.
-const QUOTED: usize = 2 * SNIPPET;
+/// The maximum number of issues that are kept and printed.
+const MAX_ISSUES: usize = 100;
+/// The maximum length of a source line that is quoted.
+const MAX_SNIPPET_BYTES: usize = 16_384;
+/// No further source lines are quoted once this many bytes have been.
+const MAX_QUOTED_BYTES: usize = 2 * MAX_SNIPPET_BYTES;
 
 /// A source text and its lines.
 pub(crate) struct Source<'s> {
@@ -49,7 +49,7 @@ impl<'s> Source<'s> {
         Self { text, starts }
     }
 
-    /// An issue at an offset in characters.
+    /// Creates an issue at a character offset, or about the whole expression if there is none.
     pub(crate) fn issue(&self, offset: Option<u32>, message: impl Into<String>) -> Issue {
         let message = message.into();
         let Some(offset) = offset else { return Issue { line: -1, column: -1, message } };
@@ -62,7 +62,7 @@ impl<'s> Source<'s> {
 
     pub(crate) fn issues(&self, mut issues: Vec<Issue>) -> Issues {
         let total = issues.len();
-        issues.truncate(MAXIMUM);
+        issues.truncate(MAX_ISSUES);
         issues.sort_by_key(|issue| (issue.line, issue.column));
         Issues { issues, source: self.text.to_owned(), total }
     }
@@ -75,7 +75,7 @@ impl Issues {
             return None;
         }
         let snippet = self.source.split('\n').nth(index)?;
-        (snippet.len() <= SNIPPET).then(|| snippet.replace('\t', " "))
+        (snippet.len() <= MAX_SNIPPET_BYTES).then(|| snippet.replace('\t', " "))
     }
 }
 
@@ -87,7 +87,10 @@ impl fmt::Display for Issues {
                 formatter.write_str("\n")?;
             }
             write!(formatter, "ERROR: <input>:{}:{}: {}", issue.line, issue.column + 1, issue.message)?;
-            let Some(snippet) = self.snippet(issue.line).filter(|_| quoted < QUOTED) else { continue };
+
+            let Some(snippet) = self.snippet(issue.line).filter(|_| quoted < MAX_QUOTED_BYTES) else {
+                continue;
+            };
             quoted += snippet.len();
             write!(formatter, "\n | {snippet}\n | ")?;
             let mut characters = snippet.chars();
@@ -97,8 +100,9 @@ impl fmt::Display for Issues {
             let wide = characters.next().is_some_and(|character| !character.is_ascii());
             formatter.write_str(if wide { "\u{ff3e}" } else { "^" })?;
         }
-        if self.total > MAXIMUM {
-            write!(formatter, "\n{} more errors were truncated", self.total - MAXIMUM)?;
+
+        if self.total > MAX_ISSUES {
+            write!(formatter, "\n{} more errors were truncated", self.total - MAX_ISSUES)?;
         }
         Ok(())
     }

@@ -1,28 +1,30 @@
-//! From characters to tokens.
+//! Splits the source into tokens.
 //!
-//! As the generated lexer of upstream: the longest token wins, and where no
-//! token can be made, everything up to and including the character that ended
-//! the last hope is reported and skipped.
+//! As in upstream's generated lexer, the longest token wins. If no token matches, the input is reported and
+//! skipped up to and including the character at which the last candidate failed.
 
 use super::issues::{Issue, Source};
 use super::token::{Lexeme, Token};
 
-/// The tokens of a source, what was skipped, and what was wrong.
+/// The tokens of a source, the byte ranges that were skipped as invalid, and the errors for those.
 pub(crate) type Lexed = (Vec<Lexeme>, Vec<(usize, usize)>, Vec<Issue>);
 
-/// All tokens of a source, the last one [`Token::End`].
+/// Tokenizes the whole source. The last token is always [`Token::End`].
 pub(crate) fn lex(source: &Source<'_>) -> Lexed {
     let mut issues = Vec::new();
     let mut skipped = Vec::new();
     let mut lexer = Lexer { text: source.text, position: 0, offset: 0 };
     let mut lexemes = Vec::with_capacity(source.text.len() / 3 + 2);
+
     loop {
         lexer.skip_hidden();
-        let (start, offset) = (lexer.position, lexer.offset);
+        let start = lexer.position;
+        let offset = lexer.offset;
         if start == source.text.len() {
             lexemes.push(Lexeme { token: Token::End, start, end: start, offset });
             return (lexemes, skipped, issues);
         }
+
         match lexer.token() {
             Ok((token, length)) => {
                 lexer.advance(length);
@@ -44,7 +46,9 @@ pub(crate) fn lex(source: &Source<'_>) -> Lexed {
 
 struct Lexer<'s> {
     text: &'s str,
+    /// The current position in bytes.
     position: usize,
+    /// The same position in characters, which errors report.
     offset: u32,
 }
 
@@ -55,6 +59,7 @@ impl Lexer<'_> {
         self.position += length;
     }
 
+    /// Skips whitespace and comments.
     fn skip_hidden(&mut self) {
         loop {
             let rest = &self.text.as_bytes()[self.position..];
@@ -71,7 +76,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// The kind and the length of the token here, or how far a token could have gone.
+    /// Returns the next token and its length, or how many bytes matched before every candidate failed.
     fn token(&self) -> Result<(Token, usize), usize> {
         let rest = &self.text.as_bytes()[self.position..];
         let next = |index: usize| rest.get(index).copied().unwrap_or(0);
@@ -111,7 +116,7 @@ impl Lexer<'_> {
     }
 }
 
-/// An identifier, a keyword, or a string with a prefix.
+/// Scans an identifier, a keyword, or a string with an `r` or `b` prefix.
 fn word(rest: &[u8]) -> (Token, usize) {
     let quote = |index: usize| matches!(rest.get(index), Some(b'"' | b'\''));
     let letter =
@@ -128,6 +133,7 @@ fn word(rest: &[u8]) -> (Token, usize) {
     if let Some(found) = prefixed {
         return found;
     }
+
     let length = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count();
     let token = match &rest[..length] {
         b"in" => Token::In,
@@ -153,6 +159,7 @@ fn number(rest: &[u8]) -> (Token, usize) {
             };
         }
     }
+
     let whole = digits(0);
     let mut length = whole;
     let mut float = false;
@@ -173,11 +180,11 @@ fn number(rest: &[u8]) -> (Token, usize) {
     if matches!(at(length), b'u' | b'U') { (Token::Uint, length + 1) } else { (Token::Int, length) }
 }
 
-/// The length of a quoted string, or how far it could have gone.
+/// Returns the length of a quoted string, or the offset at which it turned out to be invalid.
 fn string(rest: &[u8], raw: bool) -> Result<usize, usize> {
     let quote = rest[0];
     if rest[1..].starts_with(&[quote, quote]) {
-        // Unterminated, it is the empty string and what follows.
+        // An unterminated triple quote is read as an empty string, followed by another quote.
         return Ok(triple(rest, quote, raw).unwrap_or(2));
     }
     let mut index = 1;
@@ -203,7 +210,7 @@ fn triple(rest: &[u8], quote: u8, raw: bool) -> Option<usize> {
     None
 }
 
-/// The length of an escape sequence, or how far it could have gone.
+/// Returns the length of an escape sequence, or the offset at which it turned out to be invalid.
 fn escape(rest: &[u8]) -> Result<usize, usize> {
     let at = |index: usize| rest.get(index).copied().unwrap_or(0);
     let run = |length: usize, fits: fn(&u8) -> bool| {

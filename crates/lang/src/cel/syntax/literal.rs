@@ -1,16 +1,17 @@
-//! What quoted literals mean.
+//! Decodes string and bytes literals.
 
-/// The bytes that a quoted literal means; escapes are characters in strings and
-/// bytes in byte strings.
+/// Removes a literal's quotes and decodes its escapes.
+///
+/// A numeric escape denotes a character in a string, and a single byte if `bytes` is set.
 pub(crate) fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>, &'static str> {
     let (raw, quoted) = match literal.as_bytes().first() {
         Some(b'r' | b'R') => (true, &literal[1..]),
         _ => (false, literal),
     };
-    let normal;
+    let normalized;
     let quoted = if quoted.contains('\r') {
-        normal = quoted.replace("\r\n", "\n").replace('\r', "\n");
-        normal.as_str()
+        normalized = quoted.replace("\r\n", "\n").replace('\r', "\n");
+        normalized.as_str()
     } else {
         quoted
     };
@@ -20,6 +21,7 @@ pub(crate) fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>, &'static st
     if raw || !inner.contains('\\') {
         return Ok(inner.as_bytes().to_vec());
     }
+
     let mut out = Vec::with_capacity(inner.len());
     let mut rest = inner;
     while let Some(position) = rest.find('\\') {
@@ -41,6 +43,7 @@ pub(crate) fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>, &'static st
             out.push(byte);
             continue;
         }
+
         let (digits, radix, unicode) = match escape {
             b'x' | b'X' => (2, 16, false),
             b'u' => (4, 16, true),

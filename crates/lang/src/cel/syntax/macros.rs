@@ -1,4 +1,4 @@
-//! Macros: calls that the parser replaces by loops and tests.
+//! Macros, which are calls that the parser expands into comprehensions or presence tests.
 
 use std::sync::Arc;
 
@@ -10,22 +10,22 @@ use crate::cel::value::Value;
 pub struct Macro {
     /// The name of the call that it replaces.
     pub name: &'static str,
-    /// Whether something stands before the dot.
+    /// Whether the macro is called as a method.
     pub receiver: bool,
     /// How many arguments the call has.
     pub arguments: usize,
-    /// What it makes of the call.
+    /// Builds the expression that replaces the call.
     pub expand: Expand,
 }
 
-/// Makes an expression of what stands before the dot and of the arguments.
+/// Builds a macro's expansion from the call's receiver and arguments.
 pub type Expand = fn(&mut MacroContext<'_>, Option<Expr>, Vec<Expr>) -> Result<Expr, MacroError>;
 
-/// The arguments do not fit the macro.
+/// An invalid argument of a macro.
 pub struct MacroError {
-    /// The expression that does not.
+    /// The ID of the invalid argument, whose position is reported.
     pub at: Id,
-    /// Why.
+    /// The error message.
     pub message: String,
 }
 
@@ -36,55 +36,55 @@ impl MacroError {
     }
 }
 
-/// Makes expressions that stand where the macro's call stands.
+/// Creates the expressions of an expansion, each with a new ID and the position of the macro's call.
 pub struct MacroContext<'c> {
     pub(crate) offsets: &'c mut Vec<u32>,
     pub(crate) offset: u32,
 }
 
 impl MacroContext<'_> {
-    /// An expression.
+    /// Creates an expression of any kind.
     pub fn expr(&mut self, kind: Kind) -> Expr {
         self.offsets.push(self.offset);
         Expr { id: (self.offsets.len() - 1) as Id, kind }
     }
 
-    /// A literal.
+    /// Creates a literal.
     pub fn literal(&mut self, value: Value<'static>) -> Expr {
         self.expr(Kind::Literal(value))
     }
 
-    /// A variable.
+    /// Creates a reference to a variable.
     pub fn ident(&mut self, name: &str) -> Expr {
         self.expr(Kind::Ident(name.into()))
     }
 
-    /// The variable in which macros gather.
+    /// Creates a reference to the accumulator variable.
     pub fn accumulator(&mut self) -> Expr {
         self.ident(operators::ACCUMULATOR)
     }
 
-    /// A list.
+    /// Creates a list literal.
     pub fn list(&mut self, elements: Vec<Expr>) -> Expr {
         self.expr(Kind::List { elements, optional: Vec::new() })
     }
 
-    /// A call.
+    /// Creates a call of a global function or an operator.
     pub fn call(&mut self, function: &str, arguments: Vec<Expr>) -> Expr {
         self.expr(Kind::Call { function: function.into(), target: None, arguments })
     }
 
-    /// A call with something before the dot.
+    /// Creates a call of a method on `target`.
     pub fn member_call(&mut self, function: &str, target: Expr, arguments: Vec<Expr>) -> Expr {
         self.expr(Kind::Call { function: function.into(), target: Some(Box::new(target)), arguments })
     }
 
-    /// A loop.
+    /// Creates a loop.
     pub fn comprehension(&mut self, comprehension: Comprehension) -> Expr {
         self.expr(Kind::Comprehension(Box::new(comprehension)))
     }
 
-    /// A binding of `name` to `value` inside `result`.
+    /// Binds `name` to `value` inside `result`, as a comprehension that never iterates.
     pub fn bind(&mut self, name: Arc<str>, value: Expr, result: Expr) -> Expr {
         let range = self.list(Vec::new());
         let condition = self.literal(Value::Bool(false));
@@ -101,7 +101,7 @@ impl MacroContext<'_> {
         })
     }
 
-    /// The same expression once more, with ids of its own.
+    /// Copies an expression, giving every node a new ID.
     pub fn copy(&mut self, expr: &Expr) -> Expr {
         let mut copy = expr.clone();
         self.renumber(&mut copy);
@@ -179,10 +179,10 @@ pub const STANDARD: &[Macro] = &[
     Macro { name: "transformMapEntry", receiver: true, arguments: 4, expand: transform_map_entry },
 ];
 
-/// The macro `map` of `target`, for macros that are built on it.
+/// Expands `target.map(…)`. Other macros, such as `sortBy`, build on this.
 ///
 /// # Errors
-/// When the first argument is no name that can be a variable.
+/// When the first argument is not a valid variable name.
 pub fn map(
     context: &mut MacroContext<'_>,
     target: Option<Expr>,
@@ -194,7 +194,7 @@ pub fn map(
     Ok(gather_list(context, target, variable, None, filter, transform))
 }
 
-/// What a quantifier starts with, and its variables and predicate.
+/// The parsed arguments of `all`, `exists` or `exists_one`.
 struct Quantifier {
     range: Expr,
     variable: Arc<str>,
@@ -274,6 +274,7 @@ fn all(
     let accumulator = context.accumulator();
     let step = context.call(operators::AND, vec![accumulator, predicate]);
     let result = context.accumulator();
+
     let accumulator = operators::ACCUMULATOR.into();
     Ok(context.comprehension(Comprehension {
         range,
@@ -300,6 +301,7 @@ fn exists(
     let accumulator = context.accumulator();
     let step = context.call(operators::OR, vec![accumulator, predicate]);
     let result = context.accumulator();
+
     let accumulator = operators::ACCUMULATOR.into();
     Ok(context.comprehension(Comprehension {
         range,
@@ -321,12 +323,15 @@ fn exists_one(
     let Quantifier { range, variable, second, predicate } = quantifier(context, target, arguments)?;
     let initial = context.literal(Value::Int(0));
     let condition = context.literal(Value::Bool(true));
-    let (accumulator, one) = (context.accumulator(), context.literal(Value::Int(1)));
+    let accumulator = context.accumulator();
+    let one = context.literal(Value::Int(1));
     let sum = context.call(operators::ADD, vec![accumulator, one]);
     let accumulator = context.accumulator();
     let step = context.call(operators::CONDITIONAL, vec![predicate, sum, accumulator]);
-    let (accumulator, one) = (context.accumulator(), context.literal(Value::Int(1)));
+    let accumulator = context.accumulator();
+    let one = context.literal(Value::Int(1));
     let result = context.call(operators::EQUALS, vec![accumulator, one]);
+
     let accumulator = operators::ACCUMULATOR.into();
     Ok(context.comprehension(Comprehension {
         range,
@@ -372,7 +377,8 @@ fn gather_list(
 ) -> Expr {
     let initial = context.list(Vec::new());
     let condition = context.literal(Value::Bool(true));
-    let (accumulator, list) = (context.accumulator(), context.list(vec![element]));
+    let accumulator = context.accumulator();
+    let list = context.list(vec![element]);
     let step = context.call(operators::ADD, vec![accumulator, list]);
     gather(context, target, variable, second, filter, (initial, condition, step))
 }
@@ -416,6 +422,7 @@ fn gather_map(
     gather(context, target, variable, second, filter, (initial, condition, step))
 }
 
+/// Builds a comprehension that accumulates a list or map, skipping the elements that fail `filter`.
 fn gather(
     context: &mut MacroContext<'_>,
     target: Option<Expr>,
@@ -428,6 +435,7 @@ fn gather(
         let accumulator = context.accumulator();
         step = context.call(operators::CONDITIONAL, vec![filter, step, accumulator]);
     }
+
     let result = context.accumulator();
     let range = range(context, target);
     let accumulator = operators::ACCUMULATOR.into();
@@ -459,6 +467,7 @@ fn optional_flat_map(
     on_value(context, target, arguments, "optFlatMap", |_, bound| bound)
 }
 
+/// Expands `optMap` or `optFlatMap` to `target.hasValue() ? wrap(mapped) : optional.none()`.
 fn on_value(
     context: &mut MacroContext<'_>,
     target: Option<Expr>,
@@ -475,6 +484,7 @@ fn on_value(
     let variable = variable.clone();
     let target = range(context, target);
     let mapped = arguments.pop().unwrap_or_else(|| context.literal(Value::Null));
+
     let copy = context.copy(&target);
     let has_value = context.member_call("hasValue", target, Vec::new());
     let value = context.member_call("value", copy, Vec::new());

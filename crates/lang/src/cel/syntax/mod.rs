@@ -1,7 +1,7 @@
-//! From source text to a tree, with upstream's errors.
+//! Parses source text into a syntax tree, with upstream's errors.
 //!
-//! The grammar and its recovery from errors are those of the generated parser
-//! that upstream uses, so that texts, lines and columns are the same.
+//! The grammar and its error recovery follow the parser that upstream generates with ANTLR, so that messages,
+//! lines and columns are the same.
 
 pub mod ast;
 mod containers;

@@ -1,4 +1,4 @@
-//! From tokens to a tree: one function a rule of upstream's grammar.
+//! A recursive-descent parser with one function for each rule of upstream's grammar.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::cel::limits;
 use crate::cel::text::Blob;
 use crate::cel::value::Value;
 
-/// A tree and where its expressions stand.
+/// A syntax tree and the source positions of its expressions.
 pub(crate) struct Tree {
     pub(crate) root: Expr,
     /// The offset in characters of each id; ids start at 1.
@@ -40,18 +40,19 @@ pub(super) struct Parser<'s, 'm> {
     pub(super) stream: Stream<'s>,
     offsets: Vec<u32>,
     macros: &'m [Macro],
-    /// The place in the grammar, as upstream numbers it, where a rule last was.
+    /// The current state of upstream's generated parser, by its number there. Error recovery uses it to
+    /// notice that it has failed twice at the same token and state.
     pub(super) state: u16,
 }
 
-/// An expression and how deep operators, selections and calls of members nest in it.
+/// An expression, and how deeply operators, selections and method calls are nested in it.
 pub(super) struct Node {
     pub(super) expr: Expr,
     pub(super) depth: usize,
 }
 
 impl Node {
-    /// The expression, which goes into a larger one.
+    /// Moves the expression out so that it can become an operand, and leaves a placeholder.
     fn take(&mut self) -> Expr {
         std::mem::replace(&mut self.expr, Expr { id: 0, kind: Kind::Unspecified })
     }
@@ -142,7 +143,7 @@ impl Parser<'_, '_> {
         Node { expr: Expr { id, kind: Kind::Unspecified }, depth: 0 }
     }
 
-    /// Reports what is no error of the grammar.
+    /// Reports an error that needs no recovery, such as an invalid literal, and returns a placeholder.
     fn report(&mut self, offset: u32, message: &str) -> Node {
         let issue = self.stream.source.issue(Some(offset), message);
         self.stream.issues.push(issue);
@@ -155,7 +156,7 @@ impl Parser<'_, '_> {
         Node { expr: Expr { id, kind }, depth }
     }
 
-    /// One level deeper than `depth`, if that is not too deep.
+    /// Returns `depth + 1`, and stops the parser if that exceeds the limit.
     fn deeper(&mut self, depth: usize) -> usize {
         if depth >= limits::RECURSION {
             self.stream.stop(Some("max recursion depth exceeded".to_owned()));
@@ -163,7 +164,9 @@ impl Parser<'_, '_> {
         depth + 1
     }
 
-    /// Runs the body of a rule, and recovers at its end if it failed.
+    /// Runs the `body` of a grammar rule, after which a token of `follow` is expected.
+    ///
+    /// If the body fails, the parser recovers and `otherwise` supplies a placeholder.
     pub(super) fn rule<T>(
         &mut self,
         rule: Rule,
@@ -188,13 +191,13 @@ impl Parser<'_, '_> {
         value
     }
 
-    /// A rule that gives an expression.
+    /// Runs a rule whose result is an expression.
     fn expression(&mut self, rule: Rule, follow: Set, body: impl FnOnce(&mut Self) -> Parsed<Node>) -> Node {
         self.rule(rule, follow, body, Self::unspecified)
     }
 
-    /// Ends a rule's body where all parsing ended.
-    pub(super) fn alive(&self) -> Parsed<()> {
+    /// Fails the current rule if a limit has stopped the parser.
+    pub(super) fn check_not_stopped(&self) -> Parsed<()> {
         if self.stream.stopped { Err(Failed) } else { Ok(()) }
     }
 
@@ -205,7 +208,7 @@ impl Parser<'_, '_> {
             |parser| {
                 parser.state = 34;
                 let node = parser.expr(set(End));
-                parser.alive()?;
+                parser.check_not_stopped()?;
                 parser.state = 35;
                 parser.stream.expect(End, Set::RULE_END)?;
                 Ok(node)
@@ -218,20 +221,21 @@ impl Parser<'_, '_> {
         self.expression(Rule::Expr, follow, |parser| {
             parser.state = 37;
             let condition = parser.conditional_or(or_end(set(Question)));
-            parser.alive()?;
+            parser.check_not_stopped()?;
             parser.state = 43;
             if parser.stream.token() != Question {
                 return Ok(condition);
             }
+
             let operator = parser.stream.expect(Question, EXPR)?;
             parser.state = 39;
             let yes = parser.conditional_or(set(Colon));
-            parser.alive()?;
+            parser.check_not_stopped()?;
             parser.state = 40;
             parser.stream.expect(Colon, EXPR)?;
             parser.state = 41;
             let no = parser.expr(Set::RULE_END);
-            parser.alive()?;
+            parser.check_not_stopped()?;
             let depth = parser.deeper(condition.depth.max(yes.depth).max(no.depth));
             Ok(parser.call(operator, operators::CONDITIONAL, vec![condition.expr, yes.expr, no.expr], depth))
         })
@@ -249,7 +253,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    /// Terms with one logical operator between them, as a balanced tree.
+    /// Parses terms that are joined by `&&` or by `||` into a balanced tree, which keeps long chains shallow.
     fn logic(
         &mut self,
         function: &'static str,
@@ -259,10 +263,11 @@ impl Parser<'_, '_> {
     ) -> Parsed<Node> {
         self.state = state;
         let first = term(self);
-        self.alive()?;
+        self.check_not_stopped()?;
         if self.stream.token() != token {
             return Ok(first);
         }
+
         let mut depth = first.depth;
         let mut terms = vec![Some(first.expr)];
         let mut operators = Vec::new();
@@ -271,7 +276,7 @@ impl Parser<'_, '_> {
             let lexeme = self.stream.expect(token, EXPR)?;
             self.state = state + 2;
             let next = term(self);
-            self.alive()?;
+            self.check_not_stopped()?;
             depth = depth.max(next.depth);
             operators.push(self.id(lexeme));
             terms.push(Some(next.expr));
@@ -287,11 +292,11 @@ impl Parser<'_, '_> {
                 parser.state = 62;
                 parser.calc(0, or_end(RELATIONS))
             },
-            |parser, left, depth| {
+            |parser, left, chain| {
                 if precedence > 1 || !RELATIONS.has(parser.stream.token()) {
                     return Ok(None);
                 }
-                depth.push(parser, Rule::Relation)?;
+                chain.push(parser, Rule::Relation)?;
                 let lexeme = parser.stream.current();
                 let function = match lexeme.token {
                     Token::Equals => operators::EQUALS,
@@ -305,7 +310,7 @@ impl Parser<'_, '_> {
                 parser.stream.expect(lexeme.token, EXPR)?;
                 parser.state = 66;
                 let right = parser.relation(2, or_end(RELATIONS));
-                parser.alive()?;
+                parser.check_not_stopped()?;
                 let nesting = parser.deeper(left.depth.max(right.depth));
                 Ok(Some(parser.call(lexeme, function, vec![left.take(), right.expr], nesting)))
             },
@@ -320,7 +325,7 @@ impl Parser<'_, '_> {
                 parser.state = 73;
                 parser.unary(or_end(CALCS))
             },
-            |parser, left, depth| {
+            |parser, left, chain| {
                 let lexeme = parser.stream.current();
                 let (function, binding) = match lexeme.token {
                     Star => (operators::MULTIPLY, 2),
@@ -333,18 +338,19 @@ impl Parser<'_, '_> {
                 if binding < precedence {
                     return Ok(None);
                 }
-                depth.push(parser, Rule::Calc)?;
+                chain.push(parser, Rule::Calc)?;
                 parser.stream.expect(lexeme.token, EXPR)?;
                 parser.state = if binding == 2 { 77 } else { 80 };
                 let right = parser.calc(binding + 1, or_end(CALCS));
-                parser.alive()?;
+                parser.check_not_stopped()?;
                 let nesting = parser.deeper(left.depth.max(right.depth));
                 Ok(Some(parser.call(lexeme, function, vec![left.take(), right.expr], nesting)))
             },
         )
     }
 
-    /// A rule that begins with itself: a first part, then rounds that each take all before.
+    /// Runs a left-recursive rule: parses the `first` operand, then lets `round` extend the expression until it
+    /// returns `None`.
     fn left_recursive(
         &mut self,
         rule: Rule,
@@ -359,17 +365,17 @@ impl Parser<'_, '_> {
             follow,
             |parser| {
                 let left = first(parser);
-                parser.alive()?;
+                parser.check_not_stopped()?;
                 let left = node.insert(left);
                 while let Some(next) = round(parser, left, &mut chain)? {
                     *left = next;
-                    parser.alive()?;
+                    parser.check_not_stopped()?;
                 }
                 Ok(())
             },
             |_| (),
         );
-        // Every round opened the rule anew and closed it before; at the end all are closed once more.
+        // Upstream's parser leaves the rule once more for every round, which lowers its count of nesting.
         self.stream.uncount(rule, chain.rounds);
         match node {
             Some(node) => node,
@@ -406,7 +412,7 @@ impl Parser<'_, '_> {
         })
     }
 
-    /// `!!a` and `--a`: an even number of them is none.
+    /// Parses a run of `!` or `-` and its operand. An even number of them cancels out.
     fn repeated(&mut self, token: Token, function: &'static str, state: u16, then: u16) -> Parsed<Node> {
         let first = self.stream.current();
         let mut count = 0;
@@ -427,9 +433,10 @@ impl Parser<'_, '_> {
                 }
             }
         }
+
         self.state = then;
         let operand = self.member(Set::RULE_END);
-        self.alive()?;
+        self.check_not_stopped()?;
         if count % 2 == 0 {
             return Ok(operand);
         }
@@ -445,9 +452,9 @@ impl Parser<'_, '_> {
                 parser.state = 102;
                 parser.primary(or_end(MEMBERS))
             },
-            |parser, left, depth| match parser.stream.token() {
+            |parser, left, chain| match parser.stream.token() {
                 Dot => {
-                    let called =
+                    let is_method_call =
                         parser.stream.look(1) == Identifier && parser.stream.look(2) == LeftParenthesis;
                     parser.state = 126;
                     match parser.stream.look(1) {
@@ -457,11 +464,15 @@ impl Parser<'_, '_> {
                             return parser.stream.no_alternative(start, start + 1);
                         }
                     }
-                    depth.push(parser, Rule::Member)?;
-                    if called { parser.member_call(left).map(Some) } else { parser.select(left).map(Some) }
+                    chain.push(parser, Rule::Member)?;
+                    if is_method_call {
+                        parser.member_call(left).map(Some)
+                    } else {
+                        parser.select(left).map(Some)
+                    }
                 }
                 LeftBracket => {
-                    depth.push(parser, Rule::Member)?;
+                    chain.push(parser, Rule::Member)?;
                     parser.index(left).map(Some)
                 }
                 _ => Ok(None),
@@ -482,13 +493,13 @@ impl Parser<'_, '_> {
         self.state = 109;
         let start = self.stream.current();
         let name = self.escape_ident(or_end(MEMBERS));
-        self.alive()?;
+        self.check_not_stopped()?;
         let Some((lexeme, name)) = name else {
             return Ok(self.report(start.offset, "unsupported ident kind"));
         };
+
         let operand = left.take();
-        let depth = left.depth;
-        let depth = self.deeper(depth);
+        let depth = self.deeper(left.depth);
         if optional {
             let id = self.id(lexeme);
             let field = Expr { id, kind: Kind::Literal(Value::string(name)) };
@@ -511,6 +522,7 @@ impl Parser<'_, '_> {
         let (arguments, depth) = self.arguments()?;
         self.state = 117;
         self.stream.expect(RightParenthesis, or_end(MEMBERS))?;
+
         let function: Arc<str> = self.stream.text(name).into();
         let target = left.take();
         let depth = self.deeper(left.depth.max(depth));
@@ -530,16 +542,17 @@ impl Parser<'_, '_> {
         }
         self.state = 123;
         let index = self.expr(set(RightBracket));
-        self.alive()?;
+        self.check_not_stopped()?;
         self.state = 124;
         self.stream.expect(RightBracket, or_end(MEMBERS))?;
+
         let function = if optional { operators::OPTIONAL_INDEX } else { operators::INDEX };
         let operand = left.take();
         let depth = self.deeper(left.depth.max(index.depth));
         Ok(self.call(open, function, vec![operand, index.expr], depth))
     }
 
-    /// The arguments of a call, behind the opening parenthesis.
+    /// Parses the arguments after a call's opening parenthesis, and also returns their greatest depth.
     fn arguments(&mut self) -> Parsed<(Vec<Expr>, usize)> {
         self.stream.sync(EXPR.with(set(RightParenthesis)))?;
         if !EXPR.has(self.stream.token()) {
@@ -553,7 +566,7 @@ impl Parser<'_, '_> {
                 let first = parser.expr(or_end(set(Comma)));
                 let mut depth = first.depth;
                 let mut arguments = vec![first.expr];
-                parser.alive()?;
+                parser.check_not_stopped()?;
                 while parser.stream.token() == Comma {
                     parser.state = 187;
                     parser.stream.expect(Comma, EXPR)?;
@@ -561,13 +574,13 @@ impl Parser<'_, '_> {
                     let next = parser.expr(or_end(set(Comma)));
                     depth = depth.max(next.depth);
                     arguments.push(next.expr);
-                    parser.alive()?;
+                    parser.check_not_stopped()?;
                 }
                 Ok((arguments, depth))
             },
             |_| (Vec::new(), 0),
         );
-        self.alive()?;
+        self.check_not_stopped()?;
         Ok(arguments)
     }
 
@@ -592,12 +605,13 @@ impl Parser<'_, '_> {
         })
     }
 
-    /// An identifier, a call, or an object, whose first name is the token at `first`.
+    /// Parses an identifier, a global call or an object literal. Its first name is the token at index `first`.
     fn named(&mut self, first: usize) -> Parsed<Node> {
         let dotted = first > self.stream.position;
         if dotted {
             self.stream.expect(Dot, set(Identifier))?;
         }
+
         let mut end = 1;
         while self.stream.look(end) == Dot && self.stream.look(end + 1) == Identifier {
             end += 2;
@@ -605,12 +619,14 @@ impl Parser<'_, '_> {
         if self.stream.look(end) == LeftBrace {
             return self.object(dotted);
         }
+
         self.state = 134;
         let name = self.stream.expect(Identifier, or_end(set(LeftParenthesis)))?;
         let text = self.stream.text(name);
         let offset = if dotted { self.stream.lexemes[first - 1].offset } else { name.offset };
         let full: Arc<str> = if dotted { format!(".{text}").into() } else { text.into() };
         let reserved = RESERVED.contains(&text);
+
         if self.stream.token() == LeftParenthesis {
             let open = self.stream.expect(LeftParenthesis, EXPR.with(set(RightParenthesis)))?;
             self.state = 141;
@@ -634,7 +650,7 @@ impl Parser<'_, '_> {
         self.stream.expect(LeftParenthesis, EXPR)?;
         self.state = 145;
         let node = self.expr(set(RightParenthesis));
-        self.alive()?;
+        self.check_not_stopped()?;
         self.state = 146;
         self.stream.expect(RightParenthesis, Set::RULE_END)?;
         Ok(node)
@@ -653,6 +669,7 @@ impl Parser<'_, '_> {
                 }
                 parser.stream.expect(Minus, Set::of(&[Int, Float]))?;
             }
+
             let lexeme = parser.stream.current();
             parser.stream.expect(lexeme.token, Set::RULE_END)?;
             let text = parser.stream.text(lexeme);
@@ -682,12 +699,12 @@ impl Parser<'_, '_> {
         })
     }
 
-    /// A call of an operator.
+    /// Creates the call that represents an operator.
     fn call(&mut self, operator: Lexeme, function: &'static str, arguments: Vec<Expr>, depth: usize) -> Node {
         self.node(operator, Kind::Call { function: function.into(), target: None, arguments }, depth)
     }
 
-    /// A call, or what the macro of its name makes of it.
+    /// Creates a call, or its expansion if it matches a macro.
     fn expand(
         &mut self,
         id: Id,
@@ -704,6 +721,7 @@ impl Parser<'_, '_> {
         let Some(found) = found else {
             return Expr { id, kind: Kind::Call { function, target: target.map(Box::new), arguments } };
         };
+
         if limits::PARTS < self.offsets.len() {
             let message = format!("expression has too many parts: more than {}", limits::PARTS);
             return self.report(offset, &message).expr;
@@ -719,13 +737,13 @@ impl Parser<'_, '_> {
     }
 }
 
-/// How often a left-recursive rule went round.
+/// Counts the rounds of a left-recursive rule.
 struct Chain {
     rounds: i32,
 }
 
 impl Chain {
-    /// Begins a round: the rule is closed and opened anew around all before.
+    /// Begins a round, in which upstream's parser leaves the rule and enters it again.
     fn push(&mut self, parser: &mut Parser<'_, '_>, rule: Rule) -> Parsed<()> {
         parser.stream.uncount(rule, 1);
         self.rounds += 1;
@@ -733,7 +751,7 @@ impl Chain {
     }
 }
 
-/// The balanced tree over `terms`, with `operators` between them.
+/// Builds a balanced tree of calls over `terms`. `operators` has the IDs of the operators between them.
 fn balanced(function: &Arc<str>, terms: &mut [Option<Expr>], operators: &[Id]) -> Expr {
     let middle = operators.len() / 2;
     let (left_terms, right_terms) = terms.split_at_mut(middle + 1);

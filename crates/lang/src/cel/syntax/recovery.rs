@@ -1,28 +1,27 @@
-//! How the parser reports wrong syntax and goes on.
+//! Reports syntax errors, and recovers from them so that parsing can continue.
 //!
-//! The strategy is that of the runtime of upstream's generated parser: one
-//! unwanted token is skipped or one missing is made up; otherwise tokens are
-//! skipped until one follows an open rule. Nothing more is reported until a
-//! token fits again.
+//! The strategy is that of the ANTLR runtime, which upstream uses. The parser first tries to skip one
+//! unexpected token or to assume one missing token. Otherwise it skips tokens until one can follow an
+//! enclosing rule. It reports no further errors until a token matches again.
 
 use super::issues::{Issue, Source};
 use super::lexer::lex;
 use super::token::{Lexeme, Set, Token};
 
-/// An error was reported (or silenced) in this rule; the rule's end recovers.
+/// The current rule has failed. Its error has been reported or suppressed, and the rule's end recovers.
 pub(crate) struct Failed;
 
-/// What a rule's part returns.
+/// The result of parsing a part of a rule.
 pub(crate) type Parsed<T> = Result<T, Failed>;
 
-/// Most attempts to recover.
-const RECOVERIES: usize = 30;
-/// Most tokens that one recovery skips.
-const SKIPPED: usize = 256;
-/// Most syntax errors that are reported.
-const REPORTED: usize = 100;
-/// Deepest nesting of one rule.
-const DEPTH: i32 = 250;
+/// The maximum number of recovery attempts in one expression.
+const MAX_RECOVERIES: usize = 30;
+/// The maximum number of tokens that one recovery skips.
+const MAX_SKIPPED_TOKENS: usize = 256;
+/// The maximum number of syntax errors that are reported.
+const MAX_REPORTED_ERRORS: usize = 100;
+/// How deeply any one rule may be nested in itself.
+const MAX_RULE_DEPTH: i32 = 250;
 
 /// The rules of the grammar whose nesting is counted.
 #[derive(Clone, Copy)]
@@ -51,18 +50,21 @@ pub(crate) struct Stream<'s> {
     pub(crate) source: &'s Source<'s>,
     pub(crate) lexemes: Vec<Lexeme>,
     pub(crate) position: usize,
-    /// What follows each open rule.
+    /// The tokens that may follow each of the rules being parsed, with the innermost last.
     follows: Vec<Set>,
+    /// The current nesting of each [`Rule`].
     depths: [i32; 17],
+    /// Whether an error has been reported and no token has matched since.
     recovering: bool,
+    /// The position and the parser states of the latest recoveries, which reveal a lack of progress.
     last_position: Option<usize>,
     last_states: Vec<u16>,
     recoveries: usize,
     pub(crate) issues: Vec<Issue>,
-    /// What the lexer made no token of.
+    /// The byte ranges that the lexer skipped as invalid.
     skipped: Vec<(usize, usize)>,
     reported: usize,
-    /// Parsing ends at once; what was reported stays.
+    /// Whether a limit has ended parsing. The errors reported so far are kept.
     pub(crate) stopped: bool,
 }
 
@@ -95,7 +97,7 @@ impl<'s> Stream<'s> {
         self.lexemes[self.position].token
     }
 
-    /// The token `ahead` tokens behind the current one.
+    /// Peeks at the token `ahead` positions after the current one.
     pub(crate) fn look(&self, ahead: usize) -> Token {
         self.lexemes.get(self.position + ahead).map_or(Token::End, |lexeme| lexeme.token)
     }
@@ -110,30 +112,30 @@ impl<'s> Stream<'s> {
         }
     }
 
-    /// Opens a rule behind which comes `follow`.
+    /// Enters a rule, after which a token of `follow` is expected.
     pub(crate) fn enter(&mut self, rule: Rule, follow: Set) -> Parsed<()> {
         self.follows.push(follow);
         self.count(rule)
     }
 
-    /// Counts one level more of `rule`.
+    /// Increases the nesting of `rule`, and stops parsing if it exceeds the limit.
     pub(crate) fn count(&mut self, rule: Rule) -> Parsed<()> {
         let depth = &mut self.depths[rule as usize];
         *depth += 1;
-        if *depth > DEPTH {
-            self.stop(Some(format!("expression recursion limit exceeded: {DEPTH}")));
+        if *depth > MAX_RULE_DEPTH {
+            self.stop(Some(format!("expression recursion limit exceeded: {MAX_RULE_DEPTH}")));
             return Err(Failed);
         }
         Ok(())
     }
 
-    /// Counts `levels` levels less of `rule`, but never below none.
+    /// Decreases the nesting of `rule` by `levels`, but not below zero.
     pub(crate) fn uncount(&mut self, rule: Rule, levels: i32) {
         let depth = &mut self.depths[rule as usize];
         *depth = (*depth - levels).max(0);
     }
 
-    /// Closes the rule that was opened last.
+    /// Leaves the innermost rule.
     pub(crate) fn leave(&mut self, rule: Rule) {
         self.follows.pop();
         self.uncount(rule, 1);
@@ -150,8 +152,8 @@ impl<'s> Stream<'s> {
     }
 
     fn notify(&mut self, lexeme: Lexeme, message: &str) {
-        if self.reported == REPORTED {
-            let message = format!("Syntax error: More than {REPORTED} syntax errors");
+        if self.reported == MAX_REPORTED_ERRORS {
+            let message = format!("Syntax error: More than {MAX_REPORTED_ERRORS} syntax errors");
             self.issues.push(self.source.issue(Some(lexeme.offset), message));
             self.stop(None);
             return;
@@ -160,7 +162,7 @@ impl<'s> Stream<'s> {
         self.issues.push(self.source.issue(Some(lexeme.offset), format!("Syntax error: {message}")));
     }
 
-    /// The tokens that may come, those behind open rules included.
+    /// Returns the tokens that may come next. If `set` lets the rule end, those after enclosing rules count too.
     fn expected(&self, set: Set) -> Set {
         let mut all = set;
         let mut open = self.follows.iter().rev();
@@ -179,8 +181,9 @@ impl<'s> Stream<'s> {
         quoted(text)
     }
 
-    /// Takes `token`; where another is, skips it, makes the missing one up, or fails.
-    /// `next` is what may come behind the token in this rule.
+    /// Consumes `token`. On a mismatch, it skips one extra token, assumes that `token` is missing, or fails.
+    ///
+    /// `next` is the set of tokens that may follow `token` in the current rule.
     pub(crate) fn expect(&mut self, token: Token, next: Set) -> Parsed<Lexeme> {
         let lexeme = self.current();
         if lexeme.token == token {
@@ -190,12 +193,14 @@ impl<'s> Stream<'s> {
             self.consume();
             return Ok(lexeme);
         }
-        self.attempt()?;
+
+        self.count_recovery()?;
         let wanted = Set::of(&[token]);
-        if let Some(lexeme) = self.delete(wanted)? {
+        if let Some(lexeme) = self.skip_extraneous(wanted)? {
             self.consume();
             return Ok(lexeme);
         }
+
         if self.expected(next).has(lexeme.token) {
             if !self.recovering {
                 self.recovering = true;
@@ -207,22 +212,23 @@ impl<'s> Stream<'s> {
         self.mismatch(wanted)
     }
 
-    /// Looks, before a choice of `set`, whether the current token is one of it.
+    /// Checks before a choice that the current token is in `set`, skipping one extra token if that helps.
     pub(crate) fn sync(&mut self, set: Set) -> Parsed<()> {
         if self.recovering || set.may_end() || set.has(self.token()) {
             return Ok(());
         }
-        if self.delete(set)?.is_some() {
+        if self.skip_extraneous(set)?.is_some() {
             return Ok(());
         }
         self.mismatch(set)
     }
 
-    /// The same behind one round of a loop that has at least one.
+    /// Checks after a round of a loop that the current token is in `set`, and otherwise skips ahead to recover.
     pub(crate) fn sync_loop(&mut self, set: Set) -> Parsed<()> {
         if self.recovering || set.has(self.token()) {
             return Ok(());
         }
+
         let lexeme = self.current();
         self.recovering = true;
         let message = format!("extraneous input {} expecting {}", self.display(lexeme), set.names());
@@ -231,8 +237,8 @@ impl<'s> Stream<'s> {
         self.skip_until(wanted)
     }
 
-    /// Skips the current token if the one behind it is in `set`.
-    fn delete(&mut self, set: Set) -> Parsed<Option<Lexeme>> {
+    /// Skips the current token if the next one is in `set`, and returns that next token.
+    fn skip_extraneous(&mut self, set: Set) -> Parsed<Option<Lexeme>> {
         let wanted = self.expected(set);
         if self.token() == Token::End || !wanted.has(self.look(1)) {
             return Ok(None);
@@ -242,6 +248,7 @@ impl<'s> Stream<'s> {
             let message = format!("extraneous input {} expecting {}", self.display(lexeme), wanted.names());
             self.notify(lexeme, &message);
         }
+
         self.consume();
         self.recovering = false;
         self.last_states.clear();
@@ -260,7 +267,7 @@ impl<'s> Stream<'s> {
         Err(Failed)
     }
 
-    /// No choice fits what begins at `start` and ends with the token at `offending`.
+    /// Fails because no alternative matches the tokens from index `start` to index `offending`.
     pub(crate) fn no_alternative<T>(&mut self, start: usize, offending: usize) -> Parsed<T> {
         if !self.recovering {
             self.recovering = true;
@@ -271,6 +278,7 @@ impl<'s> Stream<'s> {
             } else {
                 self.text_without_skipped(start.start, offending.end)
             };
+
             let reserved = match offending.token {
                 Token::True | Token::False | Token::Null if text.starts_with('.') => {
                     let word = self.text(offending);
@@ -287,7 +295,7 @@ impl<'s> Stream<'s> {
         Err(Failed)
     }
 
-    /// The text between two places, without characters of which the lexer made no token.
+    /// Returns the source between two byte offsets, without the characters that the lexer skipped.
     fn text_without_skipped(&self, start: usize, end: usize) -> String {
         let mut text = String::new();
         let mut position = start;
@@ -300,11 +308,11 @@ impl<'s> Stream<'s> {
         text + &self.source.text[position.min(end)..end]
     }
 
-    fn attempt(&mut self) -> Parsed<()> {
-        if self.recoveries == RECOVERIES {
+    fn count_recovery(&mut self) -> Parsed<()> {
+        if self.recoveries == MAX_RECOVERIES {
             self.recoveries += 1;
             let lexeme = self.current();
-            self.notify(lexeme, &format!("error recovery attempt limit exceeded: {RECOVERIES}"));
+            self.notify(lexeme, &format!("error recovery attempt limit exceeded: {MAX_RECOVERIES}"));
             self.stop(None);
         }
         if self.stopped {
@@ -316,18 +324,18 @@ impl<'s> Stream<'s> {
 
     /// Recovers at the end of a rule that failed in `state`.
     pub(crate) fn recover(&mut self, state: u16) {
-        if self.stopped || self.attempt().is_err() {
+        if self.stopped || self.count_recovery().is_err() {
             return;
         }
+
+        // After a second failure at the same token and state, a token is skipped to ensure progress.
         if self.last_position == Some(self.position) && self.last_states.contains(&state) {
             self.consume();
         }
-        if self.last_position != Some(self.position) {
-            self.last_position = Some(self.position);
-        }
+        self.last_position = Some(self.position);
         self.last_states.push(state);
         let wanted = self.recovery_set();
-        // A limit that was hit ends everything anyway.
+        // If skipping hits its limit, the parser has been stopped, so the error needs no handling.
         drop(self.skip_until(wanted));
     }
 
@@ -338,8 +346,10 @@ impl<'s> Stream<'s> {
     fn skip_until(&mut self, wanted: Set) -> Parsed<()> {
         let mut skipped = 0;
         while self.token() != Token::End && !wanted.has(self.token()) {
-            if skipped == SKIPPED {
-                self.stop(Some(format!("error recovery token lookahead limit exceeded: {SKIPPED}")));
+            if skipped == MAX_SKIPPED_TOKENS {
+                self.stop(Some(format!(
+                    "error recovery token lookahead limit exceeded: {MAX_SKIPPED_TOKENS}"
+                )));
                 return Err(Failed);
             }
             skipped += 1;

@@ -118,7 +118,7 @@ impl Set {
         Set(self.0 & !END_OF_RULE)
     }
 
-    /// The names, in braces where there are several.
+    /// Formats the tokens' names for a message, in braces unless there is exactly one.
     pub(crate) fn names(self) -> String {
         let names: Vec<&str> = NAMES
             .iter()
@@ -133,11 +133,11 @@ impl Set {
     }
 }
 
-/// A token in its place.
+/// A token and its position in the source.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lexeme {
     pub(crate) token: Token,
-    /// The bytes of the source.
+    /// The start of the token's byte range in the source.
     pub(crate) start: usize,
     pub(crate) end: usize,
     /// The offset in characters.

@@ -1,4 +1,4 @@
-//! What an evaluation may cost, told before it.
+//! Estimates the minimum and maximum cost of an expression without evaluating it, as cel-go does.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use crate::cel::syntax::ast::{Comprehension, Expr, Id, Kind, operators};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
-/// The cost of evaluating `checked` once.
+/// Estimates the cost of evaluating `checked` once.
 pub(crate) fn estimate(environment: &Environment, checked: &Checked, sizes: &dyn SizeEstimator) -> Range {
-    let mut coster = Coster {
+    let mut estimator = Estimator {
         environment,
         checked,
         sizes,
@@ -25,12 +25,13 @@ pub(crate) fn estimate(environment: &Environment, checked: &Checked, sizes: &dyn
         entries: HashMap::new(),
         locals: Vec::new(),
     };
-    coster.cost(&checked.root)
+    estimator.cost(&checked.root)
 }
 
+/// The path from a variable to a value, by which its declared size is looked up.
 type Path = Arc<Vec<String>>;
 
-/// The sizes of a container's keys and values.
+/// The sizes of the keys and values of a list or map.
 #[derive(Clone, Copy)]
 struct EntrySize {
     list: bool,
@@ -40,11 +41,13 @@ struct EntrySize {
 
 impl EntrySize {
     fn union(one: Option<EntrySize>, other: Option<EntrySize>) -> Option<EntrySize> {
-        let (one, other) = (one?, other?);
+        let one = one?;
+        let other = other?;
         Some(EntrySize { list: one.list, key: one.key.union(other.key), value: one.value.union(other.value) })
     }
 }
 
+/// A variable of an enclosing comprehension, with what is known about its size.
 struct Local {
     name: Arc<str>,
     path: Option<Path>,
@@ -52,7 +55,8 @@ struct Local {
     entries: Option<EntrySize>,
 }
 
-struct Coster<'c> {
+/// Walks an expression, and records the path and size of each subexpression by its ID.
+struct Estimator<'c> {
     environment: &'c Environment,
     checked: &'c Checked,
     sizes: &'c dyn SizeEstimator,
@@ -65,7 +69,7 @@ struct Coster<'c> {
 const ONE: Range = Range::fixed(1);
 const ZERO: Range = Range::fixed(0);
 
-impl<'c> Coster<'c> {
+impl<'c> Estimator<'c> {
     fn cost(&mut self, expr: &'c Expr) -> Range {
         match &expr.kind {
             Kind::Unspecified | Kind::Literal(_) => ZERO,
@@ -84,7 +88,7 @@ impl<'c> Coster<'c> {
                     Type::Map(_) | Type::Object(_) | Type::Param(_) | Type::Variable(_) => ONE,
                     _ => ZERO,
                 };
-                self.paths[expr.id as usize] = Some(self.longer_path(operand, field));
+                self.paths[expr.id as usize] = Some(self.child_path(operand, field));
                 sum.plus(own)
             }
             Kind::Call { function, target, arguments } => {
@@ -92,7 +96,7 @@ impl<'c> Coster<'c> {
             }
             Kind::List { elements, .. } => {
                 let mut sum = ZERO;
-                let mut size = empty_union(elements.is_empty());
+                let mut size = union_identity(elements.is_empty());
                 for element in elements {
                     sum = sum.plus(self.cost(element));
                     size = size.union(self.size_or_unknown(element));
@@ -102,7 +106,7 @@ impl<'c> Coster<'c> {
             }
             Kind::Map(entries) => {
                 let mut sum = ZERO;
-                let mut key = empty_union(entries.is_empty());
+                let mut key = union_identity(entries.is_empty());
                 let mut value = key;
                 for entry in entries {
                     sum = sum.plus(self.cost(&entry.key)).plus(self.cost(&entry.value));
@@ -133,7 +137,7 @@ impl<'c> Coster<'c> {
         self.paths[expr.id as usize].clone()
     }
 
-    fn longer_path(&self, expr: &Expr, name: &str) -> Path {
+    fn child_path(&self, expr: &Expr, name: &str) -> Path {
         let mut path = self.path(expr).map(|path| (*path).clone()).unwrap_or_default();
         path.push(name.to_owned());
         Arc::new(path)
@@ -165,27 +169,28 @@ impl<'c> Coster<'c> {
             self.copy_sizes(expr, &arguments[0]);
             return ONE.plus(cost);
         }
+
         let mut costs = Vec::with_capacity(arguments.len());
         let mut nodes = Vec::with_capacity(arguments.len());
         for argument in arguments {
             costs.push(self.cost(argument));
             nodes.push(self.node(argument));
         }
-        let (overloads, optional_select): (Vec<&'c Overload>, bool) = match self.checked.reference(expr.id) {
-            Reference::Call(found, positions) => (
-                positions.iter().filter_map(|position| found.overloads.get(usize::from(*position))).collect(),
-                false,
-            ),
-            Reference::OptionalSelect => (Vec::new(), true),
+
+        let overloads: Vec<&'c Overload> = match self.checked.reference(expr.id) {
+            Reference::Call(found, positions) => {
+                positions.iter().filter_map(|position| found.overloads.get(usize::from(*position))).collect()
+            }
+            Reference::OptionalSelect => {
+                // `a.?b` has no specific estimate, so it costs 1 in addition to its operands.
+                let sum = costs.iter().fold(ONE, |sum, cost| sum.plus(*cost));
+                let size = self.size(expr);
+                self.set_size(expr, size);
+                return sum;
+            }
             _ => return ZERO,
         };
-        if optional_select {
-            // The overload of `a.?b` has no cost of its own kind.
-            let sum = costs.iter().fold(ONE, |sum, cost| sum.plus(*cost));
-            let size = self.size(expr);
-            self.set_size(expr, size);
-            return sum;
-        }
+
         let mut sum = ZERO;
         let target_node = match target {
             Some(target) => {
@@ -194,6 +199,8 @@ impl<'c> Coster<'c> {
             }
             None => None,
         };
+
+        // The estimate must cover every overload that the checker could not rule out.
         let mut cost = Range::new(u64::MAX, 0);
         let mut size: Option<Range> = None;
         for overload in overloads {
@@ -206,17 +213,20 @@ impl<'c> Coster<'c> {
             if matches!(&*overload.id, "index_list" | "index_map") && !arguments.is_empty() {
                 let items = if overload.id == "index_list" { "@items" } else { "@values" };
                 size = self.entry_size(&arguments[0]).map(|entries| entries.value);
-                self.paths[expr.id as usize] = Some(self.longer_path(&arguments[0], items));
+                self.paths[expr.id as usize] = Some(self.child_path(&arguments[0], items));
             }
             if size.is_none() {
                 size = self.size(expr);
             }
         }
+
         self.set_size(expr, size);
         sum.plus(cost)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "what one call is made of")]
+    /// Estimates a call of one overload, including its arguments. The overload's own estimate takes
+    /// precedence over the environment's table, and that over the rules for the standard library.
+    #[expect(clippy::too_many_arguments, reason = "these are the parts of one call")]
     fn overload(
         &mut self,
         expr: &Expr,
@@ -236,6 +246,7 @@ impl<'c> Coster<'c> {
         if let Some(own) = own {
             return CallEstimate { cost: own.cost.plus(argument_cost), result_size: own.result_size };
         }
+
         let known = |node: &CostNode<'_>| node.computed_size.unwrap_or(Range::UNKNOWN);
         let own = match (&*overload.id, target, nodes) {
             ("string_format" | "format", Some(target), _) => {
@@ -310,6 +321,7 @@ impl<'c> Coster<'c> {
         CallEstimate { cost: own.cost.plus(argument_cost), result_size: own.result_size }
     }
 
+    /// Estimates a comprehension, whose condition and step run once for each element of its range.
     fn comprehension(&mut self, expr: &'c Expr, inner: &'c Comprehension) -> Range {
         let mut sum = self.cost(&inner.range).plus(self.cost(&inner.initial));
         let size = self.size(&inner.initial);
@@ -322,7 +334,8 @@ impl<'c> Coster<'c> {
             self.copy_sizes(expr, &inner.result);
             return sum;
         }
-        let open = self.locals.len();
+
+        let outer_locals = self.locals.len();
         let range = self.entry_size(&inner.range);
         let is_list = match range {
             Some(range) => range.list,
@@ -330,24 +343,27 @@ impl<'c> Coster<'c> {
         };
         let key = range.map(|range| range.key);
         let value = range.map(|range| range.value);
-        let first = match (&inner.second, is_list) {
+
+        let (first_step, first_size) = match (&inner.second, is_list) {
             (Some(_), true) => ("@indices", key),
             (None, true) => ("@items", value),
             (_, false) => ("@keys", key),
         };
-        let path = Some(self.longer_path(&inner.range, first.0));
-        self.locals.push(Local { name: inner.variable.clone(), path, size: first.1, entries: None });
+        let path = Some(self.child_path(&inner.range, first_step));
+        self.locals.push(Local { name: inner.variable.clone(), path, size: first_size, entries: None });
         if let Some(second) = &inner.second {
-            let path = Some(self.longer_path(&inner.range, if is_list { "@items" } else { "@values" }));
+            let path = Some(self.child_path(&inner.range, if is_list { "@items" } else { "@values" }));
             self.locals.push(Local { name: second.clone(), path, size: value, entries: None });
         }
+
         let condition = self.cost(&inner.condition);
         let step = self.cost(&inner.step);
-        self.locals.truncate(open);
+        self.locals.truncate(outer_locals);
         sum = sum.plus(self.cost(&inner.result));
         self.locals.pop();
         let count = self.size_or_unknown(&inner.range);
         sum = sum.plus(count.times(step.plus(condition)));
+
         match &inner.initial.kind {
             Kind::Literal(_) => {
                 let size = self.size(&inner.initial);
@@ -386,11 +402,12 @@ impl<'c> Coster<'c> {
         self.size(expr).unwrap_or(Range::UNKNOWN)
     }
 
+    /// Returns the size of an expression's value, from an earlier estimate, a literal or the schema.
     fn size(&mut self, expr: &Expr) -> Option<Range> {
         if let Some(size) = self.computed[expr.id as usize] {
             return Some(size);
         }
-        let told = match &expr.kind {
+        let literal_size = match &expr.kind {
             Kind::Literal(Value::String(text)) => Some(text.characters() as u64),
             Kind::Literal(Value::Bytes(bytes)) => Some(bytes.len() as u64),
             Kind::Literal(_) => Some(1),
@@ -398,16 +415,18 @@ impl<'c> Coster<'c> {
             Kind::Map(entries) => Some(entries.len() as u64),
             _ => None,
         };
-        if let Some(told) = told {
-            return Some(Range::fixed(told));
+        if let Some(literal_size) = literal_size {
+            return Some(Range::fixed(literal_size));
         }
+
         let path = self.path(expr);
         let declared = self.checked.type_of(expr);
-        let none = Vec::new();
-        if let Some(size) = self.sizes.size(path.as_deref().unwrap_or(&none), declared) {
+        let empty_path = Vec::new();
+        if let Some(size) = self.sizes.size(path.as_deref().unwrap_or(&empty_path), declared) {
             self.computed[expr.id as usize] = Some(size);
             return Some(size);
         }
+
         if is_scalar(declared) {
             return Some(ONE);
         }
@@ -428,7 +447,8 @@ impl<'c> Coster<'c> {
     }
 }
 
-fn empty_union(empty: bool) -> Range {
+/// Returns the starting value for a union of element sizes. An empty container's elements have size 0.
+fn union_identity(empty: bool) -> Range {
     Range::new(if empty { 0 } else { u64::MAX }, 0)
 }
 

@@ -1,4 +1,4 @@
-//! The type of each kind of expression.
+//! Infers the type of each kind of expression.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::cel::syntax::ast::{Comprehension, Entry, Expr, FieldSetting, Id, Kind
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
-/// What a checker found.
+/// The results of type checking: the types and references by expression ID, and the errors.
 pub(crate) struct Found {
     pub(crate) types: Vec<Option<Type>>,
     pub(crate) references: Vec<Reference>,
@@ -24,7 +24,7 @@ pub(crate) struct Checker<'e> {
     references: Vec<Reference>,
     reports: Vec<(Id, String)>,
     mapping: Mapping,
-    /// The variables of open comprehensions, the innermost last.
+    /// The variables of the enclosing comprehensions, with the innermost last.
     scopes: Vec<(Arc<str>, Type)>,
 }
 
@@ -40,12 +40,12 @@ impl<'e> Checker<'e> {
         }
     }
 
-    /// What was found, with `dyn` for what no use decides.
+    /// Finishes the check. Type variables that are still unbound become `dyn`.
     pub(crate) fn finish(mut self) -> Found {
         for found in self.types.iter_mut().flatten() {
             *found = self.mapping.substitute(found, true);
         }
-        if self.mapping.overgrown() {
+        if self.mapping.limit_exceeded() {
             self.reports = vec![(Id::MAX, "the types of the expression have too many parts".to_owned())];
         }
         Found { types: self.types, references: self.references, reports: self.reports }
@@ -68,7 +68,7 @@ impl<'e> Checker<'e> {
         declared
     }
 
-    /// The type of `expr`, which is noted; names in it are resolved.
+    /// Infers and records the type of `expr`, and resolves the names in it.
     pub(crate) fn check(&mut self, expr: &mut Expr) -> Type {
         let id = expr.id;
         let declared = match &mut expr.kind {
@@ -91,7 +91,7 @@ impl<'e> Checker<'e> {
             }
             Kind::Comprehension(comprehension) => self.comprehension(comprehension),
         };
-        self.set(id, if self.mapping.admits(&declared, 0) { declared } else { Type::Error })
+        self.set(id, if self.mapping.within_limits(&declared, 0) { declared } else { Type::Error })
     }
 
     fn local(&self, name: &str) -> Option<&Type> {
@@ -116,7 +116,7 @@ impl<'e> Checker<'e> {
         }
     }
 
-    /// A variable or a type of the environment.
+    /// Looks up a variable or a type name in the environment.
     fn global(&self, name: &str) -> Option<(Reference, Type)> {
         if let Some(variable) = self.environment.variables.get(name) {
             return Some((Reference::Variable(variable.slot), variable.declared.cel.clone()));
@@ -125,9 +125,10 @@ impl<'e> Checker<'e> {
         Some((Reference::Type(declared.clone()), Type::type_of(declared)))
     }
 
+    /// Checks `a.b`, which is either one dotted variable or type name, or a field selection.
     fn select(&mut self, expr: &mut Expr) -> Type {
         let id = expr.id;
-        if let Some(name) = qualified(expr) {
+        if let Some(name) = dotted_name(expr) {
             let first = name.split('.').find(|part| !part.is_empty()).unwrap_or_default();
             let shadowed = !name.starts_with('.') && self.local(first).is_some();
             let found = if shadowed { None } else { self.global(name.strip_prefix('.').unwrap_or(&name)) };
@@ -137,6 +138,7 @@ impl<'e> Checker<'e> {
                 return declared;
             }
         }
+
         let Kind::Select { operand, field, test } = &mut expr.kind else { return Type::Error };
         let field = field.clone();
         let declared = self.field_of(id, operand, &field, false);
@@ -150,6 +152,7 @@ impl<'e> Checker<'e> {
             Some(inner) => (inner.clone(), true),
             None => (operand, false),
         };
+
         let result = match &target {
             Type::Map(entry) => entry.1.clone(),
             Type::Object(name) => self.field_type(id, name, field).unwrap_or(Type::Error),
@@ -186,16 +189,18 @@ impl<'e> Checker<'e> {
         found
     }
 
+    /// Checks a call. `a.b.f()` calls the function named `a.b.f` if there is one, and else the method `f`.
     fn call(&mut self, expr: &mut Expr) -> Type {
         let id = expr.id;
         let Kind::Call { function, target, arguments } = &mut expr.kind else { return Type::Error };
         if **function == *operators::OPTIONAL_SELECT {
             return self.optional_select(id, arguments);
         }
+
         for argument in arguments.iter_mut() {
             self.check(argument);
         }
-        let Some(before) = target else {
+        let Some(receiver) = target else {
             let name = function.strip_prefix('.').unwrap_or(function);
             let Some(found) = self.environment.function(name).cloned() else {
                 let name = function.clone();
@@ -205,7 +210,8 @@ impl<'e> Checker<'e> {
             let arguments: Vec<Id> = arguments.iter().map(|argument| argument.id).collect();
             return self.resolve(id, &found, None, &arguments);
         };
-        if let Some(prefix) = qualified(before) {
+
+        if let Some(prefix) = dotted_name(receiver) {
             let full = format!("{prefix}.{function}");
             if let Some(found) = self.environment.function(full.strip_prefix('.').unwrap_or(&full)).cloned() {
                 let ids: Vec<Id> = arguments.iter().map(|argument| argument.id).collect();
@@ -214,12 +220,13 @@ impl<'e> Checker<'e> {
                 return self.resolve(id, &found, None, &ids);
             }
         }
-        self.check(before);
-        let before = before.id;
+
+        self.check(receiver);
+        let receiver = receiver.id;
         match self.environment.function(function).cloned() {
             Some(found) => {
                 let ids: Vec<Id> = arguments.iter().map(|argument| argument.id).collect();
-                self.resolve(id, &found, Some(before), &ids)
+                self.resolve(id, &found, Some(receiver), &ids)
             }
             None => {
                 let name = function.clone();
@@ -248,43 +255,47 @@ impl<'e> Checker<'e> {
         self.mapping.substitute(&declared, false)
     }
 
+    /// Finds the overloads that accept the arguments. The result is `dyn` if their result types differ.
     fn resolve(&mut self, id: Id, function: &Arc<Function>, target: Option<Id>, arguments: &[Id]) -> Type {
         let types: Vec<Type> = target
             .iter()
             .chain(arguments)
             .map(|id| self.types[*id as usize].clone().unwrap_or(Type::Dyn))
             .collect();
+
         if matches!(&*function.name, operators::AND | operators::OR) && target.is_none() {
-            let mut wrong = false;
+            let mut has_mismatch = false;
             for (argument, declared) in arguments.iter().zip(&types) {
                 if !self.mapping.assignable(declared, &Type::Bool) {
                     self.mismatch(*argument, &Type::Bool, declared);
-                    wrong = true;
+                    has_mismatch = true;
                 }
             }
-            if wrong {
+            if has_mismatch {
                 return Type::Error;
             }
             self.references[id as usize] = Reference::Call(function.clone(), vec![0]);
             return Type::Bool;
         }
-        let mut found = Vec::new();
+
+        let mut candidates = Vec::new();
         let mut result: Option<Type> = None;
         for (position, overload) in function.overloads.iter().enumerate() {
             if overload.member != target.is_some() || overload.parameters.len() != types.len() {
                 continue;
             }
             let Some(declared) = self.try_overload(overload, &types) else { continue };
-            found.push(position as u16);
+            candidates.push(position as u16);
             result = Some(match result {
                 None => declared,
                 Some(result) if result.is_dyn() || result == declared => result,
                 Some(_) => Type::Dyn,
             });
         }
+
         match result {
             Some(result) => {
-                self.references[id as usize] = Reference::Call(function.clone(), found);
+                self.references[id as usize] = Reference::Call(function.clone(), candidates);
                 result
             }
             None => {
@@ -303,7 +314,7 @@ impl<'e> Checker<'e> {
         }
     }
 
-    /// The result's type, if the arguments' types fit.
+    /// Returns the overload's result type if it accepts arguments of these types.
     fn try_overload(&mut self, overload: &Overload, types: &[Type]) -> Option<Type> {
         let mut names = Vec::new();
         overload.parameters.iter().for_each(|parameter| parameters(parameter, &mut names));
@@ -312,6 +323,7 @@ impl<'e> Checker<'e> {
             let fits = self.mapping.all_assignable(types, &overload.parameters);
             return fits.then(|| overload.result.clone());
         }
+
         let fresh: Vec<Type> = names.iter().map(|_| self.mapping.fresh()).collect();
         let wanted: Vec<Type> =
             overload.parameters.iter().map(|parameter| instantiate(parameter, &names, &fresh)).collect();
@@ -362,12 +374,13 @@ impl<'e> Checker<'e> {
         }
     }
 
+    /// Combines the type of a literal's earlier elements with that of the next one.
     fn join(&mut self, previous: Option<Type>, current: Type) -> Type {
         let Some(previous) = previous else { return current };
         if self.mapping.assignable(&previous, &current) {
             return most_general(&previous, &current);
         }
-        // Mixed literals are refused later, outside of functions that take them.
+        // A literal of mixed types is rejected later, unless it is passed to `format`.
         Type::Dyn
     }
 
@@ -387,13 +400,14 @@ impl<'e> Checker<'e> {
                 }
             },
         };
+
         for field in fields {
             let value = self.check(&mut field.value);
             let wanted = if declared == Type::Error {
                 self.report(field.id, format!("undefined field '{}'", field.name));
                 Type::Error
             } else if self.environment.is_patch_type(name) && patch_field(name, &field.name).is_none() {
-                // Upstream prints the type that there is not.
+                // Upstream prints an empty type for a field that does not exist.
                 self.report(
                     field.id,
                     format!("expected type of field '{}' is '' but provided type is '{value}'", field.name),
@@ -402,6 +416,7 @@ impl<'e> Checker<'e> {
             } else {
                 self.field_type(field.id, name, &field.name).unwrap_or(Type::Error)
             };
+
             let value = if field.optional { self.unwrap_optional(field.value.id, value) } else { value };
             if !self.mapping.assignable(&wanted, &value) {
                 self.report(
@@ -420,11 +435,12 @@ impl<'e> Checker<'e> {
         let range = self.check(&mut inner.range);
         let accumulator = self.check(&mut inner.initial);
         let range = self.mapping.substitute(&range, false);
-        let open = self.scopes.len();
+        let outer_scopes = self.scopes.len();
         self.scopes.push((inner.accumulator.clone(), accumulator.clone()));
-        let two = inner.second.is_some();
+
+        let has_two_variables = inner.second.is_some();
         let (first, second) = match &range {
-            Type::List(element) if two => (Type::Int, (**element).clone()),
+            Type::List(element) if has_two_variables => (Type::Int, (**element).clone()),
             Type::List(element) => ((**element).clone(), Type::Dyn),
             Type::Map(entry) => (entry.0.clone(), entry.1.clone()),
             Type::Dyn | Type::Error | Type::Variable(_) => {
@@ -441,17 +457,19 @@ impl<'e> Checker<'e> {
                 (Type::Error, Type::Error)
             }
         };
+
         self.scopes.push((inner.variable.clone(), first));
         if let Some(name) = &inner.second {
             self.scopes.push((name.clone(), second));
         }
+
         let condition = self.check(&mut inner.condition);
         self.assert_type(inner.condition.id, &Type::Bool, &condition);
         let step = self.check(&mut inner.step);
         self.assert_type(inner.step.id, &accumulator, &step);
-        self.scopes.truncate(open + 1);
+        self.scopes.truncate(outer_scopes + 1);
         let result = self.check(&mut inner.result);
-        self.scopes.truncate(open);
+        self.scopes.truncate(outer_scopes);
         self.mapping.substitute(&result, false)
     }
 
@@ -462,12 +480,12 @@ impl<'e> Checker<'e> {
     }
 }
 
-/// The dotted name that `expr` is, if it is one.
-fn qualified(expr: &Expr) -> Option<String> {
+/// Returns `expr` as a name such as `a.b.c`, if it consists only of an identifier and field selections.
+fn dotted_name(expr: &Expr) -> Option<String> {
     match &expr.kind {
         Kind::Ident(name) => Some(name.to_string()),
         Kind::Select { operand, field, test: false } => {
-            let mut name = qualified(operand)?;
+            let mut name = dotted_name(operand)?;
             name.push('.');
             name.push_str(field);
             Some(name)

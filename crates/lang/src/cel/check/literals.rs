@@ -1,5 +1,5 @@
-//! Checks of literals after the types fit: durations, timestamps, regular
-//! expressions, lists and maps of one type, and what libraries check.
+//! Validates literals after type checking: durations, timestamps, regular expressions, the element types of
+//! lists and maps, and the arguments that libraries check.
 
 use super::{Checked, Patterns};
 use crate::cel::environment::Environment;
@@ -10,7 +10,7 @@ use crate::cel::times;
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
-/// What is wrong, and the literal patterns that are right.
+/// Returns the errors in the expression's literals, and its literal regular expressions in compiled form.
 pub(crate) fn validate(environment: &Environment, checked: &Checked) -> (Vec<(Id, String)>, Patterns) {
     let mut validator = Validator {
         environment,
@@ -18,7 +18,7 @@ pub(crate) fn validate(environment: &Environment, checked: &Checked) -> (Vec<(Id
         reports: Vec::new(),
         patterns: Patterns::new(),
         memory: Memory::new(MEMORY),
-        mixed: false,
+        allows_mixed_types: false,
     };
     validator.expr(&checked.root);
     (validator.reports, validator.patterns)
@@ -29,10 +29,10 @@ struct Validator<'c> {
     checked: &'c Checked,
     reports: Vec<(Id, String)>,
     patterns: Patterns,
-    /// What their compiled forms may still take.
+    /// The memory that remains for compiled patterns.
     memory: Memory,
-    /// Whether literals of mixed types are allowed here.
-    mixed: bool,
+    /// Whether a list or map literal may mix types, as it may inside a call of `format`.
+    allows_mixed_types: bool,
 }
 
 impl Validator<'_> {
@@ -41,16 +41,13 @@ impl Validator<'_> {
             Kind::Unspecified | Kind::Literal(_) | Kind::Ident(_) => {}
             Kind::Select { operand, .. } => self.expr(operand),
             Kind::Call { function, target, arguments } => {
+                let outer = self.allows_mixed_types;
+                self.allows_mixed_types |= **function == *"format";
                 if let Some(target) = target {
-                    let mixed = self.mixed;
-                    self.mixed |= **function == *"format";
                     self.expr(target);
-                    self.mixed = mixed;
                 }
-                let mixed = self.mixed;
-                self.mixed |= **function == *"format";
                 arguments.iter().for_each(|argument| self.expr(argument));
-                self.mixed = mixed;
+                self.allows_mixed_types = outer;
                 self.call(expr.id, function, target.as_deref(), arguments);
             }
             Kind::List { elements, optional } => {
@@ -83,13 +80,13 @@ impl Validator<'_> {
         }
     }
 
-    /// Reports elements of another type than the first: the first of them, or all.
+    /// Reports the elements whose type differs from the first element's, or only one of them if `only_first`.
     fn same_types(&mut self, elements: &[(&Expr, bool)], only_first: bool) {
         let type_of = |element: &Expr, optional: bool| {
             let declared = self.checked.type_of(element);
             if optional { declared.optional_inner().unwrap_or(declared) } else { declared }
         };
-        if self.mixed {
+        if self.allows_mixed_types {
             return;
         }
         let Some(((first, first_optional), others)) = elements.split_first() else { return };
@@ -105,7 +102,7 @@ impl Validator<'_> {
         }
     }
 
-    /// Whether `text` is a pattern, which is compiled once only.
+    /// Compiles a literal pattern unless it is already compiled, and returns whether it is valid.
     fn pattern(&mut self, text: &str) -> bool {
         if self.patterns.iter().any(|(known, _)| **known == *text) {
             return true;
@@ -133,13 +130,14 @@ impl Validator<'_> {
                 self.reports.push((*id, format!("invalid {function} argument")));
             }
         }
+
         let validators = self.environment.validators().iter();
         for validator in validators.filter(|validator| validator.function == function) {
             let parts: Vec<&Expr> = target.into_iter().chain(arguments).collect();
             let literals: Vec<Literal<'_>> = parts.iter().map(|part| literal(self.checked, part)).collect();
-            if let Some((way, message)) = (validator.check)(&literals) {
-                let id = match way.split_first() {
-                    Some((first, way)) => parts.get(*first).map_or(call, |part| part_at(part, way)),
+            if let Some((path, message)) = (validator.check)(&literals) {
+                let id = match path.split_first() {
+                    Some((first, path)) => parts.get(*first).map_or(call, |part| part_at(part, path)),
                     None => call,
                 };
                 self.reports.push((id, message));
@@ -164,9 +162,9 @@ fn literal<'c>(checked: &'c Checked, expr: &'c Expr) -> Literal<'c> {
     }
 }
 
-/// The id of the part of a literal that `way` leads to.
-fn part_at(expr: &Expr, way: &[usize]) -> Id {
-    let Some((first, way)) = way.split_first() else { return expr.id };
+/// Returns the ID of the element that `path` selects in a literal. See `CallValidator::check` for its form.
+fn part_at(expr: &Expr, path: &[usize]) -> Id {
+    let Some((first, path)) = path.split_first() else { return expr.id };
     let part = match &expr.kind {
         Kind::List { elements, .. } => elements.get(*first),
         Kind::Map(entries) => {
@@ -174,10 +172,10 @@ fn part_at(expr: &Expr, way: &[usize]) -> Id {
         }
         _ => None,
     };
-    part.map_or(expr.id, |part| part_at(part, way))
+    part.map_or(expr.id, |part| part_at(part, path))
 }
 
-/// Whether two types are the same, parameters of their own aside.
+/// Whether two types are equal, where a nullable wrapper counts as the type that it wraps.
 fn equivalent(one: &Type, other: &Type) -> bool {
     match (one, other) {
         (Type::List(one), Type::List(other)) => equivalent(one, other),

@@ -1,4 +1,4 @@
-//! From a tree to a typed one: what every name means and every call may be.
+//! The type checker, which resolves the names and calls of a syntax tree and infers its types.
 
 mod cost;
 mod expressions;
@@ -17,34 +17,35 @@ use crate::cel::types::Type;
 
 pub(crate) use cost::{estimate, is_bind};
 
-/// A tree with what the checker found.
+/// A syntax tree with the results of type checking.
 pub(crate) struct Checked {
     pub(crate) root: Expr,
     /// The type of each expression, by id.
     pub(crate) types: Vec<Option<Type>>,
-    /// What each name or call means, by id.
+    /// What each name or call refers to, by id.
     pub(crate) references: Vec<Reference>,
+    /// The position of each expression in the source, by id.
     pub(crate) offsets: Vec<u32>,
-    /// Literal patterns, compiled.
+    /// The literal regular expressions in compiled form.
     pub(crate) patterns: Patterns,
 }
 
-/// Patterns with their texts.
+/// Compiled regular expressions, each after its source.
 pub(crate) type Patterns = Vec<(Arc<str>, Arc<Regex>)>;
 
-/// What a name or a call means.
+/// What a name or a call refers to.
 #[derive(Clone, Default)]
 pub(crate) enum Reference {
-    /// Nothing yet, or no name.
+    /// The expression is neither a name nor a call, or has not been resolved.
     #[default]
     None,
-    /// A variable of the environment.
+    /// The environment's variable in this slot.
     Variable(usize),
     /// A variable of a comprehension.
     Local,
     /// A type.
     Type(Type),
-    /// A call of one of these overloads.
+    /// A call of this function, with the indexes of the overloads that can apply.
     Call(Arc<Function>, Vec<u16>),
     /// `a.?b`.
     OptionalSelect,
@@ -62,7 +63,7 @@ impl Checked {
     }
 }
 
-/// Finds the type of every expression in `root`.
+/// Type-checks `root`, and then validates its literals.
 pub(crate) fn check(
     environment: &Environment,
     source: &Source<'_>,
@@ -74,13 +75,15 @@ pub(crate) fn check(
     checker.check(&mut root);
     let expressions::Found { types, references, reports } = checker.finish();
     let mut checked = Checked { root, types, references, offsets, patterns: Patterns::new() };
+
     let to_issues = |checked: &Checked, reports: Vec<(Id, String)>| -> Issues {
-        let place = |id: Id| checked.offsets.get(id as usize).copied();
-        source.issues(reports.into_iter().map(|(id, message)| source.issue(place(id), message)).collect())
+        let offset = |id: Id| checked.offsets.get(id as usize).copied();
+        source.issues(reports.into_iter().map(|(id, message)| source.issue(offset(id), message)).collect())
     };
     if !reports.is_empty() {
         return Err(to_issues(&checked, reports));
     }
+
     let (reports, patterns) = literals::validate(environment, &checked);
     if !reports.is_empty() {
         return Err(to_issues(&checked, reports));

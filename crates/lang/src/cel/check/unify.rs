@@ -1,80 +1,81 @@
-//! Whether one type can be used as another, and what types that are still to be
-//! found become by it.
+//! Type unification: decides whether one type is assignable to another, and binds type variables to make it so.
 
 use std::cell::Cell;
 
 use crate::cel::limits::NESTING;
 use crate::cel::types::Type;
 
-/// Most parts of types that the check of one expression visits. Types share their parts: `{x: x}` doubles one.
-const VISITS: u32 = 400_000;
+/// The most parts of types that the check of one expression may visit. Types share their parts, so each
+/// level of `{x: x}` doubles the work.
+const MAX_VISITS: u32 = 400_000;
 
-/// What the types that were to be found are, so far.
+/// The types that the type variables are bound to so far.
 #[derive(Default)]
 pub(crate) struct Mapping {
-    found: Vec<Option<Type>>,
-    /// What was changed since the last decision, to take it back.
-    changed: Vec<(u32, Option<Type>)>,
+    bindings: Vec<Option<Type>>,
+    /// The previous bindings of the variables that the current attempt has changed.
+    undo_log: Vec<(u32, Option<Type>)>,
     visits: Cell<u32>,
 }
 
 impl Mapping {
-    /// Whether types have grown beyond the limits; nothing that was found since counts.
-    pub(crate) fn overgrown(&self) -> bool {
-        VISITS < self.visits.get()
+    /// Whether the types have grown beyond the limits, which invalidates all later results.
+    pub(crate) fn limit_exceeded(&self) -> bool {
+        MAX_VISITS < self.visits.get()
     }
 
-    /// Counts a visit `depth` levels within a type, and tells whether to go on.
+    /// Counts a visit `depth` levels inside a type, and returns whether the limits still hold.
     fn visit(&self, depth: usize) -> bool {
-        let weight = if NESTING < depth { VISITS } else { u32::from(1 < depth) };
+        let weight = if NESTING < depth { MAX_VISITS } else { u32::from(1 < depth) };
         self.visits.set(self.visits.get().saturating_add(weight));
-        !self.overgrown()
+        !self.limit_exceeded()
     }
 
-    /// Counts the parts of an expression's type, and tells whether to go on.
-    pub(crate) fn admits(&self, declared: &Type, depth: usize) -> bool {
-        self.visit(depth) && declared.parameters().into_iter().all(|inner| self.admits(inner, depth + 1))
+    /// Counts every part of a type, and returns whether the limits still hold.
+    pub(crate) fn within_limits(&self, declared: &Type, depth: usize) -> bool {
+        self.visit(depth)
+            && declared.parameters().into_iter().all(|inner| self.within_limits(inner, depth + 1))
     }
 
-    /// A type that is still to be found.
+    /// Creates an unbound type variable.
     pub(crate) fn fresh(&mut self) -> Type {
-        self.found.push(None);
-        Type::Variable((self.found.len() - 1) as u32)
+        self.bindings.push(None);
+        Type::Variable((self.bindings.len() - 1) as u32)
     }
 
     fn find(&self, declared: &Type) -> Option<&Type> {
         match declared {
-            Type::Variable(number) => self.found[*number as usize].as_ref(),
+            Type::Variable(number) => self.bindings[*number as usize].as_ref(),
             _ => None,
         }
     }
 
     fn set(&mut self, variable: &Type, declared: Type) {
         if let Type::Variable(number) = variable {
-            let old = self.found[*number as usize].replace(declared);
-            self.changed.push((*number, old));
+            let old = self.bindings[*number as usize].replace(declared);
+            self.undo_log.push((*number, old));
         }
     }
 
-    /// Whether `one` can be used as `other`; what was found by a failed try is forgotten.
+    /// Whether `one` can be used as `other`. A failed attempt leaves the bindings unchanged.
     pub(crate) fn assignable(&mut self, one: &Type, other: &Type) -> bool {
-        self.tried(|mapping| mapping.fits(one, other, 0))
+        self.with_rollback(|mapping| mapping.fits(one, other, 0))
     }
 
-    /// The same for lists of types.
+    /// Whether each of `ones` can be used as its counterpart. A failed attempt leaves the bindings unchanged.
     pub(crate) fn all_assignable(&mut self, ones: &[Type], others: &[Type]) -> bool {
-        self.tried(|mapping| {
+        self.with_rollback(|mapping| {
             ones.len() == others.len()
                 && ones.iter().zip(others).all(|(one, other)| mapping.fits(one, other, 0))
         })
     }
 
-    fn tried(&mut self, decide: impl FnOnce(&mut Self) -> bool) -> bool {
-        self.changed.clear();
+    fn with_rollback(&mut self, decide: impl FnOnce(&mut Self) -> bool) -> bool {
+        self.undo_log.clear();
         let fits = decide(self);
         if !fits {
-            for (number, old) in self.changed.drain(..).rev() {
-                self.found[number as usize] = old;
+            for (number, old) in self.undo_log.drain(..).rev() {
+                self.bindings[number as usize] = old;
             }
         }
         fits
@@ -84,15 +85,17 @@ impl Mapping {
         if !self.visit(depth) {
             return false;
         }
+
         if matches!(other, Type::Variable(_)) {
-            let (valid, known) = self.substitutes(one, other, depth);
-            if valid || known {
+            let (valid, was_bound) = self.bind(one, other, depth);
+            if valid || was_bound {
                 return valid;
             }
         }
         if matches!(one, Type::Variable(_)) {
-            return self.substitutes(other, one, depth).0;
+            return self.bind(other, one, depth).0;
         }
+
         if one.is_dyn_or_error() || other.is_dyn_or_error() {
             return true;
         }
@@ -115,8 +118,10 @@ impl Mapping {
         }
     }
 
-    /// Whether `variable` can be `declared`, and whether it was found before.
-    fn substitutes(&mut self, declared: &Type, variable: &Type, depth: usize) -> (bool, bool) {
+    /// Tries to bind `variable` to `declared`, generalizing an earlier binding if necessary.
+    ///
+    /// Returns whether that succeeded, and whether the variable was already bound.
+    fn bind(&mut self, declared: &Type, variable: &Type, depth: usize) -> (bool, bool) {
         if declared == variable {
             return (true, true);
         }
@@ -156,29 +161,30 @@ impl Mapping {
         }
     }
 
-    /// `declared` with what was found put in; the rest becomes `dyn` if `to_dyn`.
+    /// Replaces the bound type variables in `declared`. Unbound ones become `dyn` if `to_dyn` is set.
     pub(crate) fn substitute(&self, declared: &Type, to_dyn: bool) -> Type {
-        self.put_in(declared, to_dyn, 0)
+        self.substitute_at_depth(declared, to_dyn, 0)
     }
 
-    fn put_in(&self, declared: &Type, to_dyn: bool, depth: usize) -> Type {
+    fn substitute_at_depth(&self, declared: &Type, to_dyn: bool, depth: usize) -> Type {
         if !self.visit(depth) {
             return Type::Error;
         }
         if let Some(found) = self.find(declared) {
-            return self.put_in(found, to_dyn, depth + 1);
+            return self.substitute_at_depth(found, to_dyn, depth + 1);
         }
         match declared {
             Type::Variable(_) if to_dyn => Type::Dyn,
-            Type::List(element) => Type::list(self.put_in(element, to_dyn, depth + 1)),
-            Type::Map(entry) => {
-                Type::map(self.put_in(&entry.0, to_dyn, depth + 1), self.put_in(&entry.1, to_dyn, depth + 1))
-            }
+            Type::List(element) => Type::list(self.substitute_at_depth(element, to_dyn, depth + 1)),
+            Type::Map(entry) => Type::map(
+                self.substitute_at_depth(&entry.0, to_dyn, depth + 1),
+                self.substitute_at_depth(&entry.1, to_dyn, depth + 1),
+            ),
             Type::Opaque(name, inner) if !inner.is_empty() => Type::Opaque(
                 name.clone(),
-                inner.iter().map(|inner| self.put_in(inner, to_dyn, depth + 1)).collect(),
+                inner.iter().map(|inner| self.substitute_at_depth(inner, to_dyn, depth + 1)).collect(),
             ),
-            Type::Type(Some(inner)) => Type::type_of(self.put_in(inner, to_dyn, depth + 1)),
+            Type::Type(Some(inner)) => Type::type_of(self.substitute_at_depth(inner, to_dyn, depth + 1)),
             _ => declared.clone(),
         }
     }
@@ -198,7 +204,7 @@ fn nullable(declared: &Type) -> bool {
     )
 }
 
-/// The more general one of two types that fit.
+/// Returns the more general of two compatible types.
 pub(crate) fn most_general(one: &Type, other: &Type) -> Type {
     if less_specific(one, other) { one.clone() } else { other.clone() }
 }
@@ -246,7 +252,7 @@ pub(crate) fn instantiate(declared: &Type, names: &[&str], replacements: &[Type]
     }
 }
 
-/// The names of the parameters in `declared`, each once.
+/// Adds the names of the type parameters in `declared` to `names`, without duplicates.
 pub(crate) fn parameters<'t>(declared: &'t Type, names: &mut Vec<&'t str>) {
     match declared {
         Type::Param(name) => {

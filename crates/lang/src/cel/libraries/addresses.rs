@@ -10,11 +10,11 @@ use crate::cel::error::Error;
 use crate::cel::types::Type;
 use crate::cel::value::Opaque;
 
-/// An IP address. No zone, no IPv4 address in the notation of IPv6.
+/// An IP address that has no zone and is not an IPv4-mapped IPv6 address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ip(pub IpAddr);
 
-/// An IP address with the length of a prefix. What is behind the prefix need not be zero.
+/// An IP address with a prefix length. The bits after the prefix need not be zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cidr {
     /// The address.
@@ -64,7 +64,7 @@ impl Cidr {
         Ok(prefix)
     }
 
-    /// The network's first address with the same prefix.
+    /// Clears the address bits after the prefix.
     pub(super) fn masked(self) -> Self {
         Self { address: masked(self.address, self.bits), ..self }
     }
@@ -83,13 +83,13 @@ impl Cidr {
 
 impl std::fmt::Display for Ip {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&shown(self.0))
+        formatter.write_str(&canonical_text(self.0))
     }
 }
 
 impl std::fmt::Display for Cidr {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{}/{}", shown(self.address), self.bits)
+        write!(formatter, "{}/{}", canonical_text(self.address), self.bits)
     }
 }
 
@@ -148,14 +148,16 @@ fn is_mapped(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some())
 }
 
-/// The canonical text: the first of the longest runs of zeros is `::`.
-fn shown(address: IpAddr) -> String {
+/// Formats an address canonically: in IPv6, the first of the longest runs of zeros becomes `::`.
+fn canonical_text(address: IpAddr) -> String {
     let address = match address {
         IpAddr::V4(address) => return address.to_string(),
         IpAddr::V6(address) => address,
     };
+
     let groups = address.segments();
-    let (mut start, mut end) = (8, 8);
+    let mut start = 8;
+    let mut end = 8;
     let mut index = 0;
     while index < 8 {
         let zeros = groups[index..].iter().take_while(|group| **group == 0).count();
@@ -164,28 +166,31 @@ fn shown(address: IpAddr) -> String {
         }
         index += zeros.max(1);
     }
+
     let text = |groups: &[u16]| groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":");
     if start == end { text(&groups) } else { format!("{}::{}", text(&groups[..start]), text(&groups[end..])) }
 }
 
-/// `netip.ParsePrefix`.
+/// Parses a network as Go's `netip.ParsePrefix` does.
 fn read_prefix(text: &str) -> Result<Cidr, String> {
     let (address, length) = text.rsplit_once('/').ok_or("no '/'")?;
     let read = read_address(address)?;
     if read.zone {
         return Err("IPv6 zones cannot be present in a prefix".to_owned());
     }
-    let refused = || format!("bad bits after slash: {}", go_quote(length));
+
+    let bad_length = || format!("bad bits after slash: {}", go_quote(length));
     if length.len() > 1 && !matches!(length.as_bytes()[0], b'1'..=b'9') {
-        return Err(refused());
+        return Err(bad_length());
     }
     if length.is_empty() || !length.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(refused());
+        return Err(bad_length());
     }
-    // As Go, whose number has 64 bits.
-    let bits: i64 = length.parse().map_err(|_| refused())?;
-    let most = if read.address.is_ipv4() { 32 } else { 128 };
-    if most < bits {
+
+    // Go parses the length into 64 bits, so only a larger number is a syntax error.
+    let bits: i64 = length.parse().map_err(|_| bad_length())?;
+    let max_bits = if read.address.is_ipv4() { 32 } else { 128 };
+    if max_bits < bits {
         return Err("prefix length out of range".to_owned());
     }
     Ok(Cidr { address: read.address, bits: bits as u8 })

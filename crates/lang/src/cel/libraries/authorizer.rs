@@ -1,13 +1,13 @@
-//! Questions to an authorizer from within expressions.
+//! The `authorizer` library, with which expressions check permissions.
 //!
-//! What answers is an [`Authorizer`], which the server gives with the variable.
+//! The server supplies an [`Authorizer`] inside the variable's value, and that makes the decisions.
 
 use std::any::Any;
 use std::sync::Arc;
 
 use coffer_types::names;
 
-use super::made;
+use super::charged_string;
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -22,36 +22,36 @@ const DECISION: &str = "kubernetes.authorization.Decision";
 /// The names of this library's types.
 pub const TYPES: [&str; 5] = [AUTHORIZER, PATH_CHECK, GROUP_CHECK, RESOURCE_CHECK, DECISION];
 
-/// Who decides.
+/// Decides the authorization checks of expressions.
 pub trait Authorizer: Send + Sync {
-    /// Whether `user` may do what is asked.
+    /// Decides whether `user` may make the request.
     fn authorize(&self, user: &User, asked: &Asked) -> Verdict;
 }
 
-/// Who asks.
+/// The user whose permissions are checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     /// The name.
     pub name: String,
-    /// The unique id, or nothing.
+    /// The user's UID, which may be empty.
     pub uid: String,
     /// The groups.
     pub groups: Vec<String>,
-    /// What else is known, by key.
+    /// Additional attributes from the authenticator, by key.
     pub extra: Vec<(String, Vec<String>)>,
 }
 
-/// What is asked.
+/// The request whose authorization is checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
-    /// A request for a path that is no resource's.
+    /// A request for a non-resource path, such as `/healthz`.
     Path {
         /// The path.
         path: String,
-        /// The verb of HTTP, in lower case.
+        /// The HTTP method in lower case.
         verb: String,
     },
-    /// A request for a resource, of any version of its group.
+    /// A request for a resource in any version of its group, and the request's verb.
     Resource(Resource, String),
 }
 
@@ -62,26 +62,26 @@ pub struct Resource {
     pub group: String,
     /// The resource's plural name.
     pub resource: String,
-    /// The subresource, or nothing.
+    /// The subresource, or an empty string.
     pub subresource: String,
-    /// The namespace, or nothing.
+    /// The namespace, or an empty string.
     pub namespace: String,
-    /// The object's name, or nothing.
+    /// The object's name, or an empty string.
     pub name: String,
-    /// A field selector as it was given, or nothing.
+    /// The unparsed field selector, or an empty string.
     pub field_selector: String,
-    /// A label selector as it was given, or nothing.
+    /// The unparsed label selector, or an empty string.
     pub label_selector: String,
 }
 
-/// What was decided.
+/// The result of an authorization check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Whether it is allowed.
+    /// Whether the request is allowed.
     pub allowed: bool,
-    /// Why.
+    /// The authorizer's explanation.
     pub reason: String,
-    /// What went wrong.
+    /// The error, if the authorizer failed.
     pub error: Option<String>,
 }
 
@@ -95,38 +95,39 @@ pub fn resource_check_type() -> Type {
     Type::object(RESOURCE_CHECK)
 }
 
-/// The value of `authorizer`: asks for `user`.
+/// Creates the value of `authorizer`, which checks the permissions of `user`.
 pub fn authorizer_value<'v>(authorizer: Arc<dyn Authorizer>, user: User) -> Value<'v> {
-    Value::opaque(Asker { authorizer, user: Arc::new(user) })
+    Value::opaque(Principal { authorizer, user: Arc::new(user) })
 }
 
-/// The value of `authorizer.requestResource`: asks for `user` about `resource`.
+/// Creates the value of `authorizer.requestResource`, which checks the permissions of `user` on `resource`.
 pub fn resource_check_value<'v>(
     authorizer: Arc<dyn Authorizer>,
     user: User,
     resource: Resource,
 ) -> Value<'v> {
-    Value::opaque(ResourceCheck { asker: Asker { authorizer, user: Arc::new(user) }, resource })
+    Value::opaque(ResourceCheck { principal: Principal { authorizer, user: Arc::new(user) }, resource })
 }
 
+/// A user together with the authorizer that decides the user's checks.
 #[derive(Clone)]
-struct Asker {
+struct Principal {
     authorizer: Arc<dyn Authorizer>,
     user: Arc<User>,
 }
 
 struct PathCheck {
-    asker: Asker,
+    principal: Principal,
     path: String,
 }
 
 struct GroupCheck {
-    asker: Asker,
+    principal: Principal,
     group: String,
 }
 
 struct ResourceCheck {
-    asker: Asker,
+    principal: Principal,
     resource: Resource,
 }
 
@@ -139,7 +140,7 @@ macro_rules! opaque {
                 Type::object($name)
             }
 
-            /// As upstream: they cannot be compared, though the checker thinks so.
+            /// As upstream, these values cannot be compared at run time, although the type checker allows it.
             fn equals(&self, _: &dyn Opaque) -> Result<bool, Error> {
                 Err(Error::no_such_overload())
             }
@@ -152,7 +153,7 @@ macro_rules! opaque {
 }
 
 opaque!(
-    Asker => AUTHORIZER,
+    Principal => AUTHORIZER,
     PathCheck => PATH_CHECK,
     GroupCheck => GROUP_CHECK,
     ResourceCheck => RESOURCE_CHECK,
@@ -160,23 +161,30 @@ opaque!(
 );
 
 pub(super) fn library() -> Library {
-    let asking = |name: &'static str, id: &'static str, from: &str, to: Type, evaluate: Evaluate| {
+    let with_string = |name: &'static str, id: &'static str, from: &str, to: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::object(from), Type::String], to, evaluate)])
     };
-    let told = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
+    let of_decision = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::object(DECISION)], result, evaluate)])
     };
     let narrowing = |name: &'static str, id: &'static str, evaluate: Evaluate| {
-        asking(name, id, RESOURCE_CHECK, Type::object(RESOURCE_CHECK), evaluate)
+        with_string(name, id, RESOURCE_CHECK, Type::object(RESOURCE_CHECK), evaluate)
     };
+
     Library {
         name: "kubernetes.authz",
         functions: vec![
-            asking("path", "authorizer_path", AUTHORIZER, Type::object(PATH_CHECK), path),
-            asking("group", "authorizer_group", AUTHORIZER, Type::object(GROUP_CHECK), |_, arguments| {
-                let asker = part::<Asker>(&arguments[0])?.clone();
-                Ok(Value::opaque(GroupCheck { asker, group: arguments[1].as_text()?.to_string() }))
-            }),
+            with_string("path", "authorizer_path", AUTHORIZER, Type::object(PATH_CHECK), path),
+            with_string(
+                "group",
+                "authorizer_group",
+                AUTHORIZER,
+                Type::object(GROUP_CHECK),
+                |_, arguments| {
+                    let principal = downcast::<Principal>(&arguments[0])?.clone();
+                    Ok(Value::opaque(GroupCheck { principal, group: arguments[1].as_text()?.to_string() }))
+                },
+            ),
             Function::new(
                 "serviceAccount",
                 vec![Overload::member(
@@ -186,7 +194,13 @@ pub(super) fn library() -> Library {
                     service_account,
                 )],
             ),
-            asking("resource", "groupcheck_resource", GROUP_CHECK, Type::object(RESOURCE_CHECK), resource),
+            with_string(
+                "resource",
+                "groupcheck_resource",
+                GROUP_CHECK,
+                Type::object(RESOURCE_CHECK),
+                resource,
+            ),
             narrowing("subresource", "resourcecheck_subresource", |_, arguments| {
                 narrowed(arguments, |resource, text| resource.subresource = text)
             }),
@@ -219,78 +233,83 @@ pub(super) fn library() -> Library {
                     ),
                 ],
             ),
-            told("errored", "decision_errored", Type::Bool, |_, arguments| {
-                Ok(Value::Bool(part::<Decision>(&arguments[0])?.0.error.is_some()))
+            of_decision("errored", "decision_errored", Type::Bool, |_, arguments| {
+                Ok(Value::Bool(downcast::<Decision>(&arguments[0])?.0.error.is_some()))
             }),
-            told("error", "decision_error", Type::String, |context, arguments| {
-                made(context, part::<Decision>(&arguments[0])?.0.error.clone().unwrap_or_default())
+            of_decision("error", "decision_error", Type::String, |context, arguments| {
+                charged_string(
+                    context,
+                    downcast::<Decision>(&arguments[0])?.0.error.clone().unwrap_or_default(),
+                )
             }),
-            told("allowed", "decision_allowed", Type::Bool, |_, arguments| {
-                Ok(Value::Bool(part::<Decision>(&arguments[0])?.0.allowed))
+            of_decision("allowed", "decision_allowed", Type::Bool, |_, arguments| {
+                Ok(Value::Bool(downcast::<Decision>(&arguments[0])?.0.allowed))
             }),
-            told("reason", "decision_reason", Type::String, |context, arguments| {
-                made(context, part::<Decision>(&arguments[0])?.0.reason.clone())
+            of_decision("reason", "decision_reason", Type::String, |context, arguments| {
+                charged_string(context, downcast::<Decision>(&arguments[0])?.0.reason.clone())
             }),
         ],
         ..Library::default()
     }
 }
 
-fn part<'a, T: Opaque>(value: &'a Value<'_>) -> Result<&'a T, Error> {
+fn downcast<'a, T: Opaque>(value: &'a Value<'_>) -> Result<&'a T, Error> {
     value.downcast::<T>().ok_or_else(Error::no_such_overload)
 }
 
 fn path<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let asker = part::<Asker>(&arguments[0])?.clone();
+    let principal = downcast::<Principal>(&arguments[0])?.clone();
     let path = arguments[1].as_text()?;
     if path.trim().is_empty() {
         return Err(Error::new("path must not be empty"));
     }
-    Ok(Value::opaque(PathCheck { asker, path: path.to_string() }))
+    Ok(Value::opaque(PathCheck { principal, path: path.to_string() }))
 }
 
 fn service_account<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let asker = part::<Asker>(&arguments[0])?;
-    let (namespace, name) = (arguments[1].as_text()?, arguments[2].as_text()?);
+    let principal = downcast::<Principal>(&arguments[0])?;
+    let namespace = arguments[1].as_text()?;
+    let name = arguments[2].as_text()?;
     if !names::dns_subdomain(name, false).is_empty() {
         return Err(Error::new("Invalid service account name"));
     }
     if !names::dns_label(namespace, false).is_empty() {
         return Err(Error::new("Invalid service account namespace"));
     }
+
     let user = User {
         name: format!("system:serviceaccount:{}:{}", &**namespace, &**name),
         groups: vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{}", &**namespace)],
         ..User::default()
     };
-    Ok(Value::opaque(Asker { authorizer: asker.authorizer.clone(), user: Arc::new(user) }))
+    Ok(Value::opaque(Principal { authorizer: principal.authorizer.clone(), user: Arc::new(user) }))
 }
 
 fn resource<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let check = part::<GroupCheck>(&arguments[0])?;
+    let check = downcast::<GroupCheck>(&arguments[0])?;
     let resource = arguments[1].as_text()?;
     if resource.trim().is_empty() {
         return Err(Error::new("resource must not be empty"));
     }
     let resource =
         Resource { group: check.group.clone(), resource: resource.to_string(), ..Resource::default() };
-    Ok(Value::opaque(ResourceCheck { asker: check.asker.clone(), resource }))
+    Ok(Value::opaque(ResourceCheck { principal: check.principal.clone(), resource }))
 }
 
 fn narrowed<'v>(arguments: &[Value<'v>], set: fn(&mut Resource, String)) -> Result<Value<'v>, Error> {
-    let check = part::<ResourceCheck>(&arguments[0])?;
+    let check = downcast::<ResourceCheck>(&arguments[0])?;
     let mut resource = check.resource.clone();
     set(&mut resource, arguments[1].as_text()?.to_string());
-    Ok(Value::opaque(ResourceCheck { asker: check.asker.clone(), resource }))
+    Ok(Value::opaque(ResourceCheck { principal: check.principal.clone(), resource }))
 }
 
 fn check<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let verb = arguments[1].as_text()?.to_string();
-    let (asker, asked) = if let Some(check) = arguments[0].downcast::<PathCheck>() {
-        (&check.asker, Asked::Path { path: check.path.clone(), verb })
+    let (principal, asked) = if let Some(check) = arguments[0].downcast::<PathCheck>() {
+        (&check.principal, Asked::Path { path: check.path.clone(), verb })
     } else {
-        let check = part::<ResourceCheck>(&arguments[0])?;
-        (&check.asker, Asked::Resource(check.resource.clone(), verb))
+        let check = downcast::<ResourceCheck>(&arguments[0])?;
+        (&check.principal, Asked::Resource(check.resource.clone(), verb))
     };
-    Ok(Value::opaque(Decision(asker.authorizer.authorize(&asker.user, &asked))))
+    Ok(Value::opaque(Decision(principal.authorizer.authorize(&principal.user, &asked))))
 }

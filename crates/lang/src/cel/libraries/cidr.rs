@@ -1,7 +1,7 @@
-//! Functions of networks.
+//! The CIDR library, which parses networks and tests what they contain.
 
 use super::addresses::{Cidr, Ip};
-use super::made;
+use super::charged_string;
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -9,7 +9,8 @@ use crate::cel::value::Value;
 
 pub(super) fn library() -> Library {
     let one = |name: &'static str, overload: Overload| Function::new(name, vec![overload]);
-    let (cidr, ip) = (Cidr::declared, Ip::declared);
+    let cidr = Cidr::declared;
+    let ip = Ip::declared;
     Library {
         name: "kubernetes.net.cidr",
         functions: vec![
@@ -27,7 +28,7 @@ pub(super) fn library() -> Library {
                         [cidr(), Type::String],
                         Type::Bool,
                         |_, arguments| {
-                            // Upstream drops why the text is no address.
+                            // Upstream discards the parse error and reports a missing overload.
                             let ip = Ip::parse(arguments[1].as_text()?);
                             let ip = ip.map_err(|_| Error::no_such_overload())?;
                             Ok(Value::Bool(network(&arguments[0])?.contains(ip.0)))
@@ -89,7 +90,7 @@ pub(super) fn library() -> Library {
 }
 
 fn to_string<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    made(context, network(&arguments[0])?.to_string())
+    charged_string(context, network(&arguments[0])?.to_string())
 }
 
 fn read(text: &Value<'_>) -> Result<Cidr, Error> {

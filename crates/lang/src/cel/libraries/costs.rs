@@ -1,4 +1,4 @@
-//! What Kubernetes says that calls cost, by the function's name.
+//! Kubernetes' estimated and actual costs of calls, by function name.
 
 use crate::cel::estimate::{
     CallEstimate, CallSite, LIST_CREATE, REGEX_LENGTH, Range, STRING_TRAVERSAL, STRUCT_CREATE, multiply_by,
@@ -13,19 +13,19 @@ use crate::cel::libraries::{Cidr, Ip};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
-/// Kubernetes' table.
+/// The call costs that Kubernetes defines for its libraries.
 pub const KUBERNETES: CallCosts = CallCosts { estimate, cost };
 
-/// No more than two checks of an authorizer in an expression.
-const CHECK: u64 = 350_000;
-/// Longest regular expression of a named format.
-const FORMAT_REGEX: f64 = 128.0;
-/// Longest name of a format.
-const FORMAT_NAME: u64 = 64;
+/// The cost of an authorization check, which is chosen so that one expression can afford only two.
+const AUTHORIZATION_CHECK_COST: u64 = 350_000;
+/// The length that the estimate assumes for the regular expression of a named format.
+const MAX_FORMAT_REGEX_LEN: f64 = 128.0;
+/// The length that the estimate assumes for the name of a format.
+const MAX_FORMAT_NAME_LEN: u64 = 64;
 
 fn estimate(function: &str) -> Option<Estimate> {
     Some(match function {
-        "check" => |_| Some(CallEstimate::of(Range::fixed(CHECK))),
+        "check" => |_| Some(CallEstimate::of(Range::fixed(AUTHORIZATION_CHECK_COST))),
         "serviceAccount"
         | "path"
         | "group"
@@ -97,23 +97,23 @@ fn estimate(function: &str) -> Option<Estimate> {
         "ip.isCanonical" => |site| estimate_argument(site, 2.0 * STRING_TRAVERSAL),
         "containsIP" => |site| estimate_contains(site, "cidr_contains_ip_string", Range::fixed(0)),
         "containsCIDR" => |site| {
-            let masking = ADDRESS.times_factor(STRING_TRAVERSAL).plus(Range::fixed(1));
+            let masking = ADDRESS_BYTES.times_factor(STRING_TRAVERSAL).plus(Range::fixed(1));
             estimate_contains(site, "cidr_contains_cidr_string", masking)
         },
         "validate" => |site| {
             let traversed = site.size(site.arguments.first()?).times_factor(STRING_TRAVERSAL);
-            Some(CallEstimate::of(traversed.times_factor(FORMAT_REGEX * REGEX_LENGTH)))
+            Some(CallEstimate::of(traversed.times_factor(MAX_FORMAT_REGEX_LEN * REGEX_LENGTH)))
         },
         "_==_" => estimate_equality,
         _ => return None,
     })
 }
 
-/// Bytes of an address.
-const ADDRESS: Range = Range::new(4, 16);
+/// The size of an IP address in bytes, from IPv4 to IPv6.
+const ADDRESS_BYTES: Range = Range::new(4, 16);
 
 fn selector_range(length: Range) -> Range {
-    // A requirement is at least two characters, and makes an object and a list.
+    // Each requirement takes at least two characters, and parsing it creates an object and a list.
     let requirements = length.times_factor(0.5).times_factor((LIST_CREATE + STRUCT_CREATE) as f64);
     Range::fixed(LIST_CREATE).plus(length.times_factor(STRING_TRAVERSAL)).plus(requirements)
 }
@@ -135,7 +135,7 @@ fn estimate_elements(site: &CallSite<'_>, counts_anything: bool) -> Option<CallE
             size.times(each)
         }
         None if counts_anything => size,
-        // A text.
+        // The receiver is a string.
         None => size.times_factor(STRING_TRAVERSAL),
     };
     Some(CallEstimate::of(cost))
@@ -144,10 +144,14 @@ fn estimate_elements(site: &CallSite<'_>, counts_anything: bool) -> Option<CallE
 fn estimate_replace(site: &CallSite<'_>) -> Option<CallEstimate> {
     let size = site.size(site.target?);
     let [old, new, ..] = site.arguments else { return None };
-    let (old, new) = (site.size(old), site.size(new));
-    let (mut count, mut kept) = (Range::fixed(0), Range::fixed(0));
+    let old = site.size(old);
+    let new = site.size(new);
+
+    // The result consists of `count` copies of the replacement and `kept` characters of the original.
+    let mut count = Range::fixed(0);
+    let mut kept = Range::fixed(0);
     if old.min == 0 {
-        // Around all characters.
+        // An empty string matches before each character and at the end.
         count.max = size.max.saturating_add(1);
         kept.max = size.max;
     } else if new.max <= old.min {
@@ -155,6 +159,7 @@ fn estimate_replace(site: &CallSite<'_>) -> Option<CallEstimate> {
     } else {
         count.max = quotient(size.max, old.min);
     }
+
     if old.max == 0 {
         count.min = size.min.saturating_add(1);
         kept.min = size.min;
@@ -163,11 +168,12 @@ fn estimate_replace(site: &CallSite<'_>) -> Option<CallEstimate> {
     } else {
         count.min = quotient(size.min, old.max);
     }
+
     let result = count.times(new).plus(kept);
     Some(CallEstimate::sized(size.times_factor(2.0 * STRING_TRAVERSAL), result))
 }
 
-/// As upstream: in floating point, rounded up.
+/// Divides in floating point and rounds up, as upstream does.
 fn quotient(number: u64, by: u64) -> u64 {
     (number as f64 / by as f64).ceil() as u64
 }
@@ -202,10 +208,10 @@ fn estimate_find(site: &CallSite<'_>) -> Option<CallEstimate> {
     Some(CallEstimate::sized(text.times(regex), Range::new(0, size.max)))
 }
 
-fn estimate_contains(site: &CallSite<'_>, of_text: &str, more: Range) -> Option<CallEstimate> {
+fn estimate_contains(site: &CallSite<'_>, string_overload: &str, extra: Range) -> Option<CallEstimate> {
     let argument = site.arguments.first()?;
-    let mut cost = ADDRESS.plus(ADDRESS).times_factor(STRING_TRAVERSAL).plus(more);
-    if site.overload == of_text {
+    let mut cost = ADDRESS_BYTES.plus(ADDRESS_BYTES).times_factor(STRING_TRAVERSAL).plus(extra);
+    if site.overload == string_overload {
         cost = cost.plus(site.size(argument).times_factor(STRING_TRAVERSAL));
     }
     Some(CallEstimate::of(cost))
@@ -219,7 +225,7 @@ fn estimate_equality(site: &CallSite<'_>) -> Option<CallEstimate> {
     let cost = match &one.declared {
         Type::Opaque(name, _) if matches!(&**name, "net.IP" | "net.CIDR") => Range::fixed(1),
         Type::Object(name) => match &**name {
-            "kubernetes.NamedFormat" => Range::new(1, FORMAT_NAME).times_factor(STRING_TRAVERSAL),
+            "kubernetes.NamedFormat" => Range::new(1, MAX_FORMAT_NAME_LEN).times_factor(STRING_TRAVERSAL),
             "kubernetes.URL" => {
                 let most = other.computed_size.map_or(1, |size| size.max);
                 Range::new(1, most).times_factor(STRING_TRAVERSAL)
@@ -235,7 +241,7 @@ fn estimate_equality(site: &CallSite<'_>) -> Option<CallEstimate> {
 
 fn cost(function: &str) -> Option<NamedCost> {
     Some(match function {
-        "check" => |_, _, _| Some(CHECK),
+        "check" => |_, _, _| Some(AUTHORIZATION_CHECK_COST),
         "serviceAccount"
         | "path"
         | "group"
@@ -303,7 +309,7 @@ fn cost(function: &str) -> Option<NamedCost> {
         },
         "find" | "findAll" => |_, arguments, _| {
             let [text, regex, ..] = arguments else { return None };
-            Some(matching(text.cost_size(), regex.cost_size()))
+            Some(regex_match_cost(text.cost_size(), regex.cost_size()))
         },
         "ip" => |_, arguments, _| match arguments.first()? {
             Value::Opaque(_) => Some(1),
@@ -311,17 +317,21 @@ fn cost(function: &str) -> Option<NamedCost> {
         },
         "containsIP" => |overload, arguments, _| {
             let [network, other, ..] = arguments else { return None };
-            Some(comparing(network).saturating_add(reading(overload, other)))
+            Some(network_comparison_cost(network).saturating_add(parse_cost(overload, other)))
         },
         "containsCIDR" => |overload, arguments, _| {
             let [network, other, ..] = arguments else { return None };
             let masking = multiply_by(network.cost_size(), STRING_TRAVERSAL) + 1;
-            Some(comparing(network).saturating_add(masking).saturating_add(reading(overload, other)))
+            Some(
+                network_comparison_cost(network)
+                    .saturating_add(masking)
+                    .saturating_add(parse_cost(overload, other)),
+            )
         },
         "validate" => |_, arguments, _| {
             let [format, text, ..] = arguments else { return None };
             let format = format.downcast::<Format>()?;
-            Some(matching(text.cost_size(), format.regex_size))
+            Some(regex_match_cost(text.cost_size(), format.regex_size))
         },
         "_==_" => |_, arguments, _| {
             let known = arguments.first().is_some_and(has_unit_equality);
@@ -335,17 +345,17 @@ fn of_size(value: Option<&Value<'_>>, factor: f64) -> Option<u64> {
     Some(multiply_by(value?.cost_size(), factor))
 }
 
-fn matching(text: u64, regex: u64) -> u64 {
+fn regex_match_cost(text: u64, regex: u64) -> u64 {
     let text = multiply_by(text.saturating_add(1), STRING_TRAVERSAL);
     text.saturating_mul(multiply_by(regex, REGEX_LENGTH))
 }
 
-fn comparing(network: &Value<'_>) -> u64 {
+fn network_comparison_cost(network: &Value<'_>) -> u64 {
     multiply_by(network.cost_size().saturating_mul(2), STRING_TRAVERSAL)
 }
 
-/// What it takes to read an argument that is a text, or should be.
-fn reading(overload: Option<&str>, argument: &Value<'_>) -> u64 {
+/// Returns the cost of parsing an argument, which is zero unless the overload takes it as a string.
+fn parse_cost(overload: Option<&str>, argument: &Value<'_>) -> u64 {
     let text = overload.map_or(matches!(argument, Value::String(_)), |id| id.ends_with("_string"));
     if text { multiply_by(argument.cost_size(), STRING_TRAVERSAL) } else { 0 }
 }
@@ -360,7 +370,7 @@ fn has_unit_equality(value: &Value<'_>) -> bool {
         || matches!(value, Value::Opaque(inner) if authorizer::TYPES.contains(&inner.type_of().name()))
 }
 
-/// The cost of looking at all of a value.
+/// Returns the cost of reading a whole value, including its elements.
 fn traversal(value: &Value<'_>) -> u64 {
     match value {
         // Upstream counts bytes here and rounds down.

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{COMPARABLE, is_comparable, made_list};
+use super::{COMPARABLE, charged_list, is_comparable};
 use crate::cel::equality::{among, compare};
 use crate::cel::error::Error;
 use crate::cel::estimate::{CallEstimate, CallSite, CostNode, LIST_CREATE, Range, STRING_TRAVERSAL};
@@ -13,7 +13,7 @@ use crate::cel::syntax::macros::{Macro, MacroContext, MacroError, map};
 use crate::cel::types::Type;
 use crate::cel::value::{List, Value};
 
-/// Longest list that `lists.range` makes.
+/// The maximum length of the list that `lists.range` creates.
 const MAXIMUM_RANGE: i64 = 1_000_000;
 
 pub(super) fn library() -> Library {
@@ -82,7 +82,7 @@ pub(super) fn library() -> Library {
     }
 }
 
-/// Binds the list to a name, and sorts it by what the second argument makes of its elements.
+/// Expands `list.sortBy(x, key)`: binds the list to a variable, maps it to its keys, and sorts by those.
 fn sort_by(
     context: &mut MacroContext<'_>,
     target: Option<Expr>,
@@ -97,23 +97,24 @@ fn sort_by(
             "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
         return Err(MacroError::new(&target, rule));
     }
-    let input = context.ident(SORTED);
+
+    let input = context.ident(SORT_INPUT);
     let keys = map(context, Some(input), arguments)?;
-    let input = context.ident(SORTED);
+    let input = context.ident(SORT_INPUT);
     let sorted = context.member_call("@sortByAssociatedKeys", input, vec![keys]);
-    Ok(context.bind(SORTED.into(), target, sorted))
+    Ok(context.bind(SORT_INPUT.into(), target, sorted))
 }
 
-/// What [`sort_by`] calls the list.
-const SORTED: &str = "@__sortBy_input__";
+/// The name of the variable to which [`sort_by`] binds the list.
+const SORT_INPUT: &str = "@__sortBy_input__";
 
 fn sorting(element: Type) -> Overload {
     let id = format!("list_{}_sort", element.name());
-    let texts = matches!(element, Type::String | Type::Bytes);
+    let has_strings = matches!(element, Type::String | Type::Bytes);
     let overload = Overload::member(id, [Type::list(element.clone())], Type::list(element), sort)
         .unguarded()
         .cost(|arguments, _| self_compare_cost(&arguments[0]));
-    if texts {
+    if has_strings {
         overload.estimate(|site| Some(sort_estimate(site, site.target?, true)))
     } else {
         overload.estimate(|site| Some(sort_estimate(site, site.target?, false)))
@@ -122,12 +123,12 @@ fn sorting(element: Type) -> Overload {
 
 fn sorting_by_keys(key: Type) -> Overload {
     let id = format!("list_{}_sortByAssociatedKeys", key.name());
-    let texts = matches!(key, Type::String | Type::Bytes);
+    let has_strings = matches!(key, Type::String | Type::Bytes);
     let list = Type::list(Type::param("T"));
     let overload = Overload::member(id, [list.clone(), Type::list(key)], list, sort_by_keys)
         .unguarded()
         .cost(|arguments, _| self_compare_cost(&arguments[1]));
-    if texts {
+    if has_strings {
         overload.estimate(|site| Some(sort_estimate(site, site.arguments.first()?, true)))
     } else {
         overload.estimate(|site| Some(sort_estimate(site, site.arguments.first()?, false)))
@@ -135,19 +136,23 @@ fn sorting_by_keys(key: Type) -> Overload {
 }
 
 fn slice<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (list, start, end) = (arguments[0].as_list()?, arguments[1].as_int()?, arguments[2].as_int()?);
-    let refused = |why: String| Err(Error::new(format!("cannot slice({start}, {end}), {why}")));
+    let list = arguments[0].as_list()?;
+    let start = arguments[1].as_int()?;
+    let end = arguments[2].as_int()?;
+
+    let invalid = |why: String| Err(Error::new(format!("cannot slice({start}, {end}), {why}")));
     let (Ok(from), Ok(to)) = (usize::try_from(start), usize::try_from(end)) else {
-        return refused("negative indexes not supported".to_owned());
+        return invalid("negative indexes not supported".to_owned());
     };
     if from > to {
-        return refused("start index must be less than or equal to end index".to_owned());
+        return invalid("start index must be less than or equal to end index".to_owned());
     }
     if list.len() < to {
-        return refused(format!("list is length {}", list.len()));
+        return invalid(format!("list is length {}", list.len()));
     }
+
     let items = (from..to).map(|index| list.get(index)).collect::<Result<Vec<_>, _>>()?;
-    made_list(context, items)
+    charged_list(context, items)
 }
 
 fn flatten<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
@@ -166,8 +171,9 @@ fn flat<'v>(context: &mut Context<'_>, list: &Value<'v>, depth: i64) -> Result<V
     let Value::List(list) = list else {
         return Err(Error::new(format!("no such overload: {}.flatten()", list.type_of().name())));
     };
+
     let mut items = Vec::new();
-    // Lists that are being flattened, each with how far it is.
+    // The stack of lists that are being flattened, each with the index of its next item.
     let mut open: Vec<(List<'v>, usize)> = vec![(list.clone(), 0)];
     while let Some((list, next)) = open.last_mut() {
         if *next == list.len() {
@@ -181,7 +187,7 @@ fn flat<'v>(context: &mut Context<'_>, list: &Value<'v>, depth: i64) -> Result<V
             item => items.push(item),
         }
     }
-    made_list(context, items)
+    charged_list(context, items)
 }
 
 fn sort<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
@@ -205,6 +211,7 @@ fn sorted<'v>(context: &mut Context<'_>, list: &List<'v>, keys: &List<'v>) -> Re
     if list.is_empty() {
         return Ok(Value::List(list.clone()));
     }
+
     let keys = keys.iter().collect::<Result<Vec<_>, _>>()?;
     if !is_comparable(&keys[0]) {
         return Err(Error::new("list elements must be comparable"));
@@ -212,11 +219,12 @@ fn sorted<'v>(context: &mut Context<'_>, list: &List<'v>, keys: &List<'v>) -> Re
     if keys.iter().any(|key| key.type_of() != keys[0].type_of()) {
         return Err(Error::new("list elements must have the same type"));
     }
+
     context.charge(list.len().saturating_mul(size_of::<usize>()))?;
     let mut order: Vec<usize> = (0..keys.len()).collect();
     order.sort_by(|one, other| compare(&keys[*one], &keys[*other]).unwrap_or(Ordering::Equal));
     let items = order.into_iter().map(|index| list.get(index)).collect::<Result<Vec<_>, _>>()?;
-    made_list(context, items)
+    charged_list(context, items)
 }
 
 fn range<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
@@ -234,7 +242,7 @@ fn range<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value
 fn reverse<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let mut items = arguments[0].as_list()?.iter().collect::<Result<Vec<_>, _>>()?;
     items.reverse();
-    made_list(context, items)
+    charged_list(context, items)
 }
 
 fn distinct<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
@@ -245,13 +253,13 @@ fn distinct<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Va
             items.push(item);
         }
     }
-    made_list(context, items)
+    charged_list(context, items)
 }
 
 fn estimate_slice(site: &CallSite<'_>) -> Option<CallEstimate> {
     let size = site.size(site.target?);
     let [start, end] = site.arguments else { return None };
-    // Upstream's difference wraps.
+    // Upstream's subtraction wraps around too.
     let length = literal(end, size.max).wrapping_sub(literal(start, 0));
     Some(allocating(Range::fixed(length), 1.0))
 }
@@ -266,7 +274,7 @@ fn estimate_range(site: &CallSite<'_>) -> Option<CallEstimate> {
     Some(allocating(Range::fixed(literal(end, u64::MAX)), 1.0))
 }
 
-/// The integer that stands there, if one does.
+/// Returns the value of an integer literal, clamped to zero, or `otherwise` for any other expression.
 fn literal(node: &CostNode<'_>, otherwise: u64) -> u64 {
     match node.literal {
         Some(Value::Int(number)) => u64::try_from(*number).unwrap_or(0),
@@ -274,15 +282,15 @@ fn literal(node: &CostNode<'_>, otherwise: u64) -> u64 {
     }
 }
 
-fn sort_estimate(site: &CallSite<'_>, keys: &CostNode<'_>, texts: bool) -> CallEstimate {
-    allocating(square(site.size(keys)), if texts { 2.0 + STRING_TRAVERSAL } else { 2.0 })
+fn sort_estimate(site: &CallSite<'_>, keys: &CostNode<'_>, has_strings: bool) -> CallEstimate {
+    allocating(square(site.size(keys)), if has_strings { 2.0 + STRING_TRAVERSAL } else { 2.0 })
 }
 
 fn square(size: Range) -> Range {
     size.times(size)
 }
 
-/// A call that makes a list of `size`.
+/// Estimates a call that creates a list of `size` elements, at a cost of `factor` for each.
 fn allocating(size: Range, factor: f64) -> CallEstimate {
     CallEstimate::sized(size.times_factor(factor).plus(Range::fixed(1 + LIST_CREATE)), size)
 }
@@ -307,7 +315,7 @@ fn flatten_cost(arguments: &[Value<'_>], _: &Value<'_>) -> Option<u64> {
 fn self_compare_cost(list: &Value<'_>) -> Option<u64> {
     let Value::List(items) = list else { return None };
     let size = items.len() as u64;
-    let texts = matches!(items.get(0), Ok(Value::String(_) | Value::Bytes(_)));
-    let factor = if texts { 2.0 + STRING_TRAVERSAL } else { 2.0 };
+    let has_strings = matches!(items.get(0), Ok(Value::String(_) | Value::Bytes(_)));
+    let factor = if has_strings { 2.0 + STRING_TRAVERSAL } else { 2.0 };
     Some(allocating_cost(size.saturating_mul(size), factor))
 }

@@ -1,7 +1,7 @@
-//! `format()`: a text with clauses that are replaced by arguments, and its check at compile time.
+//! The `format()` function of strings, and the compile-time check of its literal arguments.
 //!
-//! As in cel-go's library of version 2, `%f` and `%e` print as English text does: with groups of
-//! three digits, superscripts and `∞`; what stands for the precision of `%e` is its width.
+//! As in version 2 of cel-go's library, `%f` and `%e` use English typography, with thousands separators,
+//! superscripts and `∞`. The precision of `%e` acts as its width.
 
 use coffer_types::validation::field::go_quote;
 
@@ -10,12 +10,12 @@ use crate::cel::functions::{Context, Literal};
 use crate::cel::types::Type;
 use crate::cel::value::{List, Value};
 
-/// Digits behind the point when nothing else is said.
+/// The number of decimal places of a clause that specifies no precision.
 const DEFAULT_PRECISION: usize = 6;
-/// A double has no more digits behind the point than this.
-const LONGEST_FRACTION: usize = 1_100;
+/// A double has no nonzero digits beyond this many decimal places.
+const MAX_FRACTION_DIGITS: usize = 1_100;
 
-/// What a clause makes of its argument.
+/// A formatting clause, such as `%s` or `%.2f`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Clause {
     String,
@@ -27,95 +27,97 @@ enum Clause {
     Octal,
 }
 
-/// A piece of the text.
-enum Piece<'t> {
+/// A part of a format string: literal text, or a clause that may be malformed.
+enum Segment<'t> {
     Text(&'t str),
     Clause(Result<Clause, String>),
 }
 
-/// The text with its arguments.
+/// Replaces the clauses in `text` with the formatted `arguments`.
 pub(super) fn format(context: &mut Context<'_>, text: &str, arguments: &List<'_>) -> Result<String, Error> {
-    let mut made = String::new();
+    let mut out = String::new();
     let mut used = 0;
-    for piece in (Pieces { rest: text }) {
-        match piece {
-            Piece::Text(text) => {
+    for segment in (Segments { rest: text }) {
+        match segment {
+            Segment::Text(text) => {
                 context.charge(text.len())?;
-                made.push_str(text);
+                out.push_str(text);
             }
-            Piece::Clause(clause) => {
+            Segment::Clause(clause) => {
                 if arguments.len() <= used {
                     return Err(Error::new(format!("index {used} out of range")));
                 }
                 let argument = arguments.get(used)?;
                 used += 1;
                 let clause = clause.map_err(Error::new)?;
-                write(context, &mut made, clause, &argument)?;
+                write(context, &mut out, clause, &argument)?;
             }
         }
     }
-    Ok(made)
+    Ok(out)
 }
 
-/// What is wrong with `text.format([…])`, if text and list are literals.
+/// Checks `text.format([…])` at compile time, if both the string and the list are literals.
 pub(super) fn check(arguments: &[Literal<'_>]) -> Option<(Vec<usize>, String)> {
     let [Literal::Value(Value::String(text)), Literal::List(arguments)] = arguments else { return None };
     let mut used = 0;
-    for piece in (Pieces { rest: text }) {
-        let Piece::Clause(clause) = piece else { continue };
+    for segment in (Segments { rest: text }) {
+        let Segment::Clause(clause) = segment else { continue };
         let clause = match clause {
             Ok(clause) => clause,
-            Err(message) if message == END => return Some((vec![], message)),
+            Err(message) if message == UNEXPECTED_END => return Some((vec![], message)),
             Err(message) if used < arguments.len() => return Some((vec![], message)),
             Err(_) => return Some((vec![], format!("index {used} out of range"))),
         };
         let Some(argument) = arguments.get(used) else {
             return Some((vec![], format!("index {used} out of range")));
         };
-        if let Some((way, fault)) = misfit(clause, argument) {
-            let way = [1, used].into_iter().chain(way).collect();
-            return Some((way, format!("error during formatting: {fault}")));
+        if let Some((path, fault)) = check_argument(clause, argument) {
+            let path = [1, used].into_iter().chain(path).collect();
+            return Some((path, format!("error during formatting: {fault}")));
         }
         used += 1;
     }
+
     (used < arguments.len()).then(|| {
         let counts = format!("(expected {used}, got {})", arguments.len());
         (vec![], format!("too many arguments supplied to string.format {counts}"))
     })
 }
 
-const END: &str = "unexpected end of string";
+const UNEXPECTED_END: &str = "unexpected end of string";
 
-struct Pieces<'t> {
+struct Segments<'t> {
     rest: &'t str,
 }
 
-impl<'t> Iterator for Pieces<'t> {
-    type Item = Piece<'t>;
+impl<'t> Iterator for Segments<'t> {
+    type Item = Segment<'t>;
 
-    fn next(&mut self) -> Option<Piece<'t>> {
+    fn next(&mut self) -> Option<Segment<'t>> {
         if self.rest.is_empty() {
             return None;
         }
         let Some(after) = self.rest.strip_prefix('%') else {
             let (text, rest) = self.rest.split_at(self.rest.find('%').unwrap_or(self.rest.len()));
             self.rest = rest;
-            return Some(Piece::Text(text));
+            return Some(Segment::Text(text));
         };
         if let Some(rest) = after.strip_prefix('%') {
             self.rest = rest;
-            return Some(Piece::Text("%"));
+            return Some(Segment::Text("%"));
         }
-        let (clause, rest) = read(after);
+        let (clause, rest) = parse_clause(after);
         self.rest = rest;
-        Some(Piece::Clause(clause))
+        Some(Segment::Clause(clause))
     }
 }
 
-/// The clause behind a `%`, and what is behind it.
-fn read(text: &str) -> (Result<Clause, String>, &str) {
+/// Parses the clause after a `%`, and also returns the rest of the format string.
+fn parse_clause(text: &str) -> (Result<Clause, String>, &str) {
     let failed = |why: String| (Err(format!("could not parse formatting clause: {why}")), "");
-    let Some(first) = text.bytes().next() else { return (Err(END.to_owned()), "") };
+    let Some(first) = text.bytes().next() else { return (Err(UNEXPECTED_END.to_owned()), "") };
+
     let mut precision = None;
     let mut rest = text;
     if first == b'.' {
@@ -137,6 +139,7 @@ fn read(text: &str) -> (Result<Clause, String>, &str) {
         }
         rest = after;
     }
+
     let clause = match rest.as_bytes()[0] {
         b's' => Clause::String,
         b'd' => Clause::Decimal,
@@ -146,7 +149,7 @@ fn read(text: &str) -> (Result<Clause, String>, &str) {
         b'x' => Clause::Hex { upper: false },
         b'X' => Clause::Hex { upper: true },
         b'o' => Clause::Octal,
-        // Upstream looks at the byte.
+        // Upstream quotes the first byte rather than the whole character.
         other => return failed(format!("unrecognized formatting clause \"{}\"", char::from(other))),
     };
     (Ok(clause), &rest[1..])
@@ -154,7 +157,7 @@ fn read(text: &str) -> (Result<Clause, String>, &str) {
 
 fn write(
     context: &mut Context<'_>,
-    made: &mut String,
+    out: &mut String,
     clause: Clause,
     argument: &Value<'_>,
 ) -> Result<(), Error> {
@@ -162,17 +165,18 @@ fn write(
     if let Clause::Fixed(width) | Clause::Scientific(width) = clause {
         context.charge(width)?;
     }
+
     let text = match (clause, argument) {
         (Clause::String, _) => text_of(argument).map_err(failed)?,
         (Clause::Decimal, Value::Int(number)) => number.to_string(),
         (Clause::Decimal, Value::Uint(number)) => number.to_string(),
         (Clause::Fixed(precision), _) => match float(argument) {
             Some(number) => fixed(number, precision),
-            None => return Err(failed(unfit(clause, &argument.type_of()))),
+            None => return Err(failed(wrong_type_message(clause, &argument.type_of()))),
         },
         (Clause::Scientific(width), _) => match float(argument) {
             Some(number) => scientific(number, width),
-            None => return Err(failed(unfit(clause, &argument.type_of()))),
+            None => return Err(failed(wrong_type_message(clause, &argument.type_of()))),
         },
         (Clause::Binary, Value::Bool(flag)) => if *flag { "1" } else { "0" }.to_owned(),
         (Clause::Binary, Value::Int(number)) => signed(*number, format!("{:b}", number.unsigned_abs())),
@@ -192,11 +196,12 @@ fn write(
             cased(hex(bytes), upper)
         }
         (Clause::Decimal | Clause::Binary | Clause::Octal | Clause::Hex { .. }, _) => {
-            return Err(failed(unfit(clause, &argument.type_of())));
+            return Err(failed(wrong_type_message(clause, &argument.type_of())));
         }
     };
+
     context.charge(text.len())?;
-    made.push_str(&text);
+    out.push_str(&text);
     Ok(())
 }
 
@@ -212,7 +217,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The number of `%f` and `%e`: a double, or its name.
+/// Returns the argument of `%f` or `%e`, which is a double or the name of a non-finite number.
 fn float(argument: &Value<'_>) -> Option<f64> {
     match argument {
         Value::Double(number) => Some(*number),
@@ -239,9 +244,10 @@ fn fixed(number: f64, precision: usize) -> String {
     if let Some(name) = not_finite(number) {
         return name.to_owned();
     }
-    let shown = precision.min(LONGEST_FRACTION);
+    let shown = precision.min(MAX_FRACTION_DIGITS);
     let digits = format!("{:.shown$}", number.abs());
     let (whole, fraction) = digits.split_once('.').unwrap_or((&digits, ""));
+
     let mut text = String::new();
     if number < 0.0 {
         text.push('-');
@@ -290,7 +296,7 @@ fn superscript(digit: char) -> char {
     }
 }
 
-/// What `%s` makes of a value.
+/// Formats a value for `%s`.
 fn text_of(value: &Value<'_>) -> Result<String, String> {
     Ok(match value {
         Value::Null => "null".to_owned(),
@@ -308,12 +314,12 @@ fn text_of(value: &Value<'_>) -> Result<String, String> {
         Value::Type(named) => named.name().to_owned(),
         Value::List(list) => {
             let items: Result<Vec<String>, String> =
-                list.iter().map(|item| item.map_err(plain).and_then(|item| as_literal(&item))).collect();
+                list.iter().map(|item| item.map_err(message_of).and_then(|item| as_literal(&item))).collect();
             format!("[{}]", items?.join(", "))
         }
         Value::Map(map) => {
             let mut entries = Vec::new();
-            for (key, value) in map.entries().map_err(plain)? {
+            for (key, value) in map.entries().map_err(message_of)? {
                 if !matches!(key, Value::String(_) | Value::Bool(_) | Value::Int(_) | Value::Uint(_)) {
                     let name = key.type_of();
                     return Err(format!("no formatting function for map key of type {}", name.name()));
@@ -325,16 +331,16 @@ fn text_of(value: &Value<'_>) -> Result<String, String> {
             format!("{{{}}}", entries.join(", "))
         }
         Value::Object(_) | Value::Optional(_) | Value::Opaque(_) => {
-            return Err(unfit(Clause::String, &value.type_of()));
+            return Err(wrong_type_message(Clause::String, &value.type_of()));
         }
     })
 }
 
-fn plain(error: Error) -> String {
+fn message_of(error: Error) -> String {
     error.message().to_owned()
 }
 
-/// A value within a list or a map.
+/// Formats an element of a list or map for `%s`, which quotes strings.
 fn as_literal(value: &Value<'_>) -> Result<String, String> {
     Ok(match value {
         Value::String(text) => go_quote(text),
@@ -361,6 +367,7 @@ fn shortest(number: f64) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }
+
     let scientific = format!("{number:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let power: i32 = exponent.parse().unwrap_or_default();
@@ -371,10 +378,10 @@ fn shortest(number: f64) -> String {
     format!("{mantissa}e{sign}{:02}", power.abs())
 }
 
-/// Where and why an argument does not fit its clause.
-fn misfit(clause: Clause, argument: &Literal<'_>) -> Option<(Vec<usize>, String)> {
+/// Checks an argument's type against its clause, and returns the path to the invalid part and a message.
+fn check_argument(clause: Clause, argument: &Literal<'_>) -> Option<(Vec<usize>, String)> {
     if clause == Clause::String {
-        return not_text(argument);
+        return check_string_argument(argument);
     }
     let found = type_of(argument);
     let fits = match clause {
@@ -383,12 +390,12 @@ fn misfit(clause: Clause, argument: &Literal<'_>) -> Option<(Vec<usize>, String)
         Clause::Fixed(_) | Clause::Scientific(_) => matches!(found, Type::Double | Type::String),
         _ => matches!(found, Type::Int | Type::Uint | Type::String | Type::Bytes),
     };
-    (!fits && !found.is_dyn()).then(|| (vec![], unfit(clause, &found)))
+    (!fits && !found.is_dyn()).then(|| (vec![], wrong_type_message(clause, &found)))
 }
 
-fn not_text(argument: &Literal<'_>) -> Option<(Vec<usize>, String)> {
+fn check_string_argument(argument: &Literal<'_>) -> Option<(Vec<usize>, String)> {
     let within = |index: usize, part: &Literal<'_>| {
-        not_text(part).map(|(way, why)| ([index].into_iter().chain(way).collect(), why))
+        check_string_argument(part).map(|(path, why)| ([index].into_iter().chain(path).collect(), why))
     };
     match argument {
         Literal::List(items) => items.iter().enumerate().find_map(|(index, item)| within(index, item)),
@@ -413,7 +420,7 @@ fn not_text(argument: &Literal<'_>) -> Option<(Vec<usize>, String)> {
                     | Type::Type(_)
                     | Type::Null
             );
-            (!fits).then(|| (vec![], unfit(Clause::String, &found)))
+            (!fits).then(|| (vec![], wrong_type_message(Clause::String, &found)))
         }
     }
 }
@@ -427,7 +434,7 @@ fn type_of(argument: &Literal<'_>) -> Type {
     }
 }
 
-fn unfit(clause: Clause, found: &Type) -> String {
+fn wrong_type_message(clause: Clause, found: &Type) -> String {
     let rule = match clause {
         Clause::String => {
             "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, durations, and timestamps"

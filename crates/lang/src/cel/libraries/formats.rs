@@ -1,11 +1,11 @@
-//! Named formats of texts.
+//! The format library, which validates strings against named formats such as `dns1123Label`.
 
 use std::any::Any;
 use std::sync::Arc;
 
 use coffer_types::names;
 
-use super::made;
+use super::charged_string;
 use super::url::is_request_uri;
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};
@@ -18,13 +18,13 @@ use crate::cel::value::{Opaque, Value};
 pub struct Format {
     function: &'static str,
     name: &'static str,
-    /// What is wrong with a text; nothing when all is well.
+    /// Returns the errors in a string, which are none if it is valid.
     check: fn(&str) -> Vec<String>,
-    /// How long a regular expression for it would be.
+    /// The length of an equivalent regular expression, which determines the cost of a validation.
     pub(super) regex_size: u64,
 }
 
-/// Upstream's patterns are that long.
+/// The length of upstream's regular expression for a UUID.
 const UUID_PATTERN: u64 = 70;
 const DATE_TIME_PATTERN: u64 = 71;
 
@@ -38,15 +38,25 @@ const FORMATS: [Format; 13] = [
     format("dns1035LabelPrefix", "DNS1035LabelPrefix", |text| names::dns1035_label(text, true), 30),
     format("labelValue", "LabelValue", names::is_label_value, 40),
     format("uri", "URI", |text| is_request_uri(text).err().into_iter().collect(), 1103),
-    format("uuid", "uuid", |text| refused(is_uuid(text), "does not match the UUID format"), UUID_PATTERN),
-    format("byte", "byte", |text| refused(is_base64(text), "invalid base64"), 84),
+    format(
+        "uuid",
+        "uuid",
+        |text| errors_unless(is_uuid(text), "does not match the UUID format"),
+        UUID_PATTERN,
+    ),
+    format("byte", "byte", |text| errors_unless(is_base64(text), "invalid base64"), 84),
     format(
         "date",
         "date",
-        |text| refused(times::parse_date(text).is_some(), "invalid date"),
+        |text| errors_unless(times::parse_date(text).is_some(), "invalid date"),
         DATE_TIME_PATTERN,
     ),
-    format("datetime", "datetime", |text| refused(is_date_time(text), "invalid datetime"), DATE_TIME_PATTERN),
+    format(
+        "datetime",
+        "datetime",
+        |text| errors_unless(is_date_time(text), "invalid datetime"),
+        DATE_TIME_PATTERN,
+    ),
 ];
 
 const fn format(
@@ -118,7 +128,8 @@ fn validate<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Va
     if faults.is_empty() {
         return Ok(Value::Optional(None));
     }
-    let faults = faults.into_iter().map(|fault| made(context, fault)).collect::<Result<Vec<_>, _>>()?;
+    let faults =
+        faults.into_iter().map(|fault| charged_string(context, fault)).collect::<Result<Vec<_>, _>>()?;
     Ok(Value::some(Value::list(faults)))
 }
 
@@ -128,7 +139,7 @@ impl Format {
         Type::object("kubernetes.NamedFormat")
     }
 
-    /// Upstream's name of it.
+    /// Returns the format's name upstream.
     pub fn name(&self) -> &'static str {
         self.name
     }
@@ -149,11 +160,11 @@ impl Opaque for Format {
     }
 }
 
-fn refused(valid: bool, why: &str) -> Vec<String> {
+fn errors_unless(valid: bool, why: &str) -> Vec<String> {
     if valid { Vec::new() } else { vec![why.to_owned()] }
 }
 
-/// Groups of hexadecimal digits that may have dashes between them.
+/// Whether `text` is the five hexadecimal groups of a UUID. The dashes between them are optional.
 fn is_uuid(text: &str) -> bool {
     let mut rest = text;
     for (index, length) in [8, 4, 4, 4, 12].into_iter().enumerate() {
@@ -168,7 +179,7 @@ fn is_uuid(text: &str) -> bool {
     rest.is_empty()
 }
 
-/// Groups of four digits, the last of which may be padded.
+/// Whether `text` is non-empty, padded base64 in the standard alphabet.
 fn is_base64(text: &str) -> bool {
     let digits = text.trim_end_matches('=');
     let padding = text.len() - digits.len();
@@ -176,7 +187,7 @@ fn is_base64(text: &str) -> bool {
     !digits.is_empty() && padding <= 2 && text.len().is_multiple_of(4) && digits.bytes().all(digit)
 }
 
-/// A date, and a time with a zone; upstream looks no further than at a second `t`.
+/// Whether `text` is a date and a time with a zone. As upstream, anything after a second `t` is ignored.
 fn is_date_time(text: &str) -> bool {
     let lower = text.to_lowercase();
     let mut parts = lower.split('t');
@@ -189,13 +200,15 @@ fn is_time(time: &str) -> bool {
     if !is_clock(clock, 3) || clock[..2] > *"23" || clock[3..5] > *"59" || clock[6..] > *"59" {
         return false;
     }
+
     let mut rest = &time[8..];
     let is_zone =
         |zone: &str| zone == "z" || zone.strip_prefix(['+', '-']).is_some_and(|zone| is_clock(zone, 2));
     if is_zone(rest) {
         return true;
     }
-    // A fraction behind any character.
+
+    // As upstream, any character but a newline may introduce the fraction.
     let mut characters = rest.chars();
     match characters.next() {
         Some(point) if point != '\n' => rest = characters.as_str(),
@@ -205,7 +218,7 @@ fn is_time(time: &str) -> bool {
     digits > 0 && is_zone(&rest[digits..])
 }
 
-/// So many groups of two digits with colons between them.
+/// Whether `text` is the given number of two-digit groups, separated by colons.
 fn is_clock(text: &str, groups: usize) -> bool {
     text.len() == 3 * groups - 1
         && text.bytes().enumerate().all(

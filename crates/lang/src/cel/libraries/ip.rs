@@ -1,9 +1,9 @@
-//! Functions of IP addresses.
+//! The IP library, which parses and classifies IP addresses.
 
 use core::net::IpAddr;
 
 use super::addresses::Ip;
-use super::made;
+use super::charged_string;
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -65,7 +65,7 @@ pub(super) fn library() -> Library {
 }
 
 fn to_string<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    made(context, Ip(address(arguments)?).to_string())
+    charged_string(context, Ip(address(arguments)?).to_string())
 }
 
 fn address(arguments: &[Value<'_>]) -> Result<IpAddr, Error> {

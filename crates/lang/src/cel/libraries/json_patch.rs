@@ -1,6 +1,6 @@
-//! Keys within the paths of JSON patches.
+//! The function `jsonpatch.escapeKey`, which escapes a key for the path of a JSON patch.
 
-use super::made;
+use super::charged_string;
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -20,5 +20,5 @@ pub(super) fn library() -> Library {
 fn escape<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let key = arguments[0].as_text()?;
     context.charge(key.len())?;
-    made(context, key.replace('~', "~0").replace('/', "~1"))
+    charged_string(context, key.replace('~', "~0").replace('/', "~1"))
 }

@@ -1,4 +1,4 @@
-//! Kubernetes' functions of lists.
+//! Kubernetes' list library: sorting checks, sums, extremes and searches.
 
 use std::cmp::Ordering;
 
@@ -73,7 +73,7 @@ fn is_sorted<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'
         if !is_comparable(&item) {
             return Err(Error::no_such_overload());
         }
-        // Values without an order, like NaN, are in any order.
+        // Values that cannot be ordered, such as NaN, count as sorted.
         if previous.is_some_and(|previous| compare(&previous, &item) == Ok(Ordering::Greater)) {
             return Ok(Value::Bool(false));
         }

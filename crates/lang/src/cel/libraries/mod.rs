@@ -1,7 +1,7 @@
-//! The libraries of functions that Kubernetes adds to the standard one: a file each.
+//! The function libraries that Kubernetes adds to CEL's standard one, each in its own file.
 //!
-//! [`kubernetes`] has those of every environment of 1.37, [`mutation`] what
-//! mutations have besides; [`costs::KUBERNETES`] is what calls of them cost.
+//! [`kubernetes`] returns those of every environment in 1.37, and [`mutation`] the additional one for
+//! mutations. [`costs::KUBERNETES`] has the costs of their calls.
 
 mod addresses;
 pub mod authorizer;
@@ -30,7 +30,7 @@ use super::value::{List, Value};
 pub use addresses::{Cidr, Ip};
 pub use formats::Format;
 
-/// The libraries of every environment of Kubernetes 1.37 beside the standard library and optionals.
+/// Returns the libraries that every Kubernetes 1.37 environment has in addition to the standard one.
 pub fn kubernetes() -> Vec<Library> {
     vec![
         urls::library(),
@@ -49,12 +49,12 @@ pub fn kubernetes() -> Vec<Library> {
     ]
 }
 
-/// What mutations have besides.
+/// Returns the library that only the expressions of mutations have.
 pub fn mutation() -> Library {
     json_patch::library()
 }
 
-/// The types whose values have an order, with the names that overloads call them by.
+/// The types whose values can be ordered, each with its name in overload IDs.
 const COMPARABLE: [(&str, Type); 8] = [
     ("int", Type::Int),
     ("uint", Type::Uint),
@@ -81,14 +81,14 @@ fn is_comparable(value: &Value<'_>) -> bool {
     )
 }
 
-/// Text that the evaluation makes, charged for.
-fn made<'v>(context: &mut Context<'_>, text: String) -> Result<Value<'v>, Error> {
+/// Wraps a new string as a value, and charges its size against the memory limit.
+fn charged_string<'v>(context: &mut Context<'_>, text: String) -> Result<Value<'v>, Error> {
     context.charge(text.len())?;
     Ok(Value::string(text))
 }
 
-/// A list that the evaluation makes, charged for.
-fn made_list<'v>(context: &mut Context<'_>, items: Vec<Value<'v>>) -> Result<Value<'v>, Error> {
+/// Wraps a new list as a value, and charges its size against the memory limit.
+fn charged_list<'v>(context: &mut Context<'_>, items: Vec<Value<'v>>) -> Result<Value<'v>, Error> {
     context.charge(items.len().saturating_mul(size_of::<Value<'_>>()))?;
     Ok(Value::List(List::new(items)))
 }

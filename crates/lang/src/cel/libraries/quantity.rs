@@ -1,4 +1,4 @@
-//! Functions of quantities.
+//! The quantity library, which parses, compares and adds resource quantities such as `100Mi`.
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -10,18 +10,18 @@ use crate::cel::functions::{Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
 use crate::cel::value::{Opaque, Value};
 
-/// A quantity.
+/// A resource quantity as a CEL value.
 #[derive(Debug, Clone)]
 pub struct Quantity {
     number: quantity::Quantity,
-    /// Whether this is a sum or a difference. Upstream cannot compare anything with those by `==`,
-    /// though it can compare them with others.
+    /// Whether this is the result of `add` or `sub`. As upstream, such a result is valid on the left of `==`
+    /// but an error on the right.
     calculated: bool,
 }
 
 pub(super) fn library() -> Library {
     let declared = Quantity::declared;
-    let telling = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
+    let getter = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [declared()], result, evaluate)])
     };
     let comparing = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
@@ -53,7 +53,7 @@ pub(super) fn library() -> Library {
                     Ok(Value::Bool(quantity::Quantity::parse(arguments[0].as_text()?).is_ok()))
                 })],
             ),
-            // Not a member, as its declaration upstream has it: `sign(quantity("1"))`.
+            // Upstream declares `sign` as a global function rather than a method: `sign(quantity("1"))`.
             Function::new(
                 "sign",
                 vec![Overload::global("quantity_sign", [declared()], Type::Int, |_, arguments| {
@@ -69,32 +69,32 @@ pub(super) fn library() -> Library {
             comparing("compareTo", "quantity_compare_to", Type::Int, |_, arguments| {
                 Ok(Value::Int(compare(arguments)? as i64))
             }),
-            telling("asApproximateFloat", "quantity_get_float", Type::Double, |_, arguments| {
+            getter("asApproximateFloat", "quantity_get_float", Type::Double, |_, arguments| {
                 Ok(Value::Double(number(&arguments[0])?.as_float()))
             }),
-            telling("asInteger", "quantity_get_int", Type::Int, |_, arguments| {
+            getter("asInteger", "quantity_get_int", Type::Int, |_, arguments| {
                 let whole = number(&arguments[0])?.as_integer();
                 whole.map(Value::Int).ok_or_else(|| Error::new("cannot convert value to integer"))
             }),
-            telling("isInteger", "quantity_is_integer", Type::Bool, |_, arguments| {
+            getter("isInteger", "quantity_is_integer", Type::Bool, |_, arguments| {
                 Ok(Value::Bool(number(&arguments[0])?.as_integer().is_some()))
             }),
             calculating(
                 "add",
                 "quantity_add",
-                |_, arguments| made(number(&arguments[0])?.add(number(&arguments[1])?)),
+                |_, arguments| calculated(number(&arguments[0])?.add(number(&arguments[1])?)),
                 |_, arguments| {
                     let other = quantity::Quantity::from_integer(arguments[1].as_int()?);
-                    made(number(&arguments[0])?.add(&other))
+                    calculated(number(&arguments[0])?.add(&other))
                 },
             ),
             calculating(
                 "sub",
                 "quantity_sub",
-                |_, arguments| made(number(&arguments[0])?.sub(number(&arguments[1])?)),
+                |_, arguments| calculated(number(&arguments[0])?.sub(number(&arguments[1])?)),
                 |_, arguments| {
                     let other = quantity::Quantity::from_integer(arguments[1].as_int()?);
-                    made(number(&arguments[0])?.sub(&other))
+                    calculated(number(&arguments[0])?.sub(&other))
                 },
             ),
         ],
@@ -110,13 +110,13 @@ fn compare(arguments: &[Value<'_>]) -> Result<Ordering, Error> {
     Ok(number(&arguments[0])?.cmp(number(&arguments[1])?))
 }
 
-fn made<'v>(result: Option<quantity::Quantity>) -> Result<Value<'v>, Error> {
+fn calculated<'v>(result: Option<quantity::Quantity>) -> Result<Value<'v>, Error> {
     let result = result.ok_or_else(|| Error::new("quantities are too far apart"))?;
     Ok(Value::opaque(Quantity { number: result, calculated: true }))
 }
 
 impl Quantity {
-    /// A quantity that was read.
+    /// Wraps a parsed quantity.
     pub fn new(number: quantity::Quantity) -> Self {
         Self { number, calculated: false }
     }

@@ -1,6 +1,6 @@
-//! What of a text fits a regular expression.
+//! The regex library, whose `find` and `findAll` return the matches in a string.
 
-use super::{made, made_list};
+use super::{charged_list, charged_string};
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -33,7 +33,7 @@ pub(super) fn library() -> Library {
                         [Type::String, Type::String, Type::Int],
                         texts(),
                         |context, arguments| {
-                            // A negative limit is none.
+                            // A negative limit means no limit.
                             let limit = usize::try_from(arguments[2].as_int()?).unwrap_or(usize::MAX);
                             find_all(context, arguments, limit)
                         },
@@ -51,7 +51,7 @@ fn find<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<
     let regex = compiled(context, &arguments[1])?;
     match regex.find(text) {
         Some(found) => Ok(Value::String(text.slice(found.range()))),
-        None => made(context, String::new()),
+        None => charged_string(context, String::new()),
     }
 }
 
@@ -67,7 +67,7 @@ fn find_all<'v>(
         context.charge(found.len())?;
         items.push(Value::String(text.slice(found.range())));
     }
-    made_list(context, items)
+    charged_list(context, items)
 }
 
 fn compiled(context: &mut Context<'_>, pattern: &Value<'_>) -> Result<std::sync::Arc<regex::Regex>, Error> {

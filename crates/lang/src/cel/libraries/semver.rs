@@ -20,7 +20,7 @@ pub struct Semver {
     build: Vec<String>,
 }
 
-/// A part of a prerelease. Numbers come before texts.
+/// One dot-separated part of a prerelease. Numbers sort before text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Identifier {
     Number(u64),
@@ -98,7 +98,7 @@ fn compare(arguments: &[Value<'_>]) -> Result<Ordering, Error> {
     Ok(version(&arguments[0])?.compare(version(&arguments[1])?))
 }
 
-/// The version of a text that may have to be normalized first.
+/// Parses the first argument as a version, after normalizing it if the second argument is true.
 fn read(arguments: &[Value<'_>]) -> Result<Result<Semver, String>, Error> {
     let text = arguments[0].as_text()?;
     match &arguments[1] {
@@ -119,11 +119,14 @@ impl Semver {
         if text.is_empty() {
             return Err("Version string empty".to_owned());
         }
+
         let mut parts = text.splitn(3, '.');
         let (Some(major), Some(minor), Some(rest)) = (parts.next(), parts.next(), parts.next()) else {
             return Err("No Major.Minor.Patch elements found".to_owned());
         };
-        let (major, minor) = (number(major, "major")?, number(minor, "minor")?);
+        let major = number(major, "major")?;
+        let minor = number(minor, "minor")?;
+
         let (rest, build) = match rest.split_once('+') {
             Some((rest, build)) => (rest, Some(build)),
             None => (rest, None),
@@ -133,6 +136,7 @@ impl Semver {
             None => (rest, None),
         };
         let patch = number(patch, "patch")?;
+
         let prerelease = prerelease.into_iter().flat_map(|text| text.split('.')).map(identifier);
         let prerelease = prerelease.collect::<Result<Vec<_>, String>>()?;
         let build = build.into_iter().flat_map(|text| text.split('.')).map(|part| {
@@ -148,7 +152,7 @@ impl Semver {
         Ok(Self { major, minor, patch, prerelease, build })
     }
 
-    /// The order of versions; build data does not count.
+    /// Orders two versions by precedence, which ignores build metadata.
     fn compare(&self, other: &Semver) -> Ordering {
         let numbers = |version: &Semver| (version.major, version.minor, version.patch);
         numbers(self).cmp(&numbers(other)).then_with(|| {
@@ -217,7 +221,7 @@ fn number(text: &str, which: &str) -> Result<u64, String> {
     parse_number(text)
 }
 
-/// Digits or nothing, with Go's errors.
+/// Parses a possibly empty string of digits, with the errors of Go's `strconv.ParseUint`.
 fn parse_number(digits: &str) -> Result<u64, String> {
     digits.parse().map_err(|_| {
         let why = if digits.is_empty() { "invalid syntax" } else { "value out of range" };
@@ -242,7 +246,7 @@ fn identifier(text: &str) -> Result<Identifier, String> {
     Err(format!("Invalid character(s) found in prerelease {}", go_quote(text)))
 }
 
-/// Without a leading `v` and leading zeros, with what is missing of minor and patch.
+/// Removes a leading `v` and leading zeros, and fills in a missing minor or patch number.
 fn normalized(text: &str) -> Result<String, String> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let mut parts: Vec<String> = text
@@ -256,6 +260,7 @@ fn normalized(text: &str) -> Result<String, String> {
             if digit { stripped.to_owned() } else { format!("0{stripped}") }
         })
         .collect();
+
     if parts.len() < 3 {
         if parts.last().is_some_and(|last| last.contains(['+', '-'])) {
             return Err("short version cannot contain PreRelease/Build meta data".to_owned());

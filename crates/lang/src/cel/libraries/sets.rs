@@ -1,4 +1,4 @@
-//! Sets: lists of which only the different elements count.
+//! The sets library, which compares lists without regard to order and duplicates.
 
 use crate::cel::equality::same;
 use crate::cel::error::Error;
@@ -57,12 +57,14 @@ fn contains<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Va
 }
 
 fn equivalent<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (one, other) = (arguments[0].as_list()?, arguments[1].as_list()?);
+    let one = arguments[0].as_list()?;
+    let other = arguments[1].as_list()?;
     Ok(Value::Bool(has_all(context, one, other)? && has_all(context, other, one)?))
 }
 
 fn intersects<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (one, other) = (arguments[0].as_list()?, arguments[1].as_list()?);
+    let one = arguments[0].as_list()?;
+    let other = arguments[1].as_list()?;
     let other = elements(context, other)?;
     for item in one.iter() {
         if has(context, &other, &item?)? {
@@ -82,7 +84,7 @@ fn has_all(context: &mut Context<'_>, list: &List<'_>, wanted: &List<'_>) -> Res
     Ok(true)
 }
 
-/// The elements of a list that is searched many times.
+/// Converts the elements of a list once, so that it can be searched many times.
 fn elements<'v>(context: &mut Context<'_>, list: &List<'v>) -> Result<Vec<Result<Value<'v>, Error>>, Error> {
     context.visits.count(list.len())?;
     Ok(list.iter().collect())

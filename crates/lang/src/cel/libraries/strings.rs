@@ -1,6 +1,6 @@
-//! Functions of texts, version 2. Positions count characters, not bytes.
+//! Version 2 of cel-go's strings library. Positions count characters, not bytes.
 
-use super::{format_string, made, made_list};
+use super::{charged_list, charged_string, format_string};
 use crate::cel::error::Error;
 use crate::cel::functions::{CallValidator, Context, Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -26,10 +26,10 @@ pub(super) fn library() -> Library {
             searching("indexOf", "string_index_of_string", index_of, index_of_from),
             searching("lastIndexOf", "string_last_index_of_string", last_index_of, last_index_of_from),
             one("lowerAscii", "string_lower_ascii", |context, arguments| {
-                made(context, arguments[0].as_text()?.to_ascii_lowercase())
+                charged_string(context, arguments[0].as_text()?.to_ascii_lowercase())
             }),
             one("upperAscii", "string_upper_ascii", |context, arguments| {
-                made(context, arguments[0].as_text()?.to_ascii_uppercase())
+                charged_string(context, arguments[0].as_text()?.to_ascii_uppercase())
             }),
             one("trim", "string_trim", trim),
             Function::new(
@@ -108,7 +108,7 @@ pub(super) fn library() -> Library {
                     "strings_quote",
                     [Type::String],
                     Type::String,
-                    |context, arguments| made(context, quoted(arguments[0].as_text()?)),
+                    |context, arguments| charged_string(context, quoted(arguments[0].as_text()?)),
                 )],
             ),
             Function::new(
@@ -141,12 +141,12 @@ fn searching(name: &'static str, id: &'static str, whole: Evaluate, from: Evalua
     )
 }
 
-/// The byte at which the character with the number `index` begins; the end for the one behind the last.
-fn place(text: &str, index: usize) -> Option<usize> {
+/// Converts a character index to a byte offset. The index after the last character gives the length.
+fn byte_offset(text: &str, index: usize) -> Option<usize> {
     if text.is_ascii() {
         return (index <= text.len()).then_some(index);
     }
-    text.char_indices().map(|(place, _)| place).chain([text.len()]).nth(index)
+    text.char_indices().map(|(offset, _)| offset).chain([text.len()]).nth(index)
 }
 
 fn out_of_range(index: i64) -> Error {
@@ -154,8 +154,9 @@ fn out_of_range(index: i64) -> Error {
 }
 
 fn char_at<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, index) = (arguments[0].as_text()?, arguments[1].as_int()?);
-    let start = usize::try_from(index).ok().and_then(|index| place(text, index));
+    let text = arguments[0].as_text()?;
+    let index = arguments[1].as_int()?;
+    let start = usize::try_from(index).ok().and_then(|index| byte_offset(text, index));
     let start = start.ok_or_else(|| out_of_range(index))?;
     let length = text[start..].chars().next().map_or(0, char::len_utf8);
     Ok(Value::String(text.slice(start..start + length)))
@@ -175,13 +176,14 @@ fn find_from<'v>(text: &Text<'v>, wanted: &str, from: i64) -> Result<Value<'v>, 
     if wanted.is_empty() {
         return Ok(Value::Int(from.min(length) as i64));
     }
-    let start = if from < length { place(text, from) } else { None };
+    let start = if from < length { byte_offset(text, from) } else { None };
     let found = start.and_then(|start| text[start..].find(wanted).map(|found| start + found));
     Ok(Value::Int(found.map_or(-1, |found| text[..found].chars().count() as i64)))
 }
 
 fn last_index_of<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, wanted) = (arguments[0].as_text()?, arguments[1].as_text()?);
+    let text = arguments[0].as_text()?;
+    let wanted = arguments[1].as_text()?;
     if wanted.is_empty() {
         return Ok(Value::Int(text.characters() as i64));
     }
@@ -189,8 +191,11 @@ fn last_index_of<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Val
 }
 
 fn last_index_of_from<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, wanted, until) = (arguments[0].as_text()?, arguments[1].as_text()?, arguments[2].as_int()?);
+    let text = arguments[0].as_text()?;
+    let wanted = arguments[1].as_text()?;
+    let until = arguments[2].as_int()?;
     let until = usize::try_from(until).map_err(|_| out_of_range(until))?;
+
     let length = text.characters();
     if wanted.is_empty() {
         return Ok(Value::Int(until.min(length) as i64));
@@ -198,8 +203,9 @@ fn last_index_of_from<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Resul
     if length <= until {
         return Ok(Value::Int(-1));
     }
-    // What begins there may end behind; nothing ends within a character.
-    let begins_by = place(text, until).unwrap_or(text.len());
+
+    // A match may start at `until` and extend beyond it, but cannot end inside a character.
+    let begins_by = byte_offset(text, until).unwrap_or(text.len());
     let mut end = (begins_by + wanted.len()).min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -216,8 +222,11 @@ fn trim<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, E
 }
 
 fn replace<'v>(context: &mut Context<'_>, arguments: &[Value<'v>], limit: i64) -> Result<Value<'v>, Error> {
-    let (text, old, new) = (arguments[0].as_text()?, arguments[1].as_text()?, arguments[2].as_text()?);
+    let text = arguments[0].as_text()?;
+    let old = arguments[1].as_text()?;
+    let new = arguments[2].as_text()?;
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+
     let count = text.matches(&**old).take(limit).count();
     if count == 0 || **old == **new {
         return Ok(arguments[0].clone());
@@ -227,53 +236,61 @@ fn replace<'v>(context: &mut Context<'_>, arguments: &[Value<'v>], limit: i64) -
 }
 
 fn split<'v>(context: &mut Context<'_>, arguments: &[Value<'v>], limit: i64) -> Result<Value<'v>, Error> {
-    let (text, separator) = (arguments[0].as_text()?, arguments[1].as_text()?);
+    let text = arguments[0].as_text()?;
+    let separator = arguments[1].as_text()?;
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+
     let mut items = Vec::new();
     let mut rest = 0;
-    // An empty separator is between all characters, but not at the ends.
-    let mut part = |context: &mut Context<'_>, from: usize, to: usize| {
+    let mut push_part = |context: &mut Context<'_>, from: usize, to: usize| {
         context
             .charge(size_of::<Value<'_>>() + if matches!(text, Text::Shared(_)) { to - from } else { 0 })?;
         items.push(Value::String(text.slice(from..to)));
         Ok::<(), Error>(())
     };
     if limit == 0 || separator.is_empty() && text.is_empty() {
-        return made_list(context, items);
+        return charged_list(context, items);
     }
+
     let mut parts = 1;
     for (found, matched) in text.match_indices(&**separator) {
         if parts == limit {
             break;
         }
+        // An empty separator matches between characters, but not at either end.
         if separator.is_empty() && (found == 0 || found == text.len()) {
             continue;
         }
-        part(context, rest, found)?;
+        push_part(context, rest, found)?;
         parts += 1;
         rest = found + matched.len();
     }
-    part(context, rest, text.len())?;
+    push_part(context, rest, text.len())?;
     Ok(Value::list(items))
 }
 
 fn substring_from<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, start) = (arguments[0].as_text()?, arguments[1].as_int()?);
-    let found = usize::try_from(start).ok().and_then(|start| place(text, start));
+    let text = arguments[0].as_text()?;
+    let start = arguments[1].as_int()?;
+    let found = usize::try_from(start).ok().and_then(|start| byte_offset(text, start));
     let found = found.ok_or_else(|| out_of_range(start))?;
     Ok(Value::String(text.slice(found..text.len())))
 }
 
 fn substring<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, start, end) = (arguments[0].as_text()?, arguments[1].as_int()?, arguments[2].as_int()?);
+    let text = arguments[0].as_text()?;
+    let start = arguments[1].as_int()?;
+    let end = arguments[2].as_int()?;
     if start > end {
         return Err(Error::new(format!("invalid substring range. start: {start}, end: {end}")));
     }
+
     let at = |index: i64| {
-        let found = usize::try_from(index).ok().and_then(|index| place(text, index));
+        let found = usize::try_from(index).ok().and_then(|index| byte_offset(text, index));
         found.ok_or_else(|| out_of_range(index))
     };
-    let (from, to) = (at(start)?, at(end)?);
+    let from = at(start)?;
+    let to = at(end)?;
     Ok(Value::String(text.slice(from..to)))
 }
 

@@ -1,4 +1,4 @@
-//! What the macros over two variables put maps together with.
+//! The function `cel.@mapInsert`, with which the macros `transformMap` and `transformMapEntry` build maps.
 
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};
@@ -6,7 +6,8 @@ use crate::cel::types::Type;
 use crate::cel::value::{Entries, Map, Value};
 
 pub(super) fn library() -> Library {
-    let (key, value) = (Type::param("K"), Type::param("V"));
+    let key = Type::param("K");
+    let value = Type::param("V");
     let map = Type::map(key.clone(), value.clone());
     Library {
         name: "cel.lib.ext.comprev2",
@@ -18,7 +19,7 @@ pub(super) fn library() -> Library {
                     [map.clone(), key, value],
                     map.clone(),
                     |context, arguments| {
-                        let mut entries = begun(context, &arguments[0], 1)?;
+                        let mut entries = copy_entries(context, &arguments[0], 1)?;
                         insert(&mut entries, arguments[1].clone(), arguments[2].clone())?;
                         Ok(Value::Map(Map::new(entries)))
                     },
@@ -29,7 +30,7 @@ pub(super) fn library() -> Library {
                     map,
                     |context, arguments| {
                         let Value::Map(update) = &arguments[1] else { return Err(Error::no_such_overload()) };
-                        let mut entries = begun(context, &arguments[0], update.len())?;
+                        let mut entries = copy_entries(context, &arguments[0], update.len())?;
                         for (key, value) in update.entries()? {
                             insert(&mut entries, key, value)?;
                         }
@@ -42,8 +43,8 @@ pub(super) fn library() -> Library {
     }
 }
 
-/// A copy of the map for `more` entries, which alone are charged for: the map that is copied goes.
-fn begun<'v>(context: &mut Context<'_>, map: &Value<'v>, more: usize) -> Result<Entries<'v>, Error> {
+/// Copies a map that is about to gain `more` entries. Only those are charged, because the copy replaces the map.
+fn copy_entries<'v>(context: &mut Context<'_>, map: &Value<'v>, more: usize) -> Result<Entries<'v>, Error> {
     let Value::Map(map) = map else { return Err(Error::no_such_overload()) };
     context.charge(more.saturating_mul(2 * size_of::<Value<'_>>()))?;
     let mut entries = Entries::default();

@@ -1,7 +1,7 @@
-//! Functions of URLs.
+//! The URL library, which parses URLs and returns their parts.
 
 use super::url::{Url, is_request_uri, url_type};
-use super::{made, made_list};
+use super::{charged_list, charged_string};
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
@@ -16,17 +16,19 @@ pub(super) fn library() -> Library {
         functions: vec![
             Function::new("url", vec![Overload::global("string_to_url", [Type::String], url_type(), parse)]),
             part("getScheme", "url_get_scheme", |context, arguments| {
-                made(context, url(arguments)?.scheme.clone())
+                charged_string(context, url(arguments)?.scheme.clone())
             }),
-            part("getHost", "url_get_host", |context, arguments| made(context, url(arguments)?.host.clone())),
+            part("getHost", "url_get_host", |context, arguments| {
+                charged_string(context, url(arguments)?.host.clone())
+            }),
             part("getHostname", "url_get_hostname", |context, arguments| {
-                made(context, url(arguments)?.host_and_port().0.to_owned())
+                charged_string(context, url(arguments)?.host_and_port().0.to_owned())
             }),
             part("getPort", "url_get_port", |context, arguments| {
-                made(context, url(arguments)?.host_and_port().1.to_owned())
+                charged_string(context, url(arguments)?.host_and_port().1.to_owned())
             }),
             part("getEscapedPath", "url_get_escaped_path", |context, arguments| {
-                made(context, url(arguments)?.escaped_path())
+                charged_string(context, url(arguments)?.escaped_path())
             }),
             Function::new(
                 "getQuery",
@@ -64,9 +66,10 @@ fn parse<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value
 fn query<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     let mut entries = Entries::default();
     for (key, values) in url(arguments)?.query() {
-        let values = values.into_iter().map(|value| made(context, value)).collect::<Result<Vec<_>, _>>()?;
-        let values = made_list(context, values)?;
-        entries.insert(made(context, key)?, values)?;
+        let values =
+            values.into_iter().map(|value| charged_string(context, value)).collect::<Result<Vec<_>, _>>()?;
+        let values = charged_list(context, values)?;
+        entries.insert(charged_string(context, key)?, values)?;
     }
     Ok(Value::Map(Map::new(entries)))
 }

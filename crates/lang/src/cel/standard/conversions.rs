@@ -16,22 +16,22 @@ pub(crate) fn functions() -> Vec<Function> {
     let a = || Type::param("A");
     vec![
         Function::new("type", vec![Overload::global("type", [a()], Type::type_of(a()), type_of).unguarded()]),
-        Function::new("dyn", vec![Overload::global("to_dyn", [a()], Type::Dyn, same).unguarded()]),
+        Function::new("dyn", vec![Overload::global("to_dyn", [a()], Type::Dyn, identity).unguarded()]),
         Function::new(
             "bool",
-            vec![one("bool_to_bool", Bool, &Bool, same), one("string_to_bool", String, &Bool, to_bool)],
+            vec![one("bool_to_bool", Bool, &Bool, identity), one("string_to_bool", String, &Bool, to_bool)],
         ),
         Function::new(
             "bytes",
             vec![
-                one("bytes_to_bytes", Bytes, &Bytes, same),
+                one("bytes_to_bytes", Bytes, &Bytes, identity),
                 one("string_to_bytes", String, &Bytes, to_bytes),
             ],
         ),
         Function::new(
             "double",
             vec![
-                one("double_to_double", Double, &Double, same),
+                one("double_to_double", Double, &Double, identity),
                 one("int64_to_double", Int, &Double, to_double),
                 one("string_to_double", String, &Double, to_double),
                 one("uint64_to_double", Uint, &Double, to_double),
@@ -40,14 +40,14 @@ pub(crate) fn functions() -> Vec<Function> {
         Function::new(
             "duration",
             vec![
-                one("duration_to_duration", Duration, &Duration, same),
+                one("duration_to_duration", Duration, &Duration, identity),
                 one("string_to_duration", String, &Duration, to_duration),
             ],
         ),
         Function::new(
             "int",
             vec![
-                one("int64_to_int64", Int, &Int, same),
+                one("int64_to_int64", Int, &Int, identity),
                 one("double_to_int64", Double, &Int, to_int),
                 one("duration_to_int64", Duration, &Int, to_int),
                 one("string_to_int64", String, &Int, to_int),
@@ -58,7 +58,7 @@ pub(crate) fn functions() -> Vec<Function> {
         Function::new(
             "string",
             vec![
-                one("string_to_string", String, &String, same),
+                one("string_to_string", String, &String, identity),
                 one("bool_to_string", Bool, &String, to_string),
                 one("bytes_to_string", Bytes, &String, to_string),
                 one("double_to_string", Double, &String, to_string),
@@ -71,7 +71,7 @@ pub(crate) fn functions() -> Vec<Function> {
         Function::new(
             "timestamp",
             vec![
-                one("timestamp_to_timestamp", Timestamp, &Timestamp, same),
+                one("timestamp_to_timestamp", Timestamp, &Timestamp, identity),
                 one("int64_to_timestamp", Int, &Timestamp, to_timestamp),
                 one("string_to_timestamp", String, &Timestamp, to_timestamp),
             ],
@@ -79,7 +79,7 @@ pub(crate) fn functions() -> Vec<Function> {
         Function::new(
             "uint",
             vec![
-                one("uint64_to_uint64", Uint, &Uint, same),
+                one("uint64_to_uint64", Uint, &Uint, identity),
                 one("double_to_uint64", Double, &Uint, to_uint),
                 one("int64_to_uint64", Int, &Uint, to_uint),
                 one("string_to_uint64", String, &Uint, to_uint),
@@ -88,13 +88,13 @@ pub(crate) fn functions() -> Vec<Function> {
     ]
 }
 
-fn same<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
+fn identity<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     Ok(arguments[0].clone())
 }
 
 fn type_of<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     Ok(Value::Type(match &arguments[0] {
-        // As upstream: the type of a type.
+        // As upstream, a constructed object yields the type of its type.
         Value::Object(Object::Made(_)) => Type::type_of(arguments[0].type_of()),
         other => other.type_of(),
     }))
@@ -129,7 +129,7 @@ fn to_double<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'
     }
 }
 
-/// A float as Go reads it, without underscores and hexadecimal digits.
+/// Parses a float as Go does, including the hexadecimal form but not underscores.
 fn parse_float(text: &str) -> Option<f64> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     let word = digits.to_ascii_lowercase();
@@ -212,7 +212,7 @@ fn to_string<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<V
     })
 }
 
-/// A duration in seconds, as a float that was never exact beyond its digits.
+/// Formats a duration as seconds, such as `1.5s`. It goes through a float, so long durations lose digits.
 pub(crate) fn seconds(nanoseconds: i64) -> String {
     let whole = nanoseconds / 1_000_000_000;
     let fraction = nanoseconds % 1_000_000_000;

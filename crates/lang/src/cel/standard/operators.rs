@@ -1,4 +1,4 @@
-//! Operators, `in`, `size`, and what macros call.
+//! The standard operators, `in`, `size`, and the helper functions that macros call.
 
 use std::cmp::Ordering;
 
@@ -17,15 +17,15 @@ pub(crate) fn functions() -> Vec<Function> {
     let mut functions = vec![
         Function::new(
             operators::CONDITIONAL,
-            vec![Overload::global("conditional", [Type::Bool, a(), a()], a(), planned)],
+            vec![Overload::global("conditional", [Type::Bool, a(), a()], a(), replaced_by_planner)],
         ),
         Function::new(
             operators::AND,
-            vec![Overload::global("logical_and", [Type::Bool, Type::Bool], Type::Bool, planned)],
+            vec![Overload::global("logical_and", [Type::Bool, Type::Bool], Type::Bool, replaced_by_planner)],
         ),
         Function::new(
             operators::OR,
-            vec![Overload::global("logical_or", [Type::Bool, Type::Bool], Type::Bool, planned)],
+            vec![Overload::global("logical_or", [Type::Bool, Type::Bool], Type::Bool, replaced_by_planner)],
         ),
         Function::new(
             operators::NOT,
@@ -33,37 +33,45 @@ pub(crate) fn functions() -> Vec<Function> {
         ),
         Function::new(
             operators::NOT_STRICTLY_FALSE,
-            vec![Overload::global("not_strictly_false", [Type::Bool], Type::Bool, planned)],
+            vec![Overload::global("not_strictly_false", [Type::Bool], Type::Bool, replaced_by_planner)],
         ),
-        Function::new(operators::EQUALS, vec![Overload::global("equals", [a(), a()], Type::Bool, planned)]),
+        Function::new(
+            operators::EQUALS,
+            vec![Overload::global("equals", [a(), a()], Type::Bool, replaced_by_planner)],
+        ),
         Function::new(
             operators::NOT_EQUALS,
-            vec![Overload::global("not_equals", [a(), a()], Type::Bool, planned)],
+            vec![Overload::global("not_equals", [a(), a()], Type::Bool, replaced_by_planner)],
         ),
         Function::new(
             operators::INDEX,
             vec![
-                Overload::global("index_list", [list(), Type::Int], a(), planned),
-                Overload::global("index_map", [map(), a()], Type::param("B"), planned),
+                Overload::global("index_list", [list(), Type::Int], a(), replaced_by_planner),
+                Overload::global("index_map", [map(), a()], Type::param("B"), replaced_by_planner),
                 Overload::global(
                     "optional_list_index_int",
                     [Type::optional(list()), Type::Int],
                     Type::optional(a()),
-                    planned,
+                    replaced_by_planner,
                 ),
                 Overload::global(
                     "optional_map_index_value",
                     [Type::optional(map()), a()],
                     Type::optional(Type::param("B")),
-                    planned,
+                    replaced_by_planner,
                 ),
             ],
         ),
         Function::new(
             operators::MAP_INSERT,
             vec![
-                Overload::global("@mapInsert_map_key_value", [map(), a(), Type::param("B")], map(), planned),
-                Overload::global("@mapInsert_map_map", [map(), map()], map(), planned),
+                Overload::global(
+                    "@mapInsert_map_key_value",
+                    [map(), a(), Type::param("B")],
+                    map(),
+                    replaced_by_planner,
+                ),
+                Overload::global("@mapInsert_map_map", [map(), map()], map(), replaced_by_planner),
             ],
         ),
     ];
@@ -85,15 +93,15 @@ pub(crate) fn functions() -> Vec<Function> {
 /// An operator on two integers.
 pub(crate) type OfIntegers = fn(i64, i64) -> Result<Value<'static>, Error>;
 
-/// The short way of the operators that loops use most.
+/// Returns the fast path for two integers, if `function` is an operator that has one.
 pub(crate) fn of_integers(function: &str) -> Option<OfIntegers> {
-    fn fitting(number: Option<i64>) -> Result<Value<'static>, Error> {
+    fn int_or_overflow(number: Option<i64>) -> Result<Value<'static>, Error> {
         number.map(Value::Int).ok_or_else(Error::integer_overflow)
     }
     Some(match function {
-        operators::ADD => |left, right| fitting(left.checked_add(right)),
-        operators::SUBTRACT => |left, right| fitting(left.checked_sub(right)),
-        operators::MULTIPLY => |left, right| fitting(left.checked_mul(right)),
+        operators::ADD => |left, right| int_or_overflow(left.checked_add(right)),
+        operators::SUBTRACT => |left, right| int_or_overflow(left.checked_sub(right)),
+        operators::MULTIPLY => |left, right| int_or_overflow(left.checked_mul(right)),
         operators::LESS => |left, right| Ok(Value::Bool(left < right)),
         operators::LESS_EQUALS => |left, right| Ok(Value::Bool(left <= right)),
         operators::GREATER => |left, right| Ok(Value::Bool(left > right)),
@@ -102,50 +110,53 @@ pub(crate) fn of_integers(function: &str) -> Option<OfIntegers> {
     })
 }
 
-/// The planner makes something else of these calls.
-fn planned<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value<'v>, Error> {
+/// A placeholder for overloads that only the checker uses. The planner compiles their calls to special nodes.
+fn replaced_by_planner<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value<'v>, Error> {
     Err(Error::no_such_overload())
 }
 
 fn arithmetic() -> Vec<Function> {
     use Type::{Bytes, Double, Duration, Int, String, Timestamp, Uint};
     let list = || Type::list(Type::param("A"));
-    let two = |id: &'static str, left: Type, right: Type, result: Type, evaluate| {
+    let binary = |id: &'static str, left: Type, right: Type, result: Type, evaluate| {
         Overload::global(id, [left, right], result, evaluate).unguarded()
     };
     vec![
         Function::new(
             operators::ADD,
             vec![
-                two("add_bytes", Bytes, Bytes, Bytes, add),
-                two("add_double", Double, Double, Double, add),
-                two("add_duration_duration", Duration, Duration, Duration, add),
-                two("add_duration_timestamp", Duration, Timestamp, Timestamp, add),
-                two("add_timestamp_duration", Timestamp, Duration, Timestamp, add),
-                two("add_int64", Int, Int, Int, add),
-                two("add_list", list(), list(), list(), add),
-                two("add_string", String, String, String, add),
-                two("add_uint64", Uint, Uint, Uint, add),
+                binary("add_bytes", Bytes, Bytes, Bytes, add),
+                binary("add_double", Double, Double, Double, add),
+                binary("add_duration_duration", Duration, Duration, Duration, add),
+                binary("add_duration_timestamp", Duration, Timestamp, Timestamp, add),
+                binary("add_timestamp_duration", Timestamp, Duration, Timestamp, add),
+                binary("add_int64", Int, Int, Int, add),
+                binary("add_list", list(), list(), list(), add),
+                binary("add_string", String, String, String, add),
+                binary("add_uint64", Uint, Uint, Uint, add),
             ],
         ),
         Function::new(
             operators::DIVIDE,
             vec![
-                two("divide_double", Double, Double, Double, divide),
-                two("divide_int64", Int, Int, Int, divide),
-                two("divide_uint64", Uint, Uint, Uint, divide),
+                binary("divide_double", Double, Double, Double, divide),
+                binary("divide_int64", Int, Int, Int, divide),
+                binary("divide_uint64", Uint, Uint, Uint, divide),
             ],
         ),
         Function::new(
             operators::MODULO,
-            vec![two("modulo_int64", Int, Int, Int, modulo), two("modulo_uint64", Uint, Uint, Uint, modulo)],
+            vec![
+                binary("modulo_int64", Int, Int, Int, modulo),
+                binary("modulo_uint64", Uint, Uint, Uint, modulo),
+            ],
         ),
         Function::new(
             operators::MULTIPLY,
             vec![
-                two("multiply_double", Double, Double, Double, multiply),
-                two("multiply_int64", Int, Int, Int, multiply),
-                two("multiply_uint64", Uint, Uint, Uint, multiply),
+                binary("multiply_double", Double, Double, Double, multiply),
+                binary("multiply_int64", Int, Int, Int, multiply),
+                binary("multiply_uint64", Uint, Uint, Uint, multiply),
             ],
         ),
         Function::new(
@@ -158,12 +169,12 @@ fn arithmetic() -> Vec<Function> {
         Function::new(
             operators::SUBTRACT,
             vec![
-                two("subtract_double", Double, Double, Double, subtract),
-                two("subtract_duration_duration", Duration, Duration, Duration, subtract),
-                two("subtract_int64", Int, Int, Int, subtract),
-                two("subtract_timestamp_duration", Timestamp, Duration, Timestamp, subtract),
-                two("subtract_timestamp_timestamp", Timestamp, Timestamp, Duration, subtract),
-                two("subtract_uint64", Uint, Uint, Uint, subtract),
+                binary("subtract_double", Double, Double, Double, subtract),
+                binary("subtract_duration_duration", Duration, Duration, Duration, subtract),
+                binary("subtract_int64", Int, Int, Int, subtract),
+                binary("subtract_timestamp_duration", Timestamp, Duration, Timestamp, subtract),
+                binary("subtract_timestamp_timestamp", Timestamp, Timestamp, Duration, subtract),
+                binary("subtract_uint64", Uint, Uint, Uint, subtract),
             ],
         ),
     ]
@@ -234,8 +245,9 @@ fn unsigned_overflow() -> Error {
     Error::new("unsigned integer overflow")
 }
 
-/// What upstream says of a first operand without the operator: text, timestamps and durations have methods,
-/// and are asked whether it is one.
+/// Returns upstream's error for a first operand that does not support the operator `name`.
+///
+/// Upstream tries the operator as a method of strings, timestamps and durations, whose error omits the name.
 pub(crate) fn no_overload(name: &str, arguments: &[Value<'_>]) -> Error {
     match arguments.first() {
         Some(Value::String(_) | Value::Timestamp(_) | Value::Duration(_)) => Error::no_such_overload(),
@@ -289,7 +301,7 @@ fn add<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'
     }
 }
 
-/// Two lists behind each other; a list of a schema that is a set or has keys is joined with the other.
+/// Concatenates two lists. If the left one's schema is a `set` or `map` list, they are merged instead.
 fn add_lists<'v>(context: &mut Context<'_>, left: &List<'v>, right: &List<'v>) -> Result<List<'v>, Error> {
     let identity = match left.schema().map(|schema| &schema.shape) {
         Some(Shape::List { identity, .. }) => identity,

@@ -35,42 +35,62 @@ pub(crate) fn functions() -> Vec<Function> {
         ),
         Function::new(
             "or",
-            vec![Overload::member("optional_or_optional", [optional(), optional()], optional(), planned)],
+            vec![Overload::member(
+                "optional_or_optional",
+                [optional(), optional()],
+                optional(),
+                replaced_by_planner,
+            )],
         ),
         Function::new(
             "orValue",
-            vec![Overload::member("optional_orValue_value", [optional(), v()], v(), planned)],
+            vec![Overload::member("optional_orValue_value", [optional(), v()], v(), replaced_by_planner)],
         ),
         Function::new("first", vec![Overload::member("list_first", [list()], optional(), first)]),
         Function::new("last", vec![Overload::member("list_last", [list()], optional(), last)]),
         Function::new(
             operators::OPTIONAL_SELECT,
-            vec![Overload::global("select_optional_field", [Type::Dyn, Type::String], optional(), planned)],
+            vec![Overload::global(
+                "select_optional_field",
+                [Type::Dyn, Type::String],
+                optional(),
+                replaced_by_planner,
+            )],
         ),
         Function::new(
             operators::OPTIONAL_INDEX,
             vec![
-                Overload::global("list_optindex_optional_int", [list(), Type::Int], optional(), planned),
+                Overload::global(
+                    "list_optindex_optional_int",
+                    [list(), Type::Int],
+                    optional(),
+                    replaced_by_planner,
+                ),
                 Overload::global(
                     "optional_list_optindex_optional_int",
                     [Type::optional(list()), Type::Int],
                     optional(),
-                    planned,
+                    replaced_by_planner,
                 ),
-                Overload::global("map_optindex_optional_value", [map(), k()], optional(), planned),
+                Overload::global(
+                    "map_optindex_optional_value",
+                    [map(), k()],
+                    optional(),
+                    replaced_by_planner,
+                ),
                 Overload::global(
                     "optional_map_optindex_optional_value",
                     [Type::optional(map()), k()],
                     optional(),
-                    planned,
+                    replaced_by_planner,
                 ),
             ],
         ),
     ]
 }
 
-/// The planner makes something else of these calls.
-fn planned<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value<'v>, Error> {
+/// A placeholder for overloads that only the checker uses. The planner compiles their calls to special nodes.
+fn replaced_by_planner<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value<'v>, Error> {
     Err(Error::no_such_overload())
 }
 

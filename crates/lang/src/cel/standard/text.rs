@@ -1,4 +1,4 @@
-//! Questions about text.
+//! The standard string predicates: `contains`, `startsWith`, `endsWith` and `matches`.
 
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Overload};
@@ -26,17 +26,20 @@ pub(crate) fn functions() -> Vec<Function> {
 }
 
 fn contains<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, part) = (arguments[0].as_text()?, arguments[1].as_text()?);
+    let text = arguments[0].as_text()?;
+    let part = arguments[1].as_text()?;
     Ok(Value::Bool(text.contains(&**part)))
 }
 
 fn ends_with<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, part) = (arguments[0].as_text()?, arguments[1].as_text()?);
+    let text = arguments[0].as_text()?;
+    let part = arguments[1].as_text()?;
     Ok(Value::Bool(text.ends_with(&**part)))
 }
 
 fn starts_with<'v>(_: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
-    let (text, part) = (arguments[0].as_text()?, arguments[1].as_text()?);
+    let text = arguments[0].as_text()?;
+    let part = arguments[1].as_text()?;
     Ok(Value::Bool(text.starts_with(&**part)))
 }
 

@@ -1,4 +1,4 @@
-//! Parts of timestamps and durations.
+//! The accessors of timestamps and durations, such as `getFullYear` and `getHours`.
 
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Evaluate, Function, Overload};
@@ -43,6 +43,7 @@ pub(crate) fn functions() -> Vec<Function> {
             milliseconds,
         ),
     ];
+
     let durations: [(&str, &'static str, Evaluate); 4] = [
         ("getHours", "duration_to_hours", hours),
         ("getMinutes", "duration_to_minutes", minutes),
@@ -57,6 +58,7 @@ pub(crate) fn functions() -> Vec<Function> {
     functions
 }
 
+/// Extracts a component of a timestamp, or converts a duration to whole units of `nanoseconds` each.
 fn part<'v>(
     arguments: &[Value<'v>],
     of_timestamp: impl FnOnce(&Civil, &Instant) -> i64,
@@ -65,7 +67,7 @@ fn part<'v>(
     match (&arguments[0], arguments.get(1), nanoseconds) {
         (Value::Timestamp(instant), zone, _) => {
             let offset = match zone {
-                // Without a zone, the one that the timestamp was written with.
+                // Without a zone argument, the offset that the timestamp was written with applies.
                 None => i64::from(instant.offset),
                 Some(zone) => zone_offset(zone.as_text()?, instant)?,
             };

@@ -1,4 +1,4 @@
-//! What the expressions of webhooks and policies can use.
+//! The CEL environment for the expressions of admission webhooks and policies.
 
 use std::sync::Arc;
 
@@ -7,21 +7,21 @@ use super::environment::Environment;
 use super::libraries::{self, authorizer, costs};
 use super::types::Type;
 
-/// What an environment has beside the objects and the request.
+/// The optional variables and types of an environment, in addition to the objects and the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Declarations {
-    /// `params`: the object that a policy's binding names.
+    /// Declares `params`, the object that a policy's binding names.
     pub params: bool,
-    /// `authorizer` and `authorizer.requestResource`.
+    /// Declares `authorizer` and `authorizer.requestResource`.
     pub authorizer: bool,
-    /// `Object{…}`, `JSONPatch{…}` and `jsonpatch.escapeKey`, for what a mutation is to do.
+    /// Declares `Object{…}`, `JSONPatch{…}` and `jsonpatch.escapeKey`, with which a mutation is written.
     pub patches: bool,
 }
 
-/// An environment, with the names of its variables in the order of their values.
+/// Builds an environment, and returns it with the names of its variables in slot order.
 ///
-/// Objects are seen without their schemas, and so are the request and the
-/// namespace at run time: their declared types are for what is checked before.
+/// At run time, all variables are read without a schema. The declared types of `request` and
+/// `namespaceObject` serve only the type checker.
 pub fn environment(declarations: Declarations) -> (Environment, Vec<&'static str>) {
     let mut libraries = libraries::kubernetes();
     if declarations.patches {
@@ -29,11 +29,13 @@ pub fn environment(declarations: Declarations) -> (Environment, Vec<&'static str
     }
     let mut environment = Environment::new(libraries, costs::KUBERNETES);
     environment.patches = declarations.patches;
+
     let mut names = vec!["object", "oldObject", "request", "namespaceObject"];
     environment.declare_type("object", Type::Dyn);
     environment.declare_type("oldObject", Type::Dyn);
     environment.declare("request", Arc::new(request_type()));
     environment.declare("namespaceObject", Arc::new(namespace_type()));
+
     if declarations.params {
         names.push("params");
         environment.declare_type("params", Type::Dyn);

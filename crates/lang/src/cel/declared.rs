@@ -5,26 +5,25 @@ use std::sync::Arc;
 
 use super::types::Type;
 
-/// No maximum is declared.
+/// The value of [`DeclaredType::maximum`] for a type without a declared maximum.
 pub const NO_MAXIMUM: u64 = i64::MAX as u64;
 
-/// A type that a schema declares: what its values are called in expressions,
-/// how a JSON value is seen, and how large it can be.
+/// A type that a schema declares: its CEL type, how its JSON values are converted, and how large they can be.
 #[derive(Debug, Clone)]
 pub struct DeclaredType {
-    /// The type of expressions.
+    /// The type that the checker uses.
     pub cel: Type,
-    /// What it is made of.
+    /// The structure of the JSON values.
     pub shape: Shape,
-    /// Whether JSON's null is a value of it.
+    /// Whether JSON `null` is a valid value.
     pub nullable: bool,
-    /// Most characters, elements or entries; [`NO_MAXIMUM`] where none is declared.
+    /// The maximum number of characters, elements or entries, or [`NO_MAXIMUM`].
     pub maximum: u64,
-    /// The length of its shortest form in JSON.
+    /// The length in bytes of the shortest JSON value of this type.
     pub minimum_serialized: u64,
 }
 
-/// What a declared type is made of.
+/// The structure of a declared type's JSON values.
 #[derive(Debug, Clone)]
 pub enum Shape {
     /// Any JSON value, seen without a schema.
@@ -33,21 +32,21 @@ pub enum Shape {
     Scalar(Scalar),
     /// A list.
     List {
-        /// Its elements.
+        /// The type of the elements.
         element: Arc<DeclaredType>,
         /// How two lists are compared and joined.
         identity: ListIdentity,
     },
-    /// A map from strings.
+    /// A map with string keys.
     Map {
-        /// Its values.
+        /// The type of the values.
         element: Arc<DeclaredType>,
     },
     /// An object.
     Object(Fields),
 }
 
-/// How a JSON scalar is seen.
+/// The CEL type that a JSON scalar is converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scalar {
     /// `bool`.
@@ -73,11 +72,11 @@ pub enum Scalar {
 /// `x-kubernetes-list-type`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListIdentity {
-    /// Order counts.
+    /// The order of the elements matters.
     Atomic,
-    /// Elements are unique; order does not count.
+    /// The elements are unique, and their order does not matter.
     Set,
-    /// Elements are objects with unique values of these members; order does not count.
+    /// The elements are objects that these key fields identify, and their order does not matter.
     Map(Vec<String>),
 }
 
@@ -91,16 +90,16 @@ pub struct Fields {
 /// A field of an object.
 #[derive(Debug, Clone)]
 pub struct Field {
-    /// What expressions call it: the property's name, escaped.
+    /// The field's name in expressions, which is the escaped property name.
     pub name: Arc<str>,
-    /// What JSON calls it.
+    /// The property's name in JSON.
     pub property: Arc<str>,
-    /// Its type.
+    /// The field's type.
     pub declared: Arc<DeclaredType>,
 }
 
 impl Fields {
-    /// Adds a field; a later one of the same name replaces it.
+    /// Adds a field, replacing any earlier one of the same name.
     pub fn insert(&mut self, field: Field) {
         match self.by_name.get(&field.name) {
             Some(position) => self.fields[*position as usize] = field,
@@ -111,14 +110,14 @@ impl Fields {
         }
     }
 
-    /// The field that expressions call `name`.
+    /// Looks up a field by its name in expressions.
     pub fn get(&self, name: &str) -> Option<&Field> {
         self.by_name.get(name).map(|position| &self.fields[*position as usize])
     }
 
-    /// The field that JSON calls `property`.
+    /// Looks up a field by its name in JSON.
     pub fn by_property(&self, property: &str) -> Option<&Field> {
-        // Only an escaped name differs from its property's.
+        // The two names are equal unless the name was escaped, so the index is tried first.
         self.get(property)
             .filter(|field| *field.property == *property)
             .or_else(|| self.fields.iter().find(|field| *field.property == *property))
@@ -131,7 +130,7 @@ impl Fields {
 }
 
 impl DeclaredType {
-    /// What is seen without a schema.
+    /// The type of a value that has no schema.
     pub const DYN: DeclaredType = DeclaredType {
         cel: Type::Dyn,
         shape: Shape::Dyn,
@@ -140,7 +139,7 @@ impl DeclaredType {
         minimum_serialized: 1,
     };
 
-    /// [`DeclaredType::DYN`] for views.
+    /// Returns [`DeclaredType::DYN`] as a static reference, which a view of a JSON value can hold.
     pub fn dyn_type() -> &'static DeclaredType {
         static DYN: DeclaredType = DeclaredType::DYN;
         &DYN
@@ -154,7 +153,7 @@ impl DeclaredType {
         }
     }
 
-    /// The field that expressions call `name`; a word of the language need not be escaped.
+    /// Looks up a field by its name in expressions. A reserved word may be given without escaping.
     pub fn field(&self, name: &str) -> Option<&Field> {
         match &self.shape {
             Shape::Object(fields) => fields
@@ -165,7 +164,7 @@ impl DeclaredType {
     }
 }
 
-/// Words that no identifier can be.
+/// The reserved words of CEL, which cannot be identifiers.
 const RESERVED: [&str; 21] = [
     "true",
     "false",
@@ -190,12 +189,12 @@ const RESERVED: [&str; 21] = [
     "while",
 ];
 
-/// Whether it is a word that no identifier can be.
+/// Whether `word` is reserved in CEL.
 pub fn is_reserved(word: &str) -> bool {
     RESERVED.contains(&word)
 }
 
-/// What expressions call the property `name`; none where they cannot.
+/// Escapes a property name for use in expressions. Returns `None` if it has no CEL spelling.
 pub fn escape(name: &str) -> Option<String> {
     if name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
         return None;
@@ -203,6 +202,7 @@ pub fn escape(name: &str) -> Option<String> {
     if RESERVED.contains(&name) {
         return Some(format!("__{name}__"));
     }
+
     let mut escaped = String::with_capacity(name.len());
     let mut rest = name;
     while let Some(first) = rest.chars().next() {

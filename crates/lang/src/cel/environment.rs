@@ -8,7 +8,7 @@ use super::functions::{CallCosts, CallValidator, Function, Library};
 use super::syntax::macros::Macro;
 use super::types::Type;
 
-/// Variables, functions and object types. Made once, extended cheaply.
+/// The variables, functions and object types that expressions can use. Clones share the functions.
 #[derive(Clone)]
 pub struct Environment {
     pub(crate) functions: Arc<HashMap<String, Arc<Function>>>,
@@ -18,25 +18,25 @@ pub struct Environment {
     pub(crate) variables: BTreeMap<String, Variable>,
     pub(crate) objects: HashMap<Arc<str>, ObjectType>,
     pub(crate) costs: CallCosts,
-    /// Whether the types of mutations can be made.
+    /// Whether expressions may construct the types of mutations, `Object` and `JSONPatch`.
     pub(crate) patches: bool,
 }
 
-/// A variable.
+/// A declared variable.
 #[derive(Clone, Debug)]
 pub struct Variable {
-    /// Its type.
+    /// The variable's type.
     pub declared: Arc<DeclaredType>,
-    /// Its place among the values of an evaluation.
+    /// The variable's index among the values that are passed to an evaluation.
     pub slot: usize,
 }
 
-/// An object type.
+/// A declared object type.
 #[derive(Clone, Debug)]
 pub struct ObjectType {
-    /// What it is made of.
+    /// The type's fields and limits.
     pub declared: Arc<DeclaredType>,
-    /// Whether expressions can make one: `Object{spec: …}`.
+    /// Whether expressions can construct a value of the type, as in `Object{spec: …}`.
     pub constructible: bool,
 }
 
@@ -48,6 +48,7 @@ impl Environment {
         let mut types = HashMap::new();
         let mut validators = Vec::new();
         let mut macros = super::syntax::macros::STANDARD.to_vec();
+
         for library in libraries {
             for function in library.functions {
                 match functions.get_mut(&*function.name) {
@@ -69,6 +70,7 @@ impl Environment {
             validators.extend(library.validators);
             macros.extend(library.macros);
         }
+
         Self {
             functions: Arc::new(
                 functions.into_iter().map(|(name, function)| (name, Arc::new(function))).collect(),
@@ -83,8 +85,9 @@ impl Environment {
         }
     }
 
-    /// This environment with a variable more; its object types are declared, too.
-    /// Returns the place of its value among those of an evaluation; one that is declared again keeps its place.
+    /// Declares a variable and the object types inside its type, and returns the variable's slot.
+    ///
+    /// A variable that is declared again keeps its slot.
     pub fn declare(&mut self, name: &str, declared: Arc<DeclaredType>) -> usize {
         let slot = self.variables.get(name).map_or(self.variables.len(), |known| known.slot);
         self.declare_objects(&declared);
@@ -92,7 +95,7 @@ impl Environment {
         slot
     }
 
-    /// This environment with a variable of a type without fields.
+    /// Declares a variable of a type that has no schema, and returns the variable's slot.
     pub fn declare_type(&mut self, name: &str, cel: Type) -> usize {
         self.declare(name, Arc::new(DeclaredType { cel, ..DeclaredType::DYN }))
     }
@@ -116,17 +119,17 @@ impl Environment {
         }
     }
 
-    /// The checks of calls with literals.
+    /// Returns the libraries' compile-time checks of calls with literal arguments.
     pub fn validators(&self) -> &[CallValidator] {
         &self.validators
     }
 
-    /// The type that expressions call `name`, if a library has it.
+    /// Looks up a type that a library declares.
     pub fn named_type(&self, name: &str) -> Option<&Type> {
         self.types.get(name)
     }
 
-    /// The type that expressions call `name`: of a library or of the language.
+    /// Looks up a type that a library declares or that is built into CEL.
     pub fn type_named(&self, name: &str) -> Option<Type> {
         if let Some(declared) = self.types.get(name) {
             return Some(declared.clone());
@@ -149,22 +152,22 @@ impl Environment {
         })
     }
 
-    /// Whether `name` is a type that mutations make, and may be made here.
+    /// Whether `name` is one of the types of mutations, and this environment allows those.
     pub(crate) fn is_patch_type(&self, name: &str) -> bool {
         self.patches && super::patches::is_patch_type(name)
     }
 
-    /// Whether expressions can make an object of the type called `name`.
+    /// Whether expressions can construct an object of the type called `name`.
     pub(crate) fn can_make(&self, name: &str) -> bool {
         self.is_patch_type(name) || self.objects.get(name).is_some_and(|object| object.constructible)
     }
 
-    /// The field of an object type that expressions call `name`.
+    /// Looks up a field of an object type by its name in expressions.
     pub fn field<'d>(&self, declared: &'d DeclaredType, name: &str) -> Option<&'d Field> {
         declared.field(name)
     }
 
-    /// What calls cost by the function's name.
+    /// Returns the table of call costs by function name.
     pub fn costs(&self) -> CallCosts {
         self.costs
     }

@@ -12,12 +12,12 @@ use super::times;
 use super::value::{List, Map, Object, Value};
 use super::visits::Visits;
 
-/// Bytes of text that count as one part when they are compared.
-const TEXT_PART: usize = 256;
-/// Bytes of a message after which it shows no more elements of a value.
-const LONGEST_SHOWN: usize = 1024;
+/// How many bytes of a string or byte comparison count as one visit.
+const BYTES_PER_VISIT: usize = 256;
+/// The length after which the elements of a printed value are cut off with `...`.
+const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// Whether two values are equal; what cannot be compared is not. Fails only where the evaluation ends.
+/// Compares two values, treating incomparable ones as unequal. Fails only if a limit ends the evaluation.
 pub(crate) fn same(visits: &mut Visits, one: &Value<'_>, other: &Value<'_>) -> Result<bool, Error> {
     equal(visits, one, other).or_else(|error| if error.ends_evaluation() { Err(error) } else { Ok(false) })
 }
@@ -32,7 +32,7 @@ pub(crate) fn among(visits: &mut Visits, items: &[Value<'_>], wanted: &Value<'_>
     Ok(false)
 }
 
-/// Whether two values are equal.
+/// Compares two values as `==` does. Some incomparable types are an error.
 pub(crate) fn equal(visits: &mut Visits, one: &Value<'_>, other: &Value<'_>) -> Result<bool, Error> {
     visits.count(1)?;
     match (one, other) {
@@ -60,13 +60,13 @@ pub(crate) fn equal(visits: &mut Visits, one: &Value<'_>, other: &Value<'_>) -> 
             _ => Ok(false),
         },
         (Value::Opaque(one), Value::Opaque(other)) => one.equals(&**other),
-        // Values of libraries know only their like; whatever else is asked first just says no.
+        // As upstream, a library value on the left rejects another type, while one on the right is just unequal.
         (Value::Opaque(_), _) => Err(Error::no_such_overload()),
         _ => Ok(one.numeric_cmp(other) == Some(Ordering::Equal)),
     }
 }
 
-/// How two values are ordered, with upstream's errors.
+/// Orders two values, with upstream's errors for NaN and for types that have no common order.
 pub(crate) fn compare(one: &Value<'_>, other: &Value<'_>) -> Result<Ordering, Error> {
     match (one, other) {
         (Value::Bool(one), Value::Bool(other)) => Ok(one.cmp(other)),
@@ -83,13 +83,14 @@ pub(crate) fn compare(one: &Value<'_>, other: &Value<'_>) -> Result<Ordering, Er
 }
 
 fn equal_bytes(visits: &mut Visits, one: &[u8], other: &[u8]) -> Result<bool, Error> {
-    visits.count(one.len().min(other.len()) / TEXT_PART).map(|()| one == other)
+    visits.count(one.len().min(other.len()) / BYTES_PER_VISIT).map(|()| one == other)
 }
 
 fn equal_lists(visits: &mut Visits, one: &List<'_>, other: &List<'_>) -> Result<bool, Error> {
     if one.len() != other.len() {
         return Ok(false);
     }
+
     match one.schema().map(|schema| &schema.shape) {
         Some(Shape::List { identity: ListIdentity::Set, .. }) => return equal_sets(visits, one, other),
         Some(Shape::List { identity: ListIdentity::Map(keys), .. }) => {
@@ -97,8 +98,9 @@ fn equal_lists(visits: &mut Visits, one: &List<'_>, other: &List<'_>) -> Result<
         }
         _ => {}
     }
+
     if let (List::Items(one), List::Items(other)) = (one, other) {
-        // In place: a copy of a shared part costs more than its comparison.
+        // The elements are compared by reference, because cloning one costs more than comparing it.
         for (one, other) in one.iter().zip(other.iter()) {
             if !equal(visits, one, other)? {
                 return Ok(false);
@@ -128,7 +130,7 @@ fn equal_sets(visits: &mut Visits, one: &List<'_>, other: &List<'_>) -> Result<b
             }
         }
         let Some(position) = found else { return Ok(false) };
-        // The rest keeps its order: lists in the same order are compared in one pass.
+        // Removal keeps the order of the rest, so that lists in the same order are compared in one pass.
         items.remove(position);
     }
     Ok(true)
@@ -153,7 +155,7 @@ fn equal_keyed(
     Ok(true)
 }
 
-/// Where in `list` is an object with the keys of `item`; the search begins where it is `likely`.
+/// Finds the object in `list` that has the same `keys` as `item`. The search starts at the index `likely`.
 pub(crate) fn find_keyed(
     visits: &mut Visits,
     list: &[Value<'_>],
@@ -273,25 +275,25 @@ fn property<'v>(schema: &'v DeclaredType, property: &str) -> Option<&'v Declared
     fields.by_property(property).map(|field| &*field.declared)
 }
 
-/// The value as Go's `%v` prints it.
+/// Formats a value as Go's `%v` does, but cuts off long lists and maps.
 pub(crate) fn go_text(value: &Value<'_>) -> String {
-    shown(value, LONGEST_SHOWN)
+    shown(value, MAX_MESSAGE_BYTES)
 }
 
-/// As many of `items` as there is `room` for.
-fn listed<T>(items: impl Iterator<Item = T>, room: usize, show: impl Fn(T, usize) -> String) -> String {
+/// Joins `items` with commas, and ends with `...` once the text has reached `max_len`.
+fn listed<T>(items: impl Iterator<Item = T>, max_len: usize, show: impl Fn(T, usize) -> String) -> String {
     let mut text = String::new();
     for (index, item) in items.enumerate() {
         text += if index == 0 { "" } else { ", " };
-        if room <= text.len() {
+        if max_len <= text.len() {
             return text + "...";
         }
-        text += &show(item, room - text.len());
+        text += &show(item, max_len - text.len());
     }
     text
 }
 
-fn shown(value: &Value<'_>, room: usize) -> String {
+fn shown(value: &Value<'_>, max_len: usize) -> String {
     match value {
         Value::Null => "NULL_VALUE".to_owned(),
         Value::Bool(flag) => flag.to_string(),
@@ -306,19 +308,19 @@ fn shown(value: &Value<'_>, room: usize) -> String {
         Value::Timestamp(instant) => times::go_time(*instant),
         Value::Duration(nanoseconds) => duration::format(*nanoseconds),
         Value::List(list) => {
-            format!("[{}]", listed(list.iter().flatten(), room, |item, room| shown(&item, room)))
+            format!("[{}]", listed(list.iter().flatten(), max_len, |item, max_len| shown(&item, max_len)))
         }
         Value::Map(map) => {
-            let entry = |(key, value), room| {
-                let key = shown(&key, room);
-                format!("{key}: {}", shown(&value, room.saturating_sub(key.len())))
+            let entry = |(key, value), max_len| {
+                let key = shown(&key, max_len);
+                format!("{key}: {}", shown(&value, max_len.saturating_sub(key.len())))
             };
-            format!("{{{}}}", listed(map.entries().unwrap_or_default().into_iter(), room, entry))
+            format!("{{{}}}", listed(map.entries().unwrap_or_default().into_iter(), max_len, entry))
         }
         Value::Object(object) => object.type_of().name().to_owned(),
         Value::Type(inner) => inner.name().to_owned(),
         Value::Optional(None) => "optional.none()".to_owned(),
-        Value::Optional(Some(inner)) => format!("optional({})", shown(inner, room)),
+        Value::Optional(Some(inner)) => format!("optional({})", shown(inner, max_len)),
         Value::Opaque(inner) => inner.type_of().name().to_owned(),
     }
 }

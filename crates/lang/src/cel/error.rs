@@ -1,4 +1,4 @@
-//! Why an evaluation has no value.
+//! The errors of an evaluation.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,30 +7,29 @@ use super::value::Value;
 
 /// An evaluation's error.
 ///
-/// `&&`, `||` and comprehensions over them absorb an error whose other side
-/// decides; they never absorb one that ends the whole evaluation
-/// ([`Error::ends_evaluation`]).
+/// `&&`, `||`, `all` and `exists` ignore an operand's error if another operand decides the result.
+/// They never ignore an error that ends the whole evaluation ([`Error::ends_evaluation`]).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error {
     message: Cow<'static, str>,
     kind: Kind,
 }
 
-/// What of an error is told by its kind and not by its text.
+/// The category of an error, so that callers need not inspect its message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
-    /// Of an operation.
+    /// An operation failed.
     Plain,
     /// The cost limit is exceeded.
     Cost,
-    /// The caller asked to stop.
+    /// The caller interrupted the evaluation.
     Interrupted,
-    /// What the evaluation holds in memory is exceeded.
+    /// The memory limit is exceeded.
     Memory,
 }
 
 impl Error {
-    /// An error of an operation.
+    /// Creates the error of a failed operation.
     pub fn new(message: impl Into<Cow<'static, str>>) -> Self {
         Self { message: message.into(), kind: Kind::Plain }
     }
@@ -50,7 +49,7 @@ impl Error {
         Self::new(format!("no such key: {name}"))
     }
 
-    /// An integer's result does not fit.
+    /// The result of an integer operation is out of range.
     pub fn integer_overflow() -> Self {
         Self::new("integer overflow")
     }
@@ -60,12 +59,12 @@ impl Error {
         Self { message: Cow::Borrowed("operation cancelled: actual cost limit exceeded"), kind: Kind::Cost }
     }
 
-    /// The caller asked to stop.
+    /// The caller interrupted the evaluation.
     pub fn interrupted() -> Self {
         Self { message: Cow::Borrowed("operation interrupted"), kind: Kind::Interrupted }
     }
 
-    /// The evaluation would hold too much.
+    /// The evaluation's values exceed the memory limit.
     pub fn memory_limit() -> Self {
         Self {
             message: Cow::Borrowed("operation cancelled: the expression's values need too much memory"),
@@ -73,7 +72,7 @@ impl Error {
         }
     }
 
-    /// The text, as upstream's.
+    /// Returns the message, which matches upstream's.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -88,7 +87,7 @@ impl Error {
         self.kind == Kind::Interrupted
     }
 
-    /// Whether nothing may absorb the error: a limit was exceeded or the caller asked to stop.
+    /// Whether no operator may ignore the error, because a limit was exceeded or the caller interrupted.
     pub fn ends_evaluation(&self) -> bool {
         self.kind != Kind::Plain
     }
@@ -100,7 +99,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// The kind only: a text may quote a value of the object that was evaluated.
+/// Prints only the kind, because the message may quote a value from the evaluated object.
 impl fmt::Debug for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Error({:?})", self.kind)

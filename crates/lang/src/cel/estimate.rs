@@ -3,28 +3,28 @@
 use super::types::Type;
 use super::value::Value;
 
-/// Cost of looking at one character.
+/// The cost of reading one character.
 pub const STRING_TRAVERSAL: f64 = 0.1;
 /// Cost of one character of a regular expression.
 pub const REGEX_LENGTH: f64 = 0.25;
-/// Cost of making a list.
+/// The cost of creating a list.
 pub const LIST_CREATE: u64 = 10;
-/// Cost of making a map.
+/// The cost of creating a map.
 pub const MAP_CREATE: u64 = 30;
-/// Cost of making an object.
+/// The cost of creating an object.
 pub const STRUCT_CREATE: u64 = 40;
 
-/// A range of numbers: of sizes or of costs.
+/// The inclusive bounds of an estimated size or cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
-    /// The least.
+    /// The lower bound.
     pub min: u64,
-    /// The most.
+    /// The upper bound.
     pub max: u64,
 }
 
 impl Range {
-    /// Anything.
+    /// The range of a quantity about which nothing is known.
     pub const UNKNOWN: Range = Range { min: 0, max: u64::MAX };
 
     /// From `min` to `max`.
@@ -32,37 +32,37 @@ impl Range {
         Self { min, max }
     }
 
-    /// One number.
+    /// Creates a range that contains only `number`.
     pub const fn fixed(number: u64) -> Self {
         Self { min: number, max: number }
     }
 
-    /// The sum.
+    /// Adds the bounds, saturating on overflow.
     #[must_use]
     pub fn plus(self, other: Range) -> Range {
         Range { min: self.min.saturating_add(other.min), max: self.max.saturating_add(other.max) }
     }
 
-    /// The product.
+    /// Multiplies the bounds, saturating on overflow.
     #[must_use]
     pub fn times(self, other: Range) -> Range {
         Range { min: self.min.saturating_mul(other.min), max: self.max.saturating_mul(other.max) }
     }
 
-    /// Each number times `factor`, rounded up.
+    /// Multiplies both bounds by `factor`, rounding up.
     #[must_use]
     pub fn times_factor(self, factor: f64) -> Range {
         Range { min: multiply_by(self.min, factor), max: multiply_by(self.max, factor) }
     }
 
-    /// The least range that has both.
+    /// Returns the smallest range that contains both ranges.
     #[must_use]
     pub fn union(self, other: Range) -> Range {
         Range { min: self.min.min(other.min), max: self.max.max(other.max) }
     }
 }
 
-/// `number` times `factor`, rounded up; too large is the largest.
+/// Multiplies `number` by `factor`, rounding up and saturating on overflow.
 pub fn multiply_by(number: u64, factor: f64) -> u64 {
     let product = (number as f64 * factor).ceil();
     if product >= 18_446_744_073_709_551_616.0 { u64::MAX } else { product as u64 }
@@ -73,42 +73,42 @@ pub fn multiply_by(number: u64, factor: f64) -> u64 {
 pub struct CallEstimate {
     /// The cost without that of the arguments.
     pub cost: Range,
-    /// The result's size, where it can be told.
+    /// The size of the result, if it can be estimated.
     pub result_size: Option<Range>,
 }
 
 impl CallEstimate {
-    /// A cost, and a result of which nothing is known.
+    /// Creates an estimate whose result size is unknown.
     pub fn of(cost: Range) -> Self {
         Self { cost, result_size: None }
     }
 
-    /// A cost and a result of `size`.
+    /// Creates an estimate whose result has the given `size`.
     pub fn sized(cost: Range, size: Range) -> Self {
         Self { cost, result_size: Some(size) }
     }
 }
 
-/// An argument of a call, as the estimate sees it.
+/// What the cost estimator knows about one argument of a call.
 #[derive(Clone)]
 pub struct CostNode<'a> {
-    /// The way from a variable: field names, `@items`, `@keys`, `@values`, `@indices`.
+    /// The path to the value: a variable, followed by field names, `@items`, `@keys`, `@values` or `@indices`.
     pub path: Option<Vec<String>>,
     /// The type that the checker found.
     pub declared: Type,
-    /// The size, if the expression tells it.
+    /// The size, if the estimator has already determined it.
     pub computed_size: Option<Range>,
     /// The value, if this is a literal.
     pub literal: Option<&'a Value<'static>>,
 }
 
-/// Tells sizes from what schemas declare.
+/// Supplies the sizes that a schema declares.
 pub trait SizeEstimator {
-    /// The size of what is at `path`.
+    /// Returns the size of the value at `path`, if it is known.
     fn size(&self, path: &[String], declared: &Type) -> Option<Range>;
 }
 
-/// No sizes are known.
+/// A size estimator that knows no sizes.
 pub struct UnknownSizes;
 
 impl SizeEstimator for UnknownSizes {
@@ -121,9 +121,9 @@ impl SizeEstimator for UnknownSizes {
 pub struct CallSite<'a> {
     /// The overload's id.
     pub overload: &'a str,
-    /// What stands before the dot.
+    /// The receiver of a method call.
     pub target: Option<&'a CostNode<'a>>,
-    /// What stands in the parentheses.
+    /// The arguments in parentheses.
     pub arguments: &'a [CostNode<'a>],
     pub(crate) sizes: &'a dyn SizeEstimator,
 }
@@ -136,7 +136,7 @@ impl CallSite<'_> {
             .unwrap_or(Range::UNKNOWN)
     }
 
-    /// What the list `node` holds, if it is a list (or has parameters otherwise).
+    /// Describes an element of the list `node`. For another generic type, its first type parameter is used.
     pub fn element<'b>(&self, node: &CostNode<'b>) -> Option<CostNode<'b>> {
         let declared = (*node.declared.parameters().first()?).clone();
         let path = node.path.as_ref().map(|path| {

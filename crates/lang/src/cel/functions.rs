@@ -36,11 +36,9 @@
 //! }
 //! ```
 //!
-//! Costs, at compile time ([`Overload::estimate`]) and at run time
-//! ([`Overload::cost`]), are those that cel-go attaches to an overload. What
-//! Kubernetes attaches to a function's name stands in one table instead
-//! ([`CallCosts`]), which is asked second; a call that neither knows costs what
-//! the standard library says of its overload, or 1.
+//! An overload can have cel-go's estimated cost ([`Overload::estimate`]) and actual cost
+//! ([`Overload::cost`]). If it has none, Kubernetes' table by function name ([`CallCosts`]) is consulted.
+//! Failing that, a call costs what the standard library specifies for its overload, or 1.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -56,67 +54,67 @@ use super::value::Value;
 /// Functions and types that are added to an environment together.
 #[derive(Clone, Default)]
 pub struct Library {
-    /// What upstream calls it.
+    /// The library's name upstream.
     pub name: &'static str,
-    /// Functions; those with the name of a function that is there already add their overloads to it.
+    /// The functions. One whose name is already declared adds its overloads to the existing function.
     pub functions: Vec<Function>,
     /// Types that expressions can name, as in `type(x) == net.IP`.
     pub types: Vec<Type>,
-    /// Macros.
+    /// The macros that the library adds to the parser.
     pub macros: Vec<super::syntax::macros::Macro>,
     /// Checks of calls whose arguments are literals.
     pub validators: Vec<CallValidator>,
 }
 
-/// A function.
+/// A function and its overloads.
 #[derive(Clone)]
 pub struct Function {
-    /// Its name, with the namespace: `ip.isCanonical`.
+    /// The name including its namespace, such as `ip.isCanonical`.
     pub name: Cow<'static, str>,
-    /// Its overloads in the order in which they are tried.
+    /// The overloads, in the order in which they are tried.
     pub overloads: Vec<Overload>,
 }
 
 /// One way to call a function.
 #[derive(Clone)]
 pub struct Overload {
-    /// Upstream's id of it.
+    /// The overload's ID upstream.
     pub id: Cow<'static, str>,
-    /// Whether the first parameter stands before the dot.
+    /// Whether the overload is a method, whose first parameter is the receiver.
     pub member: bool,
-    /// The parameters, the one before the dot first.
+    /// The parameter types, starting with the receiver of a method.
     pub parameters: Vec<Type>,
-    /// What it returns.
+    /// The result type.
     pub result: Type,
-    /// What it does.
+    /// The implementation.
     pub evaluate: Evaluate,
-    /// The parameter that is a regular expression: a literal there is compiled with the program.
+    /// The index of the parameter that is a regular expression. A literal there is compiled with the program.
     pub regex: Option<usize>,
-    /// What a call may cost, told at compile time.
+    /// Estimates the cost of a call at compile time.
     pub estimate: Option<Estimate>,
-    /// What a call did cost.
+    /// Computes the actual cost of a call after it has run.
     pub cost: Option<ActualCost>,
-    /// Whether values are held against the parameters before the call; where they
-    /// are not, the first overload of the function takes all calls.
+    /// Whether the evaluator checks the arguments' types before the call. An unguarded overload accepts every
+    /// call with the right number of arguments, and must check the types itself.
     pub guarded: bool,
 }
 
-/// What a function does with its arguments, the one before the dot first.
+/// The implementation of an overload. A method receives its receiver as the first argument.
 pub type Evaluate = for<'v> fn(&mut Context<'_>, &[Value<'v>]) -> Result<Value<'v>, Error>;
-/// What a call may cost; none if another is to tell.
+/// Estimates the cost of a call, or returns `None` to defer to the next source of costs.
 pub type Estimate = fn(&CallSite<'_>) -> Option<CallEstimate>;
-/// What a call did cost, told from arguments and result; none if another is to tell.
+/// Computes a call's cost from its arguments and result, or returns `None` to defer to the next source.
 pub type ActualCost = for<'v> fn(&[Value<'v>], &Value<'v>) -> Option<u64>;
-/// What a call did cost, told for all overloads of a name. The overload is known
-/// only where the checker left one.
+/// Computes the actual cost for any overload of one function. The first argument is the overload's ID,
+/// which is known only if the checker narrowed the call to one overload.
 pub type NamedCost = for<'v> fn(Option<&str>, &[Value<'v>], &Value<'v>) -> Option<u64>;
 
-/// What calls cost by the function's name: Kubernetes' table.
+/// A table of call costs by function name, such as the one that Kubernetes defines.
 #[derive(Clone, Copy)]
 pub struct CallCosts {
-    /// Looks a function up for compile time.
+    /// Looks up a function's compile-time estimate.
     pub estimate: fn(function: &str) -> Option<Estimate>,
-    /// Looks a function up for run time.
+    /// Looks up a function's run-time cost.
     pub cost: fn(function: &str) -> Option<NamedCost>,
 }
 
@@ -130,14 +128,15 @@ impl CallCosts {
 pub struct CallValidator {
     /// The function's name.
     pub function: &'static str,
-    /// Returns what is wrong with a call: the way to the part that is wrong, and the message.
-    /// The way begins with the index of the argument (the one before the dot is 0), then come
-    /// indexes within literals: of elements of a list, twice the index of an entry of a map for its
-    /// key and one more for its value. An empty way is the call itself.
+    /// The check, which returns the path to the invalid part of a call and an error message.
+    ///
+    /// The path starts with the index of the argument, where a receiver is 0, and continues with indexes
+    /// into nested literals. In a map literal, entry `n` has its key at `2n` and its value at `2n + 1`.
+    /// An empty path means the call itself.
     pub check: CheckCall,
 }
 
-/// What is wrong with a call: the way to the part that is, and the message.
+/// Checks the arguments of a call. See [`CallValidator::check`] for the result.
 pub type CheckCall = fn(&[Literal<'_>]) -> Option<(Vec<usize>, String)>;
 
 /// An argument as a validator sees it.
@@ -153,7 +152,7 @@ pub enum Literal<'a> {
     Other(&'a Type),
 }
 
-/// What a function can use while it runs.
+/// The limits and caches of the evaluation in which a function runs.
 pub struct Context<'c> {
     pub(crate) memory: &'c mut Memory,
     pub(crate) visits: &'c mut super::visits::Visits,
@@ -162,7 +161,7 @@ pub struct Context<'c> {
 }
 
 impl Context<'_> {
-    /// Takes `bytes` that are about to be allocated.
+    /// Charges `bytes` that are about to be allocated against the memory limit.
     ///
     /// # Errors
     /// When the evaluation would hold more memory than it may.
@@ -170,11 +169,11 @@ impl Context<'_> {
         self.memory.charge(bytes)
     }
 
-    /// The compiled form of `pattern`: made with the program if it is a literal,
-    /// else once for each evaluation.
+    /// Returns `pattern` in compiled form. A literal was compiled with the program, and other patterns are
+    /// cached for the rest of the evaluation.
     ///
     /// # Errors
-    /// When the pattern is none or compiles to too much, alone or with those before.
+    /// When the pattern is invalid, or its compiled form exceeds the remaining memory.
     pub fn regex(&mut self, pattern: &str) -> Result<Arc<Regex>, Error> {
         if let Some((known, prepared)) = self.prepared
             && **known == *pattern
@@ -192,11 +191,11 @@ impl Context<'_> {
     }
 }
 
-/// Most patterns that one evaluation keeps.
+/// The maximum number of compiled patterns that one evaluation caches.
 const MAXIMUM_REGEXES: usize = 16;
 
 impl Function {
-    /// A function.
+    /// Creates a function whose `overloads` are tried in order.
     pub fn new(name: impl Into<Cow<'static, str>>, overloads: Vec<Overload>) -> Self {
         Self { name: name.into(), overloads }
     }
@@ -233,25 +232,25 @@ impl Overload {
         Self { member: true, ..Self::global(id, parameters, result, evaluate) }
     }
 
-    /// Says which parameter is a regular expression.
+    /// Marks the parameter at this index as a regular expression.
     pub fn regex(mut self, parameter: usize) -> Self {
         self.regex = Some(parameter);
         self
     }
 
-    /// Leaves the look at the values' types to the function itself.
+    /// Disables the evaluator's type check, so that the function checks its arguments itself.
     pub fn unguarded(mut self) -> Self {
         self.guarded = false;
         self
     }
 
-    /// Says what a call may cost.
+    /// Sets the compile-time cost estimate.
     pub fn estimate(mut self, estimate: Estimate) -> Self {
         self.estimate = Some(estimate);
         self
     }
 
-    /// Says what a call did cost.
+    /// Sets the function that computes the actual cost.
     pub fn cost(mut self, cost: ActualCost) -> Self {
         self.cost = Some(cost);
         self

@@ -1,4 +1,4 @@
-//! How much one compilation or evaluation may do.
+//! The limits on the cost, memory and depth of compiling and evaluating an expression.
 
 use std::sync::Arc;
 
@@ -6,36 +6,37 @@ use regex::Regex;
 
 use super::error::Error;
 
-/// Most cost of one evaluation.
+/// The maximum cost of one evaluation.
 pub const PER_CALL: u64 = 1_000_000;
-/// Most cost of all evaluations for one object.
+/// The maximum cost of all evaluations for one object.
 pub const PER_OBJECT: u64 = 10_000_000;
-/// Most cost of all match conditions of one webhook or policy.
+/// The maximum cost of all match conditions of one webhook or policy.
 pub const MATCH_CONDITIONS: u64 = 2_500_000;
-/// Iterations of comprehensions between two looks at the interruption.
+/// How many iterations of comprehensions pass between two checks for an interruption.
 pub const INTERRUPT_EVERY: u64 = 100;
-/// Most that one evaluation's own values hold, in bytes: more than the text in ASCII that its cost allows.
+/// The maximum bytes of the values that one evaluation creates. This exceeds the ASCII text that the cost
+/// limit lets an evaluation build.
 pub const MEMORY: usize = 12 << 20;
-/// Most parts of values that one evaluation compares, reads or puts into others.
+/// The maximum number of elements that one evaluation compares, reads or nests in other values.
 pub const VISITS: u64 = 2 * PER_CALL;
-/// Deepest nesting of a value that expressions make, and of a type.
+/// The maximum nesting of a type, and of a value that an expression creates.
 pub const NESTING: usize = 512;
-/// Deepest nesting of an expression's source.
+/// The maximum nesting of an expression's source.
 pub const RECURSION: usize = 250;
-/// Most parts of an expression that a macro may still be expanded in: some repeat what stands before
-/// the dot, so that a chain of them doubles the whole with each link.
+/// The number of syntax nodes beyond which no further macro is expanded. Some macros repeat their receiver,
+/// so each call in a chain of them doubles the expression.
 pub const PARTS: usize = 50_000;
-/// Longest source of an expression, in characters.
+/// The maximum length of an expression's source, in characters.
 pub const SOURCE: usize = 100_000;
 
-/// What an evaluation's own values may still take.
+/// The memory that remains for the values that an evaluation creates.
 #[derive(Debug)]
 pub struct Memory {
     left: usize,
 }
 
 impl Memory {
-    /// Memory for `bytes`.
+    /// Creates a budget of `bytes`.
     pub fn new(bytes: usize) -> Self {
         Self { left: bytes }
     }
@@ -45,7 +46,7 @@ impl Memory {
         self.left
     }
 
-    /// Takes `bytes`.
+    /// Subtracts `bytes` from the budget.
     ///
     /// # Errors
     /// When fewer are left.
@@ -54,16 +55,17 @@ impl Memory {
         Ok(())
     }
 
-    /// Takes what a pattern's compiled form counts for.
+    /// Compiles a regular expression, and charges the size of its compiled form.
     ///
     /// # Errors
-    /// When `pattern` is none, or fewer bytes are left.
+    /// When `pattern` is invalid, or its compiled form exceeds the remaining memory.
     pub(crate) fn compile(&mut self, pattern: &str) -> Result<Arc<Regex>, Error> {
         if self.left == 0 {
             return Err(Error::memory_limit());
         }
         let (compiled, size) = crate::regex::compile_measured(pattern);
-        // Also what fails, or is not kept, took its time; what comes after too much is not even tried.
+        // A failed compilation took time too, so it is also charged. Once the budget is exceeded, no
+        // further pattern is attempted.
         if let Err(error) = self.charge(size) {
             self.left = 0;
             return Err(error);

@@ -1,4 +1,4 @@
-//! Lists of values: of the evaluation, of the program, or a view of an object's array.
+//! CEL lists, which are created by an evaluation, borrowed from the program, or views of a JSON array.
 
 use std::sync::Arc;
 
@@ -12,22 +12,22 @@ use super::value::Value;
 /// A list.
 #[derive(Clone)]
 pub enum List<'v> {
-    /// Elements made by the evaluation.
+    /// Elements that the evaluation created.
     Items(Arc<[Value<'v>]>),
-    /// Elements of the program: a folded literal.
+    /// The elements of a constant list in the program.
     Borrowed(&'v [Value<'v>]),
-    /// An array of an object, as its schema sees it.
+    /// A JSON array, whose elements are converted according to its schema when they are read.
     Tree {
         /// The elements.
         items: &'v [Tree],
-        /// The list's schema, which has that of the elements.
+        /// The list's schema, which includes the type of the elements.
         schema: &'v DeclaredType,
     },
-    /// Two lists one behind the other.
+    /// The concatenation of two lists, which are not copied.
     Concatenated(Arc<Concatenated<'v>>),
 }
 
-/// Two lists one behind the other.
+/// Two lists that are read as one.
 pub struct Concatenated<'v> {
     first: List<'v>,
     second: List<'v>,
@@ -35,7 +35,7 @@ pub struct Concatenated<'v> {
     depth: u32,
 }
 
-/// Deepest nesting of concatenations before they are copied into one list.
+/// The maximum nesting of concatenations, beyond which they are copied into one list.
 const MAXIMUM_DEPTH: u32 = 16;
 
 impl<'v> List<'v> {
@@ -95,7 +95,7 @@ impl<'v> List<'v> {
         (0..self.len()).map(|index| self.get(index))
     }
 
-    /// This list and `other` behind it; nothing is copied, except when such lists nest deep.
+    /// Appends `other` to this list. The elements are copied only if the result is deeply nested or very long.
     ///
     /// # Errors
     /// When an element of an object does not fit its schema, or a copy does not fit `memory`.
@@ -106,9 +106,10 @@ impl<'v> List<'v> {
         if self.is_empty() {
             return Ok(other);
         }
+
         let depth = self.depth().max(other.depth()) + 1;
         let length = self.len() + other.len();
-        // Each step can double a list for nothing: none gets longer than a copy of it may be.
+        // Concatenation can double a list at no cost, so a list that is too long to copy is charged and fails.
         if depth > MAXIMUM_DEPTH || MEMORY / size_of::<Value<'_>>() < length {
             memory.charge(length * size_of::<Value<'_>>())?;
             let items = self.iter().chain(other.iter()).collect::<Result<Vec<_>, _>>()?;
@@ -124,7 +125,7 @@ impl<'v> List<'v> {
         }
     }
 
-    /// The schema of a list that is part of an object.
+    /// Returns the schema if the list is a view of a JSON array.
     pub(crate) fn schema(&self) -> Option<&'v DeclaredType> {
         match self {
             Self::Tree { schema, .. } => Some(schema),

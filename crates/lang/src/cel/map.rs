@@ -1,4 +1,4 @@
-//! Maps of values: of the evaluation, or a view of an object's members.
+//! CEL maps, which are created by an evaluation or are views of a JSON object.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -16,27 +16,28 @@ use super::value::Value;
 pub enum Map<'v> {
     /// Entries made by the evaluation or by the program.
     Entries(Arc<Entries<'v>>),
-    /// Members of an object, as its schema sees them.
+    /// A JSON object, whose values are converted according to its schema when they are read.
     Tree {
         /// The members.
         members: &'v Members,
-        /// The map's schema, which has that of the values.
+        /// The map's schema, which includes the type of the values.
         schema: &'v DeclaredType,
     },
 }
 
-/// The entries of a map, in the order in which they were put in.
+/// The entries of a map, in insertion order.
 #[derive(Clone, Default)]
 pub struct Entries<'v> {
     items: Vec<(Value<'v>, Value<'v>)>,
+    /// The positions in `items` by the hash of their keys. A small map has no index.
     index: Option<HashMap<u64, Vec<u32>>>,
 }
 
-/// Maps above this many entries have an index.
-const LINEAR: usize = 8;
+/// The number of entries up to which a map is searched linearly instead of through an index.
+const MAX_UNINDEXED_ENTRIES: usize = 8;
 
 impl<'v> Entries<'v> {
-    /// Puts an entry in.
+    /// Adds a new entry.
     ///
     /// # Errors
     /// When the key is there already.
@@ -54,7 +55,7 @@ impl<'v> Entries<'v> {
             index.entry(hash(&key)).or_default().push(position);
         }
         self.items.push((key, value));
-        if self.index.is_none() && self.items.len() > LINEAR {
+        if self.index.is_none() && self.items.len() > MAX_UNINDEXED_ENTRIES {
             let mut index: HashMap<u64, Vec<u32>> = HashMap::with_capacity(self.items.len() * 2);
             for (position, (key, _)) in self.items.iter().enumerate() {
                 index.entry(hash(key)).or_default().push(position as u32);
@@ -63,7 +64,7 @@ impl<'v> Entries<'v> {
         }
     }
 
-    /// Puts an entry in, over one with the same key.
+    /// Adds an entry, or replaces the value of an existing key.
     pub fn set(&mut self, key: Value<'v>, value: Value<'v>) {
         match self.position(&key) {
             Some(position) => self.items[position].1 = value,
@@ -71,7 +72,7 @@ impl<'v> Entries<'v> {
         }
     }
 
-    /// Takes an entry out.
+    /// Removes the entry with `key`, if there is one.
     pub fn remove(&mut self, key: &Value<'_>) {
         if let Some(position) = self.position(key) {
             self.items.remove(position);
@@ -96,7 +97,7 @@ impl<'v> Entries<'v> {
         }
     }
 
-    /// The value of `key`, numbers compared by value across their types.
+    /// Looks up `key`. Numbers match by value, regardless of their types.
     pub fn find(&self, key: &Value<'_>) -> Option<&Value<'v>> {
         match &self.index {
             _ if !can_be_found(key) => None,
@@ -158,7 +159,7 @@ impl<'v> Map<'v> {
         }
     }
 
-    /// Whether there is `key`.
+    /// Whether the map has an entry with `key`.
     pub fn contains(&self, key: &Value<'_>) -> bool {
         match (self, key) {
             (Self::Entries(entries), _) => entries.find(key).is_some(),
@@ -194,7 +195,7 @@ impl<'v> Map<'v> {
     }
 }
 
-/// Whether [`same_key`] can hold for a key of this kind.
+/// Whether `key` has a type that [`same_key`] can match. Keys of other types are stored but never found.
 fn can_be_found(key: &Value<'_>) -> bool {
     matches!(
         key,
@@ -215,7 +216,7 @@ fn same_key(one: &Value<'_>, other: &Value<'_>) -> bool {
         (Value::Bool(one), Value::Bool(other)) => one == other,
         (Value::Null, Value::Null) => true,
         (Value::Duration(one), Value::Duration(other)) => one == other,
-        // As Go compares keys: the same moment of another zone is another key.
+        // As in a Go map, the same instant in another zone is a different key.
         (Value::Timestamp(one), Value::Timestamp(other)) => {
             (one.seconds, one.nanoseconds, one.offset) == (other.seconds, other.nanoseconds, other.offset)
         }
@@ -223,7 +224,7 @@ fn same_key(one: &Value<'_>, other: &Value<'_>) -> bool {
     }
 }
 
-/// Equal numbers of different types have equal hashes.
+/// Hashes a key, so that equal numbers of different types have equal hashes.
 fn hash(key: &Value<'_>) -> u64 {
     let mut hasher = std::hash::DefaultHasher::new();
     match key {

@@ -1,10 +1,8 @@
-//! CEL as Kubernetes 1.37 has it: compiled once with declared types, evaluated
-//! within budgets.
+//! CEL as in Kubernetes 1.37. An expression is compiled once with declared types, and evaluated within budgets.
 //!
-//! [`functions`] says how a library declares its functions, [`environment`]
-//! what an expression can use, [`value`] what it works on.
-//! Absent on purpose: a clock, randomness, and any function that can reach
-//! outside of its arguments.
+//! [`functions`] describes how a library declares its functions, [`environment`] what an expression can use,
+//! and [`value`] the values that it operates on.
+//! Expressions have no clock, no randomness, and no function that can reach beyond its arguments.
 
 pub mod admission;
 mod base64;

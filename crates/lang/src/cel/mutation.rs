@@ -1,7 +1,7 @@
-//! What the expression of a mutation has made, as JSON: an apply configuration or a JSON patch.
+//! Converts the result of a mutation's expression to JSON: an apply configuration or a JSON patch.
 //!
-//! Values share their parts and trees do not: a list that holds one list twice, thirty times over, costs next to
-//! nothing and is a tree of gigabytes. So the tree has a largest size and depth.
+//! CEL values share their parts, but JSON trees do not. Thirty levels of lists that each hold the previous one
+//! twice cost almost nothing to create and would expand to gigabytes, so the tree's size and depth are limited.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,15 +13,15 @@ use super::limits::Memory;
 use super::patches::{JSON_PATCH, OBJECT};
 use super::value::{MadeObject, Object, Value};
 
-/// Most memory of the tree that one mutation makes, in bytes: the largest request.
+/// The maximum memory of the JSON tree of one mutation in bytes, which equals the largest request.
 pub const TREE_MEMORY: usize = 3 << 20;
-/// What an object takes before its members: a node of a B-tree.
+/// The estimated memory of an object without its members, which is one B-tree node.
 const OBJECT_SIZE: usize = 640;
 
-/// The apply configuration that `Object{…}` stands for.
+/// Converts the result of an `Object{…}` expression to an apply configuration.
 ///
 /// # Errors
-/// When it is none, has no form in JSON or is too large; upstream's words where it has any.
+/// When the value is not such an object, has no JSON form, or is too large.
 pub fn apply_configuration(value: &Value<'_>) -> Result<Tree, String> {
     match made(value) {
         Some(_) => Writer::new().whole(value, Some(OBJECT)),
@@ -29,7 +29,7 @@ pub fn apply_configuration(value: &Value<'_>) -> Result<Tree, String> {
     }
 }
 
-/// The JSON patch that a list of `JSONPatch{…}` stands for.
+/// Converts a list of `JSONPatch{…}` values to a JSON patch.
 ///
 /// # Errors
 /// As [`apply_configuration`].
@@ -40,6 +40,7 @@ pub fn json_patch(value: &Value<'_>) -> Result<Tree, String> {
         let item = item.map_err(|error| error.to_string())?;
         let patch = made(&item).filter(|made| &*made.type_name == JSON_PATCH);
         let patch = patch.ok_or_else(|| format!("{NO_LIST} of JSONPatch"))?;
+
         writer.charge(OBJECT_SIZE)?;
         let mut operation = Tree::from([("op", ""), ("path", "")]);
         for (name, field) in &patch.fields {
@@ -53,6 +54,7 @@ pub fn json_patch(value: &Value<'_>) -> Result<Tree, String> {
     operations.collect::<Result<_, String>>().map(Tree::Array)
 }
 
+/// Returns the object if `value` is one that an expression constructed.
 fn made<'a, 'v>(value: &'a Value<'v>) -> Option<&'a MadeObject<'v>> {
     match value {
         Value::Object(Object::Made(made)) => Some(made),
@@ -60,9 +62,10 @@ fn made<'a, 'v>(value: &'a Value<'v>) -> Option<&'a MadeObject<'v>> {
     }
 }
 
+/// Converts values to JSON within the size limit.
 struct Writer {
     memory: Memory,
-    /// Objects whose type is not called as the fields that lead to them.
+    /// The errors for objects whose type name does not match their field path, such as `Object.spec`.
     misnamed: Vec<String>,
 }
 
@@ -88,7 +91,7 @@ impl Writer {
         self.charge(text.len()).map(|()| text.to_owned())
     }
 
-    /// `type_name` is what an object has to be called here, where that counts.
+    /// Converts one value. `type_name` is the name that an object at this position must have, if that is checked.
     fn tree(&mut self, value: &Value<'_>, type_name: Option<&str>, depth: usize) -> Result<Tree, String> {
         if MAX_DEPTH <= depth {
             return Err(format!("the mutation is nested deeper than {MAX_DEPTH} levels"));
@@ -126,18 +129,20 @@ impl Writer {
     ) -> Result<Tree, String> {
         self.charge(OBJECT_SIZE)?;
         if let Some(expected) = type_name.filter(|expected| **expected != *made.type_name) {
-            let (found, expected) = (go_quote(&made.type_name), go_quote(expected));
+            let found = go_quote(&made.type_name);
+            let expected = go_quote(expected);
             let fault = self.text(&format!(
                 "unexpected type name {found}, expected {expected}, which matches field name path from root Object type"
             ))?;
             self.misnamed.push(fault);
         }
+
         let mut members = Map::new();
         for (name, field) in &made.fields {
             let inner = type_name.map(|outer| format!("{outer}.{name}"));
             self.charge(inner.as_ref().map_or(0, String::len))?;
             let tree = match field {
-                // Upstream's empty list is nil here.
+                // Upstream converts an empty list in a field to nil.
                 Value::List(list) if list.is_empty() => Tree::Null,
                 _ => self.tree(field, inner.as_deref(), depth + 1)?,
             };
@@ -147,14 +152,14 @@ impl Writer {
     }
 
     fn scalar(&mut self, value: &Value<'_>) -> Result<Tree, String> {
-        /// Up to here a float holds every whole number.
+        /// The largest magnitude up to which a float can represent every integer.
         const EXACT: f64 = (1_u64 << 53) as f64;
         Ok(match value {
             Value::Null | Value::Optional(None) => Tree::Null,
             Value::Bool(flag) => Tree::Bool(*flag),
             Value::Int(number) => Tree::Int(*number),
             Value::Uint(number) => i64::try_from(*number).map_or(Tree::Float(*number as f64), Tree::Int),
-            // JSON does not tell 2.0 from 2.
+            // JSON does not distinguish 2.0 from 2.
             Value::Double(number) if number.fract() == 0.0 && number.abs() <= EXACT => {
                 Tree::Int(*number as i64)
             }

@@ -1,4 +1,4 @@
-//! Declared types of the schemas that custom resources have.
+//! Converts the schemas of custom resources to CEL types, with the size bounds that cost estimates use.
 
 use std::sync::Arc;
 
@@ -8,17 +8,18 @@ use super::declared::{DeclaredType, Field, Fields, ListIdentity, NO_MAXIMUM, Sca
 use super::estimate::{Range, SizeEstimator};
 use super::types::Type;
 
-/// The largest request, in bytes: nothing in an object can be larger.
+/// The maximum size of a request in bytes, which also bounds every value in an object.
 const REQUEST_SIZE: u64 = 3 * 1024 * 1024;
-/// The longest text of a duration or a time in JSON.
+/// The maximum length of a duration or timestamp in JSON.
 const TIME_SIZE: u64 = 32;
-/// The text of a date in JSON.
+/// The length of a date in JSON, including its quotes.
 const DATE_SIZE: u64 = 12;
-/// The longest name of a resource.
+/// The maximum length of a resource's name.
 const NAME_SIZE: u64 = 253;
 
-/// The declared type of `schema`, with names of object types that begin with `name`.
-/// `root` says that it is that of a whole resource. None where rules cannot see the values.
+/// Returns the CEL type of `schema`, or `None` if rules cannot access its values.
+///
+/// The names of object types begin with `name`. `root` says whether the schema describes a whole resource.
 pub fn declared_type(schema: &Tree, root: bool, name: &str) -> Option<Arc<DeclaredType>> {
     convert(schema, root, name).map(Arc::new)
 }
@@ -41,20 +42,21 @@ fn convert(schema: &Tree, root: bool, name: &str) -> Option<DeclaredType> {
     let scalar = |cel: Type, scalar: Scalar, maximum: u64, minimum_serialized: u64| {
         Some(DeclaredType { cel, shape: Shape::Scalar(scalar), nullable, maximum, minimum_serialized })
     };
-    let longest = number(schema, "maxLength");
+    let max_length = number(schema, "maxLength");
     if flag(schema, "x-kubernetes-int-or-string") {
-        let maximum = longest.map_or(REQUEST_SIZE - 2, |length| length.saturating_mul(4));
+        let maximum = max_length.map_or(REQUEST_SIZE - 2, |length| length.saturating_mul(4));
         return scalar(Type::Dyn, Scalar::IntOrString, maximum, 1);
     }
+
     match schema.str_at(&["type"]) {
         "array" => list(schema, nullable, name),
         "object" => object(schema, root, nullable, name),
         "string" => match schema.str_at(&["format"]) {
-            "byte" => scalar(Type::Bytes, Scalar::Bytes, longest.unwrap_or(REQUEST_SIZE - 2), 2),
+            "byte" => scalar(Type::Bytes, Scalar::Bytes, max_length.unwrap_or(REQUEST_SIZE - 2), 2),
             "duration" => scalar(Type::Duration, Scalar::Duration, TIME_SIZE, 3),
             "date" => scalar(Type::Timestamp, Scalar::Date, DATE_SIZE, DATE_SIZE),
             "date-time" => scalar(Type::Timestamp, Scalar::DateTime, TIME_SIZE, 21),
-            _ => scalar(Type::String, Scalar::String, text_maximum(schema, longest), 2),
+            _ => scalar(Type::String, Scalar::String, text_maximum(schema, max_length), 2),
         },
         "boolean" => scalar(Type::Bool, Scalar::Bool, 0, 4),
         "number" => scalar(Type::Double, Scalar::Double, 0, 1),
@@ -63,9 +65,10 @@ fn convert(schema: &Tree, root: bool, name: &str) -> Option<DeclaredType> {
     }
 }
 
-fn text_maximum(schema: &Tree, longest: Option<u64>) -> u64 {
-    if let Some(longest) = longest {
-        return longest.saturating_mul(4);
+/// Returns the maximum size of a string in bytes: four for each character, or else the longest `enum` value.
+fn text_maximum(schema: &Tree, max_length: Option<u64>) -> u64 {
+    if let Some(max_length) = max_length {
+        return max_length.saturating_mul(4);
     }
     let values = schema.get("enum").and_then(Tree::as_array).unwrap_or_default();
     if values.is_empty() {
@@ -109,6 +112,7 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
             minimum_serialized: 2,
         });
     }
+
     let mut fields = Fields::default();
     let mut minimum_serialized = 2;
     let required = schema.get("required").and_then(Tree::as_array).unwrap_or_default();
@@ -119,6 +123,7 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
     } else {
         schema.get("properties").and_then(Tree::as_object)
     };
+
     for (property, schema) in properties.into_iter().flatten() {
         let embedded = flag(schema, "x-kubernetes-embedded-resource");
         let escaped = escape(property);
@@ -129,9 +134,13 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
             minimum_serialized += property.len() as u64 + declared.minimum_serialized + 4;
         }
         let Some(escaped) = escaped else { continue };
-        let (field, property) = (Arc::from(escaped), Arc::from(property.as_str()));
-        fields.insert(Field { name: field, property, declared: Arc::new(declared) });
+        fields.insert(Field {
+            name: Arc::from(escaped),
+            property: Arc::from(property.as_str()),
+            declared: Arc::new(declared),
+        });
     }
+
     Some(DeclaredType {
         cel: Type::object(name),
         shape: Shape::Object(fields),
@@ -141,7 +150,7 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
     })
 }
 
-/// The properties of a resource's schema with those that each resource has.
+/// Returns the properties of a resource's schema, adding `kind`, `apiVersion` and the names in `metadata`.
 fn with_object_meta(schema: &Tree) -> Tree {
     let mut properties = schema.get("properties").cloned().unwrap_or_else(Tree::object);
     let complete = properties.str_at(&["kind", "type"]) == "string"
@@ -152,11 +161,12 @@ fn with_object_meta(schema: &Tree) -> Tree {
     if complete {
         return properties;
     }
-    let capped = |name: &str, most: u64| {
+
+    let capped = |name: &str, limit: u64| {
         let declared =
             properties.at(&["metadata", "properties", name]).and_then(|schema| number(schema, "maxLength"));
-        let most = declared.map_or(most, |declared| declared.min(most));
-        Tree::from([("type", Tree::from("string")), ("maxLength", Tree::Int(most as i64))])
+        let limit = declared.map_or(limit, |declared| declared.min(limit));
+        Tree::from([("type", Tree::from("string")), ("maxLength", Tree::Int(limit as i64))])
     };
     let names = Tree::from([
         ("name", capped("name", NAME_SIZE)),
@@ -169,7 +179,7 @@ fn with_object_meta(schema: &Tree) -> Tree {
     properties
 }
 
-/// Tells sizes of what is inside one declared type, whatever the variable.
+/// Looks up sizes in one declared type. The variable at the start of a path is ignored.
 pub struct SchemaSizes<'d>(pub &'d DeclaredType);
 
 impl SizeEstimator for SchemaSizes<'_> {
@@ -179,7 +189,7 @@ impl SizeEstimator for SchemaSizes<'_> {
         for step in steps {
             declared = match (step.as_str(), &declared.shape) {
                 ("@items" | "@values", Shape::List { element, .. } | Shape::Map { element }) => element,
-                // A map's keys are texts of which nothing is declared.
+                // A schema declares no size for a map's keys, which upstream estimates as 0.
                 ("@keys", Shape::Map { .. }) => return Some(Range::fixed(0)),
                 (name, Shape::Object(fields)) => &fields.get(name)?.declared,
                 _ => return None,

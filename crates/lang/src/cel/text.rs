@@ -1,4 +1,4 @@
-//! Text and bytes of values: borrowed from the object or the program wherever that can be had.
+//! The contents of string and bytes values, which are borrowed from the object or program where possible.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub enum Text<'v> {
     /// Part of an object, of the program or of a variable.
     Borrowed(&'v str),
-    /// Made by the evaluation.
+    /// Created by the evaluation.
     Shared(Arc<str>),
 }
 
@@ -48,7 +48,7 @@ impl Deref for Text<'_> {
     }
 }
 
-/// The length only: any text may be secret.
+/// Prints only the length, because any string may be secret.
 impl fmt::Debug for Text<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "string of {} bytes", self.len())
@@ -60,7 +60,7 @@ impl fmt::Debug for Text<'_> {
 pub enum Blob<'v> {
     /// Part of an object, of the program or of a variable.
     Borrowed(&'v [u8]),
-    /// Made by the evaluation.
+    /// Created by the evaluation.
     Shared(Arc<[u8]>),
 }
 
@@ -75,7 +75,7 @@ impl Deref for Blob<'_> {
     }
 }
 
-/// The length only: any bytes may be secret.
+/// Prints only the length, because any bytes may be secret.
 impl fmt::Debug for Blob<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} bytes", self.len())

@@ -17,12 +17,12 @@ pub struct Instant {
     pub offset: i32,
 }
 
-/// The first second that is a timestamp: year 1.
+/// The earliest valid timestamp in Unix seconds, which is the start of year 1.
 pub const FIRST_SECOND: i64 = -62_135_596_800;
-/// The last second that is a timestamp: year 9999.
+/// The latest valid timestamp in Unix seconds, which is the end of year 9999.
 pub const LAST_SECOND: i64 = 253_402_300_799;
 
-/// The parts of a point in time that a calendar has.
+/// The calendar date and time of day of an instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Civil {
     /// The year.
@@ -49,12 +49,12 @@ impl Instant {
         (FIRST_SECOND..=LAST_SECOND).contains(&seconds).then_some(Self { seconds, nanoseconds, offset: 0 })
     }
 
-    /// The order in time, whatever the offsets.
+    /// Orders two instants in time, ignoring their offsets.
     pub fn cmp_instant(&self, other: &Instant) -> Ordering {
         (self.seconds, self.nanoseconds).cmp(&(other.seconds, other.nanoseconds))
     }
 
-    /// What a calendar says `offset` seconds east of UTC.
+    /// Returns the date and time in a zone that is `offset` seconds east of UTC.
     pub fn civil(&self, offset: i64) -> Civil {
         let local = self.seconds + offset;
         let days = local.div_euclid(86_400);
@@ -81,14 +81,14 @@ impl Instant {
         Some(Self { offset: self.offset, ..moved })
     }
 
-    /// The nanoseconds from `earlier` to this time, if they fit.
+    /// Returns the nanoseconds from `earlier` to this instant, or `None` on overflow.
     pub fn since(&self, earlier: &Instant) -> Option<i64> {
         let seconds = i128::from(self.seconds) - i128::from(earlier.seconds);
         let total = seconds * 1_000_000_000 + i128::from(self.nanoseconds) - i128::from(earlier.nanoseconds);
         i64::try_from(total).ok()
     }
 
-    /// RFC 3339 with as many digits of the fraction as needed, in its own offset.
+    /// Formats the instant as RFC 3339 in its own offset, with as many fractional digits as it needs.
     pub fn rfc3339(&self) -> String {
         let civil = self.civil(i64::from(self.offset));
         let mut text = format!(
@@ -124,6 +124,7 @@ pub(crate) fn days_of(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }
 
+/// Converts days since 1970-01-01 to year, month and day. It is the inverse of [`days_of`].
 fn date_of(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);
@@ -146,7 +147,7 @@ fn days_in(year: i64, month: i64) -> i64 {
     }
 }
 
-/// RFC 3339 as Go reads it: upper-case `T` and `Z`, any fraction.
+/// Parses RFC 3339 as Go does, with an upper-case `T` and `Z` and a fraction of any length.
 pub fn parse_rfc3339(text: &str) -> Option<Instant> {
     let mut reader = Reader(text.as_bytes());
     let instant = reader.date_and_time()?;
@@ -158,14 +159,14 @@ pub fn parse_rfc3339(text: &str) -> Option<Instant> {
     })
 }
 
-/// `2006-01-02`.
+/// Parses a date such as `2006-01-02` as midnight in UTC.
 pub(crate) fn parse_date(text: &str) -> Option<Instant> {
     let mut reader = Reader(text.as_bytes());
     let days = reader.date()?;
     reader.0.is_empty().then_some(Instant { seconds: days * 86_400, nanoseconds: 0, offset: 0 })
 }
 
-/// A schema's `format: date-time`: RFC 3339, or the same without an offset; "" is 1970.
+/// Parses a schema's `format: date-time`, which is RFC 3339 with an optional offset. An empty string is 1970.
 pub(crate) fn parse_schema_date_time(text: &str) -> Option<Instant> {
     if text.is_empty() {
         return Instant::new(0, 0);
@@ -207,7 +208,7 @@ impl Reader<'_> {
     fn date_and_time(&mut self) -> Option<Instant> {
         let days = self.date()?;
         self.literal(b'T')?;
-        // Go reads an hour of one digit, too.
+        // Go also accepts a one-digit hour.
         let hour =
             if self.0.get(1).is_some_and(u8::is_ascii_digit) { self.digits(2)? } else { self.digits(1)? };
         self.literal(b':')?;
@@ -217,6 +218,7 @@ impl Reader<'_> {
         if hour > 23 || minute > 59 || second > 59 {
             return None;
         }
+
         let mut nanoseconds = 0;
         if matches!(self.0, [b'.' | b',', digit, ..] if digit.is_ascii_digit()) {
             self.0 = &self.0[1..];
@@ -242,17 +244,18 @@ impl Reader<'_> {
     }
 }
 
-/// A duration as Go reads it: `1h30m`, `-1.5s`, `0`.
+/// Parses a duration such as `1h30m`, `-1.5s` or `0` into nanoseconds, as Go does.
 pub fn parse_duration(text: &str) -> Option<i64> {
     duration::parse(text).ok()
 }
 
-/// A schema's `format: duration`: Go's, or numbers with the names of units
-/// anywhere in the text (`2 weeks 3 days`).
+/// Parses a schema's `format: duration`: Go's syntax, or numbers with unit names anywhere in the text, such as
+/// `2 weeks 3 days`.
 pub(crate) fn parse_schema_duration(text: &str) -> Option<i64> {
     if let Some(duration) = parse_duration(text) {
         return Some(duration);
     }
+
     let mut total = None;
     let mut rest = text;
     while let Some(start) = rest.find(|character: char| character.is_ascii_digit()) {
@@ -291,7 +294,7 @@ fn long_unit_of(name: &str) -> Option<i64> {
         .map(|(_, _, factor)| *factor)
 }
 
-/// Why Go cannot read `text` as a date, or as a date and a time without an offset.
+/// Returns Go's error for `text`, which has failed to parse as a date, or as a date and time if `with_time`.
 pub(crate) fn go_error(text: &str, with_time: bool) -> String {
     const PARTS: [(&str, usize); 11] = [
         ("2006", 4),
@@ -308,6 +311,7 @@ pub(crate) fn go_error(text: &str, with_time: bool) -> String {
     ];
     let parts = if with_time { &PARTS[..] } else { &PARTS[..5] };
     let layout: String = parts.iter().map(|(name, _)| *name).collect();
+
     let mut rest = text;
     let mut numbers = Vec::new();
     for (name, digits) in parts {
@@ -323,9 +327,10 @@ pub(crate) fn go_error(text: &str, with_time: bool) -> String {
         }
         rest = &rest[length..];
     }
+
     let limits = [("month", 1, 1, 12), ("hour", 3, 0, 23), ("minute", 4, 0, 59), ("second", 5, 0, 59)];
-    for (name, position, least, most) in limits {
-        if numbers.get(position).is_some_and(|number| !(least..=most).contains(number)) {
+    for (name, position, min, max) in limits {
+        if numbers.get(position).is_some_and(|number| !(min..=max).contains(number)) {
             return format!("parsing time \"{text}\": {name} out of range");
         }
     }
@@ -354,7 +359,7 @@ pub(crate) fn go_time(instant: Instant) -> String {
     text
 }
 
-/// Seconds east of UTC at `instant` in a zone that is a name or an offset like `+01:30`.
+/// Returns the seconds east of UTC at `instant` in `zone`, which is an IANA name or an offset like `+01:30`.
 pub(crate) fn zone_offset(zone: &str, instant: &Instant) -> Result<i64, Error> {
     let Some((hours, minutes)) = zone.split_once(':') else { return named_zone_offset(zone, instant) };
     let number = |text: &str| {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 /// The type of an expression.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Type {
-    /// Not known until run time; every type fits.
+    /// A type that is unknown until run time, and is compatible with every other.
     Dyn,
-    /// The type of what is wrong; silences errors that would follow from it.
+    /// The type of an invalid expression, which suppresses follow-up errors.
     Error,
     /// The type of `null`.
     Null,
@@ -34,15 +34,15 @@ pub enum Type {
     List(Arc<Type>),
     /// A map of keys of one type to values of another.
     Map(Arc<(Type, Type)>),
-    /// An object with declared fields, or a value of a library that upstream declares so.
+    /// An object with declared fields, or a library's type that upstream declares as an object.
     Object(Arc<str>),
     /// A type of which only the name and the parameters are known.
     Opaque(Arc<str>, Arc<[Type]>),
     /// The type of a type.
     Type(Option<Arc<Type>>),
-    /// A parameter of an overload.
+    /// A type parameter of a generic overload.
     Param(Arc<str>),
-    /// A type that the checker still has to find.
+    /// A type variable that the checker has yet to infer.
     Variable(u32),
 }
 
@@ -85,7 +85,7 @@ impl Type {
         Self::Type(Some(Arc::new(inner)))
     }
 
-    /// `inner`, or null.
+    /// Creates the nullable form of the primitive type `inner`.
     pub fn wrapper(inner: Type) -> Self {
         Self::Wrapper(Arc::new(inner))
     }
@@ -121,7 +121,7 @@ impl Type {
         }
     }
 
-    /// As messages print what an expression evaluates to: by the names of run time.
+    /// Formats the type with its run-time names, as messages about an expression's result do.
     pub fn evaluated(&self) -> String {
         let parameters: Vec<String> = self.parameters().into_iter().map(Self::evaluated).collect();
         match (self, parameters.is_empty()) {
@@ -131,7 +131,7 @@ impl Type {
         }
     }
 
-    /// The parameters that stand in parentheses behind the name.
+    /// Returns the type's parameters, such as the key and value types of a map.
     pub fn parameters(&self) -> Vec<&Type> {
         match self {
             Self::List(element) => vec![element],
@@ -142,18 +142,18 @@ impl Type {
         }
     }
 
-    /// Whether any type fits here.
+    /// Whether this is `dyn`, which is compatible with every type.
     pub fn is_dyn(&self) -> bool {
         matches!(self, Self::Dyn)
     }
 
-    /// Whether every type fits, or an error was already reported.
+    /// Whether this is `dyn` or the error type, neither of which causes a type mismatch.
     pub fn is_dyn_or_error(&self) -> bool {
         matches!(self, Self::Dyn | Self::Error)
     }
 }
 
-/// As the checker's messages print a type.
+/// Formats the type as the checker's messages do.
 impl fmt::Display for Type {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,8 +1,8 @@
 //! Values of expressions.
 //!
-//! A value borrows from what is evaluated (`'v`): the objects bound to
-//! variables, seen through their schemas without conversion, and the program's
-//! constants. Only what an expression makes is allocated.
+//! For the lifetime `'v`, a value borrows from the program's constants and from the objects bound to
+//! variables, which are viewed through their schemas instead of being converted. Only the values that an
+//! expression creates are allocated.
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -58,65 +58,65 @@ pub enum Value<'v> {
 /// An object with declared fields.
 #[derive(Clone)]
 pub enum Object<'v> {
-    /// Part of an object that is evaluated, as its schema sees it.
+    /// A JSON object, whose fields are converted according to its schema when they are read.
     Tree {
         /// The members.
         members: &'v Members,
         /// The object's schema.
         schema: &'v DeclaredType,
     },
-    /// Made by the expression.
+    /// An object that the expression constructed.
     Made(Arc<MadeObject<'v>>),
 }
 
-/// An object that an expression makes.
+/// An object that an expression constructed, as in `Object{spec: …}`.
 #[derive(Clone)]
 pub struct MadeObject<'v> {
-    /// The name of its type.
+    /// The name of the object's type.
     pub type_name: Arc<str>,
     /// The fields that were given, by name.
     pub fields: Vec<(Arc<str>, Value<'v>)>,
 }
 
-/// A value that only its library knows from inside.
+/// A value of a library's own type, which only that library's functions can inspect.
 pub trait Opaque: Any + Send + Sync {
-    /// Its type.
+    /// Returns the value's CEL type.
     fn type_of(&self) -> Type;
-    /// Whether `other` is the same.
+    /// Whether this value equals `other`.
     ///
     /// # Errors
     /// When it cannot be compared with `other`.
     fn equals(&self, other: &dyn Opaque) -> Result<bool, Error>;
-    /// Itself, for [`Value::opaque`].
+    /// Returns `self` as [`Any`], for [`Value::downcast`].
     fn as_any(&self) -> &dyn Any;
-    /// Its size for costs, if it has one.
+    /// Returns the size that costs are computed from, if the value has one.
     fn size(&self) -> Option<u64> {
         None
     }
 }
 
 impl<'v> Value<'v> {
-    /// Text made by the evaluation.
+    /// Creates a string that owns its text.
     pub fn string(text: impl Into<Arc<str>>) -> Self {
         Self::String(Text::Shared(text.into()))
     }
 
-    /// Bytes made by the evaluation.
+    /// Creates a bytes value that owns its data.
     pub fn bytes(bytes: impl Into<Arc<[u8]>>) -> Self {
         Self::Bytes(Blob::Shared(bytes.into()))
     }
 
-    /// A list made by the evaluation.
+    /// Creates a list that owns its elements.
     pub fn list(items: Vec<Value<'v>>) -> Self {
         Self::List(List::new(items))
     }
 
-    /// An optional value that is there.
+    /// Creates an optional that holds `inner`.
     pub fn some(inner: Value<'v>) -> Self {
         Self::Optional(Some(Arc::new(inner)))
     }
 
-    /// A library's value.
+    /// Wraps a value of a library's own type.
     pub fn opaque(value: impl Opaque) -> Self {
         Self::Opaque(Arc::new(value))
     }
@@ -129,10 +129,10 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The text, or the error of a function that was not made for this value.
+    /// Returns the text of a string value.
     ///
     /// # Errors
-    /// When this is no text.
+    /// `no such overload`, when the value has another type.
     pub fn as_text(&self) -> Result<&Text<'v>, Error> {
         match self {
             Self::String(text) => Ok(text),
@@ -140,10 +140,10 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The integer, or the error of a function that was not made for this value.
+    /// Returns the number of an `int` value.
     ///
     /// # Errors
-    /// When this is no integer.
+    /// `no such overload`, when the value has another type.
     pub fn as_int(&self) -> Result<i64, Error> {
         match self {
             Self::Int(number) => Ok(*number),
@@ -151,10 +151,10 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The list, or the error of a function that was not made for this value.
+    /// Returns the elements of a list value.
     ///
     /// # Errors
-    /// When this is no list.
+    /// `no such overload`, when the value has another type.
     pub fn as_list(&self) -> Result<&List<'v>, Error> {
         match self {
             Self::List(list) => Ok(list),
@@ -162,10 +162,10 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// What `tree` is under `schema`.
+    /// Views a JSON value as the CEL type that `schema` declares. Nested values are converted on access.
     ///
     /// # Errors
-    /// When it does not fit, with upstream's text.
+    /// When the value does not match the schema. The message is upstream's.
     pub fn view(tree: &'v Tree, schema: &'v DeclaredType) -> Result<Self, Error> {
         if tree.is_null() && !matches!(schema.shape, Shape::Dyn) {
             return if schema.nullable {
@@ -189,7 +189,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// What `tree` is without a schema.
+    /// Views a JSON value without a schema, so that every object is a map.
     pub fn plain(tree: &'v Tree) -> Self {
         let schema = DeclaredType::dyn_type();
         match tree {
@@ -239,7 +239,7 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// How two numbers of any types are ordered; none where one is no number or NaN.
+    /// Orders two numbers of any numeric types. Returns `None` if either is NaN or not a number.
     pub fn numeric_cmp(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(one), Value::Int(other)) => Some(one.cmp(other)),
@@ -267,7 +267,7 @@ impl<'v> Value<'v> {
     /// How the values are ordered.
     ///
     /// # Errors
-    /// When they cannot be, with upstream's text.
+    /// When they have no common order. The message is upstream's.
     pub fn compare(&self, other: &Value<'_>) -> Result<Ordering, Error> {
         super::equality::compare(self, other)
     }
@@ -281,17 +281,18 @@ impl<'v> Value<'v> {
 const I64_END: f64 = 9_223_372_036_854_775_808.0;
 const U64_END: f64 = 18_446_744_073_709_551_616.0;
 
+/// Orders a double against an integer whose type spans the range from `start` to `end`.
 fn double_cmp(double: f64, whole: i128, end: f64, start: f64) -> Option<Ordering> {
     if double.is_nan() {
         None
     } else if double < start {
         Some(Ordering::Less)
     } else if double > end {
-        // At the end itself upstream's conversion of the largest integer is equal.
+        // `end` itself is not greater, because the largest integer converts to exactly that float.
         Some(Ordering::Greater)
     } else {
-        // Upstream converts the integer to a float; both ways agree on equality of exact values.
-        (double).partial_cmp(&(whole as f64))
+        // As upstream, the integer is converted to a float, which may round it.
+        double.partial_cmp(&(whole as f64))
     }
 }
 
@@ -356,7 +357,7 @@ impl<'v> Object<'v> {
             Self::Tree { members, schema } => {
                 let Some(field) = schema.field(name) else { return Ok(None) };
                 match members.get(&*field.property) {
-                    // A field that is null is as good as absent.
+                    // A null field counts as absent.
                     None | Some(Tree::Null) => Ok(None),
                     Some(tree) => Value::view(tree, &field.declared).map(Some),
                 }
@@ -367,7 +368,7 @@ impl<'v> Object<'v> {
         }
     }
 
-    /// The names of the fields that are there.
+    /// Returns the names of the declared fields that the object contains.
     pub fn names(&self) -> Vec<Arc<str>> {
         match self {
             Self::Tree { members, schema } => members
@@ -381,7 +382,7 @@ impl<'v> Object<'v> {
         }
     }
 
-    /// Whether the field `name` is there.
+    /// Whether the field `name` is set. In a JSON object, a null field is not.
     pub fn has(&self, name: &str) -> bool {
         match self {
             Self::Tree { members, schema } => {
@@ -392,7 +393,7 @@ impl<'v> Object<'v> {
         }
     }
 
-    /// Its type.
+    /// Returns the object's run-time type.
     pub fn type_of(&self) -> Type {
         match self {
             // As upstream: objects of a schema are maps at run time.
@@ -409,7 +410,7 @@ impl<'v> Object<'v> {
     }
 }
 
-/// The kind only: any value may be secret.
+/// Prints only the type, because any value may be secret.
 impl fmt::Debug for Value<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.type_of().name())

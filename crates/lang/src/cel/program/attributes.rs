@@ -1,4 +1,4 @@
-//! Variables, and fields and elements of values.
+//! Evaluates attributes: a variable or other value, followed by field selections and indexes.
 
 use super::evaluate::{Evaluator, Slot, absorb};
 use super::node::{Attribute, Base, Key, Node, Qualifier};
@@ -13,7 +13,7 @@ impl Attribute {
 }
 
 impl<'v> Evaluator<'v, '_, '_> {
-    /// The value of an attribute, without the cost of its beginning.
+    /// Evaluates an attribute. Each qualifier is charged, but the caller charges the base.
     pub(crate) fn attribute(&mut self, attribute: &'v Attribute) -> Result<Value<'v>, Error> {
         let base = self.base(&attribute.base)?;
         if attribute.qualifiers.is_empty() {
@@ -30,13 +30,13 @@ impl<'v> Evaluator<'v, '_, '_> {
                 self.spend(1)?;
                 result.map(|value| if *optional { Value::some(value) } else { value })
             }
-            Base::Local(place) => self.local(*place),
+            Base::Local(slot) => self.local(*slot),
             Base::Operand(node) => self.evaluate(node),
             Base::Conditional(nodes) => {
                 let [condition, yes, no] = &**nodes;
                 match self.evaluate(condition)? {
-                    Value::Bool(true) => self.unobserved(yes),
-                    Value::Bool(false) => self.unobserved(no),
+                    Value::Bool(true) => self.evaluate_without_base_cost(yes),
+                    Value::Bool(false) => self.evaluate_without_base_cost(no),
                     _ => Err(Error::no_such_overload()),
                 }
             }
@@ -48,32 +48,35 @@ impl<'v> Evaluator<'v, '_, '_> {
         found.ok_or_else(|| Error::new(format!("no such attribute(s): {name}")))
     }
 
-    /// The value of a node; an attribute's beginning costs nothing here.
-    fn unobserved(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
+    /// Evaluates a node. If it is an attribute, its base is not charged, as upstream.
+    fn evaluate_without_base_cost(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
         match node {
             Node::Attribute(attribute) => self.attribute(attribute),
             other => self.evaluate(other),
         }
     }
 
-    fn local(&mut self, place: usize) -> Result<Value<'v>, Error> {
-        match &self.locals[place] {
+    /// Reads a variable of a comprehension. A lazily bound one is evaluated on first use.
+    fn local(&mut self, slot: usize) -> Result<Value<'v>, Error> {
+        match &self.locals[slot] {
             Slot::Value(value) => return Ok(value.clone()),
             Slot::Error(error) => return Err(error.clone()),
             Slot::Empty => return Err(Error::new("no such attribute(s)")),
             Slot::Lazy(_) => {}
         }
-        let Slot::Lazy(node) = std::mem::replace(&mut self.locals[place], Slot::Empty) else {
+
+        let Slot::Lazy(node) = std::mem::replace(&mut self.locals[slot], Slot::Empty) else {
             return Err(Error::new("no such attribute(s)"));
         };
         let result = absorb(self.evaluate(node))?;
-        self.locals[place] = match &result {
+        self.locals[slot] = match &result {
             Ok(value) => Slot::Value(value.clone()),
             Err(error) => Slot::Error(error.clone()),
         };
         result
     }
 
+    /// Applies the qualifiers in order. After the first optional one, a missing key yields an empty optional.
     fn qualify(&mut self, base: Value<'v>, qualifiers: &'v [Qualifier]) -> Result<Value<'v>, Error> {
         let mut optional = false;
         let mut value = match base {
@@ -84,6 +87,7 @@ impl<'v> Evaluator<'v, '_, '_> {
             }
             other => other,
         };
+
         for qualifier in qualifiers {
             optional |= qualifier.optional;
             let found = self.look_up(&value, &qualifier.key, optional);
@@ -104,7 +108,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         Ok(if optional { Value::some(value) } else { value })
     }
 
-    /// The field or element `key` of `value`; none only if `optional`.
+    /// Returns the field or element `key` of `value`. A missing one is an error unless `optional` is set.
     fn look_up(
         &mut self,
         value: &Value<'v>,
@@ -114,7 +118,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         match key {
             Key::Constant(key) => find(value, key, optional),
             Key::Dynamic(node) => {
-                let key = self.unobserved(node)?;
+                let key = self.evaluate_without_base_cost(node)?;
                 match key {
                     Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::String(_) => {
                     }
@@ -131,12 +135,13 @@ impl<'v> Evaluator<'v, '_, '_> {
         }
     }
 
-    /// Whether the last field of an attribute is there.
+    /// Evaluates `has()`: whether the last field of an attribute is present.
     pub(crate) fn has(&mut self, attribute: &'v Attribute) -> Result<bool, Error> {
         let mut value = self.base(&attribute.base)?;
-        // Without qualifiers it is a field with a value of its own.
+        // An attribute without qualifiers is a field that is its own variable, and was just read.
         let Some((last, before)) = attribute.qualifiers.split_last() else { return Ok(true) };
-        // Only what begins the attribute, or `.?` before, makes the rest optional.
+
+        // The last field is optional only if the base is an optional, or an earlier qualifier is `.?`.
         let mut optional = false;
         let unwrap = matches!(value, Value::Optional(_)) || before.iter().any(|qualifier| qualifier.optional);
         if !before.is_empty() {
@@ -151,6 +156,7 @@ impl<'v> Evaluator<'v, '_, '_> {
                 }
             }
         }
+
         let Key::Constant(key) = &last.key else { return Ok(false) };
         let present = has_member(&value, key);
         if !optional || present.as_ref().is_ok_and(|present| *present) || present.is_err() {
@@ -169,7 +175,7 @@ fn has_member(value: &Value<'_>, key: &Value<'_>) -> Result<bool, Error> {
     }
 }
 
-/// The field or element `key` of `value`. Where it is missing: none if `optional`, else an error.
+/// Looks up an evaluated `key` in `value`. A missing one is an error unless `optional` is set.
 fn find<'v>(value: &Value<'v>, key: &Value<'_>, optional: bool) -> Result<Option<Value<'v>>, Error> {
     let found = match value {
         Value::Map(map) => map.get(key)?,
@@ -183,7 +189,7 @@ fn find<'v>(value: &Value<'v>, key: &Value<'_>, optional: bool) -> Result<Option
                 match found {
                     Some((_, value)) => Some(value.clone()),
                     None if optional => None,
-                    // Fields that were not set have the values of unset fields in Go.
+                    // A field that was not set has Go's zero value.
                     None if *made.type_name == *JSON_PATCH && **name != *"value" => {
                         Some(Value::String(Text::Borrowed("")))
                     }

@@ -19,14 +19,15 @@ use crate::cel::visits::Visits;
 
 /// A variable of a comprehension.
 pub(crate) enum Slot<'v> {
-    /// Nothing yet.
+    /// The variable has not been assigned.
     Empty,
     Value(Value<'v>),
     Error(Error),
-    /// The value of a node that was not evaluated yet.
+    /// A bound expression that is evaluated when the variable is first read.
     Lazy(&'v Node),
 }
 
+/// The state of one evaluation.
 pub(crate) struct Evaluator<'v, 'a, 'b> {
     pub(crate) variables: &'a dyn Variables<'v>,
     pub(crate) locals: Vec<Slot<'v>>,
@@ -38,7 +39,7 @@ pub(crate) struct Evaluator<'v, 'a, 'b> {
     regexes: Vec<(Arc<str>, Arc<Regex>)>,
 }
 
-/// Functions that go through all of a list, or whose cost does, before anything is charged.
+/// The functions that traverse a whole list before their cost is charged. Their visits are counted first.
 const READ_ALL: [&str; 10] =
     ["flatten", "format", "includes", "indexOf", "isSorted", "join", "lastIndexOf", "max", "min", "sum"];
 
@@ -69,19 +70,19 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         self.cost.max(self.visits.cost())
     }
 
-    /// Takes `cost`.
+    /// Charges `cost`, and fails if that exceeds the budget.
     pub(crate) fn spend(&mut self, cost: u64) -> Result<(), Error> {
         self.cost = self.cost.saturating_add(cost);
         if self.cost > self.budget.cost { Err(Error::cost_limit()) } else { Ok(()) }
     }
 
-    /// Takes `steps` times 1, and no more than the first that is too much.
+    /// Charges `steps` as separate units, so that the total stops at the first unit that exceeds the budget.
     pub(crate) fn spend_steps(&mut self, steps: u64) -> Result<(), Error> {
-        let room = self.budget.cost.saturating_sub(self.cost);
-        self.spend(steps.min(room.saturating_add(1)))
+        let remaining = self.budget.cost.saturating_sub(self.cost);
+        self.spend(steps.min(remaining.saturating_add(1)))
     }
 
-    /// Counts an iteration; now and then looks whether to stop.
+    /// Counts an iteration of a comprehension, and periodically checks for an interruption.
     pub(crate) fn iteration(&mut self) -> Result<(), Error> {
         self.iterations += 1;
         if self.iterations.is_multiple_of(INTERRUPT_EVERY)
@@ -92,23 +93,23 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         Ok(())
     }
 
-    /// The value of an operand. Most are constants or variables of loops, which need no call: much of the time of an
-    /// evaluation goes into handing results on.
+    /// Evaluates an operand. Most are constants or loop variables, which are handled inline, because passing
+    /// results between calls takes much of an evaluation's time.
     #[inline]
     fn operand(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
-        let at_hand = match node {
+        let ready = match node {
             Node::Constant(value) => value,
-            Node::Attribute(Attribute { base: Base::Local(place), qualifiers })
+            Node::Attribute(Attribute { base: Base::Local(slot), qualifiers })
                 if qualifiers.is_empty() && self.cost < self.budget.cost =>
             {
-                let Slot::Value(value) = &self.locals[*place] else { return self.evaluate(node) };
+                let Slot::Value(value) = &self.locals[*slot] else { return self.evaluate(node) };
                 self.cost += 1;
                 value
             }
             Node::Call(call) => return self.call(call),
             _ => return self.evaluate(node),
         };
-        match at_hand {
+        match ready {
             Value::Int(number) => Ok(Value::Int(*number)),
             other => Ok(other.clone()),
         }
@@ -164,14 +165,14 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         }
     }
 
-    /// The value of a node that becomes part of another.
+    /// Evaluates a node whose value will be nested in a list, map or object, and checks its depth.
     pub(crate) fn part(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
         let value = self.evaluate(node)?;
         self.visits.nest(&value)?;
         Ok(value)
     }
 
-    /// `&&` and `||`: the side that decides absorbs the other one's error.
+    /// Evaluates `&&` or `||`. An operand that equals `decisive` is the result, even if the other one fails.
     fn logic(&mut self, left: &'v Node, right: &'v Node, decisive: bool) -> Result<Value<'v>, Error> {
         let mut error = None;
         for side in [left, right] {
@@ -192,15 +193,18 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
     fn equal(&mut self, left: &'v Node, right: &'v Node, negated: bool) -> Result<Value<'v>, Error> {
         let left = absorb(self.operand(left))?;
         let right = absorb(self.operand(right))?;
+
         let size = |side: &Result<Value<'v>, Error>| side.as_ref().map_or(1, Value::cost_size);
         let own = match &left {
             Ok(Value::Opaque(_)) if !negated => 1,
             _ => multiply_by(size(&left).min(size(&right)), STRING_TRAVERSAL),
         };
         self.spend(own)?;
-        let (left, right) = (left?, right?);
+
+        let left = left?;
+        let right = right?;
         if negated {
-            // As upstream: what cannot be compared is not equal.
+            // As upstream, `!=` treats incomparable values as unequal instead of failing.
             return Ok(Value::Bool(!same(&mut self.visits, &left, &right)?));
         }
         equal(&mut self.visits, &left, &right).map(Value::Bool)
@@ -282,14 +286,15 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         Ok(Value::Object(Object::Made(Arc::new(made))))
     }
 
+    /// Evaluates the arguments and calls the function. One or two arguments need no allocation.
     fn call(&mut self, call: &'v Call) -> Result<Value<'v>, Error> {
         match call.arguments.as_slice() {
-            [] => self.finish(call, &[]),
+            [] => self.invoke_and_charge(call, &[]),
             [one] => {
                 let value = absorb(self.operand(one))?;
                 match value {
-                    Ok(value) => self.finish(call, &[value]),
-                    Err(error) => self.failed(call, &[Value::Null], error),
+                    Ok(value) => self.invoke_and_charge(call, &[value]),
+                    Err(error) => self.charge_failed_call(call, &[Value::Null], error),
                 }
             }
             [left, right] if !call.in_turn => {
@@ -305,11 +310,11 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
                     return operator(*one, *other);
                 }
                 match (left, absorb(right)?) {
-                    (Ok(left), Ok(right)) => self.finish(call, &[left, right]),
+                    (Ok(left), Ok(right)) => self.invoke_and_charge(call, &[left, right]),
                     (Err(error), right) => {
-                        self.failed(call, &[Value::Null, right.unwrap_or(Value::Null)], error)
+                        self.charge_failed_call(call, &[Value::Null, right.unwrap_or(Value::Null)], error)
                     }
-                    (Ok(left), Err(error)) => self.failed(call, &[left, Value::Null], error),
+                    (Ok(left), Err(error)) => self.charge_failed_call(call, &[left, Value::Null], error),
                 }
             }
             many => {
@@ -319,31 +324,37 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
                         Ok(value) => values.push(value),
                         Err(error) if index + 1 == many.len() => {
                             values.push(Value::Null);
-                            return self.failed(call, &values, error);
+                            return self.charge_failed_call(call, &values, error);
                         }
-                        // An argument without a value ends the call before it costs anything, except the last.
+                        // As upstream, a failed argument ends the call without a charge, unless it is the last.
                         Err(error) => return Err(error),
                     }
                 }
-                self.finish(call, &values)
+                self.invoke_and_charge(call, &values)
             }
         }
     }
 
-    /// A call that an argument's error ends costs what it would have: where there is no value, null
-    /// stands, which is as large as an error.
-    fn failed(&mut self, call: &'v Call, values: &[Value<'v>], error: Error) -> Result<Value<'v>, Error> {
-        let cost = told_cost(call, values, &Value::Null);
+    /// Charges a call whose argument failed, and returns that error. Null replaces the missing values,
+    /// because it has the same size as an error upstream.
+    fn charge_failed_call(
+        &mut self,
+        call: &'v Call,
+        values: &[Value<'v>],
+        error: Error,
+    ) -> Result<Value<'v>, Error> {
+        let cost = actual_cost(call, values, &Value::Null);
         self.spend(cost)?;
         Err(error)
     }
 
-    fn finish(&mut self, call: &'v Call, values: &[Value<'v>]) -> Result<Value<'v>, Error> {
+    fn invoke_and_charge(&mut self, call: &'v Call, values: &[Value<'v>]) -> Result<Value<'v>, Error> {
         for list in values.iter().filter(|value| matches!(value, Value::List(_))) {
             if READ_ALL.contains(&&*call.function.name) {
                 self.visits.read(list)?;
             }
         }
+
         let mut context = Context {
             memory: &mut self.memory,
             visits: &mut self.visits,
@@ -351,10 +362,11 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
             regexes: &mut self.regexes,
         };
         let result = invoke(call, &mut context, values);
+
         let cost = match &result {
-            Ok(told) => told_cost(call, values, told),
+            Ok(returned) => actual_cost(call, values, returned),
             Err(error) if error.ends_evaluation() => return result,
-            Err(_) => told_cost(call, values, &Value::Null),
+            Err(_) => actual_cost(call, values, &Value::Null),
         };
         self.spend(cost)?;
         if let Ok(optional @ Value::Optional(Some(_))) = &result {
@@ -364,11 +376,11 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
     }
 }
 
-/// What a call did cost.
-fn told_cost<'v>(call: &Call, values: &[Value<'v>], told: &Value<'v>) -> u64 {
+/// Returns a call's cost from its overload, or else the table by name, or else the standard rules.
+fn actual_cost<'v>(call: &Call, values: &[Value<'v>], returned: &Value<'v>) -> u64 {
     call.overload_cost
-        .and_then(|cost| cost(values, told))
-        .or_else(|| call.named_cost.and_then(|cost: NamedCost| cost(overload_id(call), values, told)))
+        .and_then(|cost| cost(values, returned))
+        .or_else(|| call.named_cost.and_then(|cost: NamedCost| cost(overload_id(call), values, returned)))
         .unwrap_or_else(|| {
             standard_cost(call.standard_cost, |position| values.get(position).map_or(1, Value::cost_size))
         })
@@ -409,7 +421,7 @@ fn fits(overload: &Overload, values: &[Value<'_>]) -> bool {
     overload.parameters.iter().zip(values).all(|(parameter, value)| fits_type(parameter, value))
 }
 
-/// Whether `value` can be used as a `parameter`; of lists and maps, the first element tells.
+/// Whether `value` has the type `parameter`. Of a list or map, only the first element is checked.
 pub(crate) fn fits_type(parameter: &Type, value: &Value<'_>) -> bool {
     match (parameter, value) {
         (Type::Dyn | Type::Param(_) | Type::Variable(_) | Type::Error, _) => true,
@@ -474,7 +486,8 @@ fn in_set(value: &Value<'_>, set: &Set) -> bool {
     }
 }
 
-/// An error that ends the evaluation outside, any other inside.
+/// Separates fatal errors from ordinary ones. An error that ends the evaluation becomes the outer error,
+/// so `absorb(result)?` propagates it and leaves any other error for the caller to handle.
 pub(crate) fn absorb<T>(result: Result<T, Error>) -> Result<Result<T, Error>, Error> {
     match result {
         Err(error) if error.ends_evaluation() => Err(error),

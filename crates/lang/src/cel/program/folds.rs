@@ -1,4 +1,4 @@
-//! Loops over lists and maps.
+//! Evaluates comprehensions, which are the loops that macros such as `all` and `map` expand to.
 
 use super::evaluate::{Evaluator, Slot, VALUE_SIZE, absorb};
 use super::node::{Fold, FoldKind, Node};
@@ -6,9 +6,9 @@ use crate::cel::error::Error;
 use crate::cel::estimate::LIST_CREATE;
 use crate::cel::value::{Entries, List, Map, Object, Value};
 
-/// Whether to go round once more.
+/// Whether a loop continues with the next element.
 enum Next {
-    Go,
+    Continue,
     Stop,
 }
 
@@ -29,7 +29,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         }
     }
 
-    /// Goes through the range, with its elements in the loop's variables.
+    /// Evaluates the range, and runs `step` for each element with the loop's variables set.
     fn each(
         &mut self,
         fold: &'v Fold,
@@ -96,32 +96,32 @@ impl<'v> Evaluator<'v, '_, '_> {
         Ok(())
     }
 
-    /// `all` and `exists`: ends at the first element that decides.
+    /// Evaluates `all` or `exists`, which stops once the predicate has returned `decisive`.
     fn quantifier(
         &mut self,
         fold: &'v Fold,
         predicate: &'v Node,
         decisive: bool,
     ) -> Result<Value<'v>, Error> {
-        let mut gathered: Result<bool, Error> = Ok(!decisive);
-        let condition = if decisive { 3 } else { 2 };
+        let mut accumulated: Result<bool, Error> = Ok(!decisive);
+        let condition_cost = if decisive { 3 } else { 2 };
         self.each(fold, |evaluator| {
-            evaluator.spend_steps(condition)?;
-            if matches!(gathered, Ok(flag) if flag == decisive) {
+            evaluator.spend_steps(condition_cost)?;
+            if matches!(accumulated, Ok(flag) if flag == decisive) {
                 return Ok(Next::Stop);
             }
             evaluator.spend(1)?;
             match absorb(evaluator.evaluate(predicate))? {
-                Ok(Value::Bool(flag)) if flag == decisive => gathered = Ok(decisive),
+                Ok(Value::Bool(flag)) if flag == decisive => accumulated = Ok(decisive),
                 Ok(Value::Bool(_)) => {}
-                Ok(_) if gathered.is_ok() => gathered = Err(Error::no_such_overload()),
-                Err(error) if gathered.is_ok() => gathered = Err(error),
+                Ok(_) if accumulated.is_ok() => accumulated = Err(Error::no_such_overload()),
+                Err(error) if accumulated.is_ok() => accumulated = Err(error),
                 _ => {}
             }
-            Ok(Next::Go)
+            Ok(Next::Continue)
         })?;
         self.spend(1)?;
-        gathered.map(Value::Bool)
+        accumulated.map(Value::Bool)
     }
 
     fn exists_one(&mut self, fold: &'v Fold, predicate: &'v Node) -> Result<Value<'v>, Error> {
@@ -138,23 +138,23 @@ impl<'v> Evaluator<'v, '_, '_> {
                 Ok(_) => count = Err(Error::no_such_overload()),
                 Err(error) => count = Err(error),
             }
-            Ok(Next::Go)
+            Ok(Next::Continue)
         })?;
         self.spend_steps(2)?;
         count.map(|count| Value::Bool(count == 1))
     }
 
-    /// Whether the filter lets the element through; its error becomes that of the loop.
+    /// Whether the current element passes the filter. An error of the filter is stored in `accumulated`.
     fn filter<T>(
         &mut self,
         filter: Option<&'v Node>,
-        gathered: &mut Result<T, Error>,
+        accumulated: &mut Result<T, Error>,
     ) -> Result<bool, Error> {
         let Some(filter) = filter else { return Ok(true) };
         match absorb(self.evaluate(filter))? {
             Ok(Value::Bool(flag)) => return Ok(flag),
-            Ok(_) => *gathered = Err(Error::no_such_overload()),
-            Err(error) => *gathered = Err(error),
+            Ok(_) => *accumulated = Err(Error::no_such_overload()),
+            Err(error) => *accumulated = Err(error),
         }
         Ok(false)
     }
@@ -166,28 +166,29 @@ impl<'v> Evaluator<'v, '_, '_> {
         element: &'v Node,
         constant: bool,
     ) -> Result<Value<'v>, Error> {
-        let mut gathered: Result<Vec<Value<'v>>, Error> = Ok(Vec::new());
+        let mut accumulated: Result<Vec<Value<'v>>, Error> = Ok(Vec::new());
         self.each(fold, |evaluator| {
-            if !evaluator.filter(filter, &mut gathered)? {
-                return Ok(Next::Go);
+            if !evaluator.filter(filter, &mut accumulated)? {
+                return Ok(Next::Continue);
             }
+
             evaluator.spend(1)?;
             let value = absorb(evaluator.part(element))?;
             evaluator.spend(if constant { 0 } else { LIST_CREATE })?;
             evaluator.spend(1)?;
-            if let Ok(items) = &mut gathered {
+            if let Ok(items) = &mut accumulated {
                 match value {
                     Ok(value) => {
                         evaluator.memory.charge(VALUE_SIZE)?;
                         items.push(value);
                     }
-                    Err(error) => gathered = Err(error),
+                    Err(error) => accumulated = Err(error),
                 }
             }
-            Ok(Next::Go)
+            Ok(Next::Continue)
         })?;
         self.spend(1)?;
-        gathered.map(Value::list)
+        accumulated.map(Value::list)
     }
 
     fn insert(
@@ -196,48 +197,51 @@ impl<'v> Evaluator<'v, '_, '_> {
         filter: Option<&'v Node>,
         arguments: &'v [Node],
     ) -> Result<Value<'v>, Error> {
-        let mut gathered: Result<Entries<'v>, Error> = Ok(Entries::default());
+        let mut accumulated: Result<Entries<'v>, Error> = Ok(Entries::default());
         self.each(fold, |evaluator| {
-            if !evaluator.filter(filter, &mut gathered)? {
-                return Ok(Next::Go);
+            if !evaluator.filter(filter, &mut accumulated)? {
+                return Ok(Next::Continue);
             }
+
             evaluator.spend(1)?;
             if let [map] = arguments {
                 let inserted = absorb(evaluator.evaluate(map))?;
                 evaluator.spend(1)?;
-                if let Ok(entries) = &mut gathered
+                if let Ok(entries) = &mut accumulated
                     && let Err(error) = absorb(inserted.and_then(|map| evaluator.insert_all(entries, &map)))?
                 {
-                    gathered = Err(error);
+                    accumulated = Err(error);
                 }
-                return Ok(Next::Go);
+                return Ok(Next::Continue);
             }
-            // As a call with three arguments: the first one without a value ends it.
-            if gathered.is_err() {
-                return Ok(Next::Go);
+
+            // This is charged like a call with three arguments, which ends at the first one that fails.
+            if accumulated.is_err() {
+                return Ok(Next::Continue);
             }
             let mut values = Vec::with_capacity(2);
             for (index, argument) in arguments.iter().enumerate() {
                 match absorb(evaluator.part(argument))? {
                     Ok(value) => values.push(value),
                     Err(error) => {
-                        gathered = Err(error);
-                        // The call costs something when its last argument has no value.
+                        accumulated = Err(error);
+                        // Only a failure of the last argument is charged.
                         evaluator.spend(u64::from(index + 1 == arguments.len()))?;
-                        return Ok(Next::Go);
+                        return Ok(Next::Continue);
                     }
                 }
             }
+
             evaluator.spend(1)?;
-            if let (Ok(entries), Some(value), Some(key)) = (&mut gathered, values.pop(), values.pop())
+            if let (Ok(entries), Some(value), Some(key)) = (&mut accumulated, values.pop(), values.pop())
                 && let Err(error) = absorb(evaluator.insert_one(entries, key, value))?
             {
-                gathered = Err(error);
+                accumulated = Err(error);
             }
-            Ok(Next::Go)
+            Ok(Next::Continue)
         })?;
         self.spend(1)?;
-        gathered.map(|entries| Value::Map(Map::new(entries)))
+        accumulated.map(|entries| Value::Map(Map::new(entries)))
     }
 
     fn insert_one(
@@ -263,7 +267,7 @@ impl<'v> Evaluator<'v, '_, '_> {
     }
 }
 
-/// What has keys.
+/// A map or object whose keys a loop iterates over.
 enum Source<'v> {
     Map(Map<'v>),
     Object(Object<'v>),
@@ -279,7 +283,7 @@ impl<'v> Source<'v> {
 
     fn get(&self, position: usize, key: &Value<'v>) -> Result<Option<Value<'v>>, Error> {
         match (self, key) {
-            // A key may be of a kind that finds nothing.
+            // The entry is found by position, because a lookup cannot find keys of some types.
             (Self::Map(Map::Entries(entries)), _) => {
                 Ok(entries.items().get(position).map(|(_, value)| value.clone()))
             }

@@ -17,7 +17,7 @@ use super::syntax::{self, Issues, Source};
 use super::types::Type;
 use super::value::Value;
 
-/// An expression whose types fit.
+/// An expression that has passed type checking.
 pub struct Expression {
     checked: Checked,
     environment: Environment,
@@ -34,11 +34,11 @@ pub struct Program {
 /// What one evaluation may use.
 #[derive(Clone, Copy)]
 pub struct Budget<'b> {
-    /// The most cost.
+    /// The maximum cost.
     pub cost: u64,
-    /// The most memory of its own values, in bytes.
+    /// The maximum memory of the values that the evaluation creates, in bytes.
     pub memory: usize,
-    /// Asked now and then whether to stop.
+    /// Called periodically during comprehensions. Returning true interrupts the evaluation.
     pub interrupted: Option<&'b dyn Fn() -> bool>,
 }
 
@@ -48,17 +48,17 @@ impl Default for Budget<'_> {
     }
 }
 
-/// Gives variables their values.
+/// Supplies the values of variables when an evaluation reads them.
 pub trait Variables<'v> {
-    /// The value of the variable in `slot`, if there is one. One that is made now takes from `memory`, which is
-    /// that of the evaluation that asks.
+    /// Returns the value of the variable in `slot`, if it has one. A value that is computed on demand is
+    /// charged to `memory`, which belongs to the calling evaluation.
     ///
     /// # Errors
-    /// When it has none for a reason, which is that of the evaluation then.
+    /// When computing the value fails. The evaluation treats that as the error of reading the variable.
     fn get(&self, slot: usize, memory: &mut Memory) -> Result<Option<Value<'v>>, Error>;
 }
 
-/// Values in the places of their variables.
+/// Variables whose values are already known, indexed by slot.
 struct Slots<'a, 'v>(&'a [Option<Value<'v>>]);
 
 impl<'v> Variables<'v> for Slots<'_, 'v> {
@@ -67,21 +67,21 @@ impl<'v> Variables<'v> for Slots<'_, 'v> {
     }
 }
 
-/// What came of an evaluation.
+/// The outcome of an evaluation.
 pub struct Evaluation<'v> {
-    /// The value.
+    /// The value or the error.
     pub result: Result<Value<'v>, Error>,
-    /// What it cost, also where it failed.
+    /// The actual cost, which a failed evaluation has too.
     pub cost: u64,
-    /// What it took of its memory, in bytes.
+    /// The memory that was charged, in bytes.
     pub memory: usize,
 }
 
 impl Environment {
-    /// Parses `text` and finds its types.
+    /// Parses and type-checks `text`.
     ///
     /// # Errors
-    /// All that is wrong, with upstream's texts.
+    /// Every syntax or type error, with upstream's messages.
     pub fn check(&self, text: &str) -> Result<Expression, Issues> {
         let source = Source::new(text);
         let tree = syntax::parse(&source, &self.macros)?;
@@ -91,19 +91,21 @@ impl Environment {
 }
 
 impl Expression {
-    /// The type of the value.
+    /// Returns the type of the expression's result.
     pub fn result_type(&self) -> &Type {
         self.checked.type_of(&self.checked.root)
     }
 
-    /// Whether the variable `name` stands in the expression.
+    /// Whether the expression refers to the variable `name`.
     pub fn uses(&self, name: &str) -> bool {
         let slot = self.environment.variables.get(name).map(|variable| variable.slot);
-        let is_it = |reference: &check::Reference| matches!(reference, check::Reference::Variable(place) if Some(*place) == slot);
-        self.checked.references.iter().any(is_it)
+        self.checked.references.iter().any(|reference| match reference {
+            check::Reference::Variable(used) => Some(*used) == slot,
+            _ => false,
+        })
     }
 
-    /// What one evaluation may cost, with the sizes that `sizes` tells.
+    /// Estimates the cost of one evaluation, with the sizes of variables from `sizes`.
     pub fn estimate(&self, sizes: &dyn SizeEstimator) -> Range {
         check::estimate(&self.environment, &self.checked, sizes)
     }
@@ -111,7 +113,7 @@ impl Expression {
     /// Compiles the expression; constants are folded, and literal patterns compiled.
     ///
     /// # Errors
-    /// When a constant part has no value.
+    /// When the evaluation of a constant subexpression fails.
     pub fn program(&self) -> Result<Program, Error> {
         let plan::Planned { root, locals } = plan::plan(&self.environment, &self.checked)?;
         Ok(Program { root, locals, result: self.result_type().clone() })
@@ -119,12 +121,12 @@ impl Expression {
 }
 
 impl Program {
-    /// The type of the value.
+    /// Returns the type of the program's result.
     pub fn result_type(&self) -> &Type {
         &self.result
     }
 
-    /// Evaluates with variables that are asked for when they are used.
+    /// Evaluates the program, requesting each variable from `variables` when it is read.
     pub fn evaluate_with<'v>(&'v self, variables: &dyn Variables<'v>, budget: Budget<'_>) -> Evaluation<'v> {
         let mut evaluator =
             evaluate::Evaluator::new(variables, self.locals, Memory::new(budget.memory), budget);
@@ -132,7 +134,7 @@ impl Program {
         Evaluation { result, cost: evaluator.cost(), memory: budget.memory - evaluator.memory.left() }
     }
 
-    /// Evaluates with `variables` in the places that the environment gave them.
+    /// Evaluates the program with `variables` indexed by the slots that the environment assigned.
     pub fn evaluate<'v>(&'v self, variables: &[Option<Value<'v>>], budget: Budget<'_>) -> Evaluation<'v> {
         self.evaluate_with(&Slots(variables), budget)
     }
@@ -209,7 +211,7 @@ mod tests {
         assert!(uses("[1].all(x, has(oldSelf.a))", "oldSelf") && !uses("true", "self"));
     }
 
-    /// Values that are made when they are asked for.
+    /// Variables that record which slots an evaluation reads.
     struct Counted(std::cell::RefCell<Vec<usize>>);
 
     impl<'v> Variables<'v> for Counted {

@@ -1,4 +1,4 @@
-//! What programs are made of.
+//! The nodes of a compiled program.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use crate::cel::functions::{ActualCost, Function, NamedCost};
 use crate::cel::standard::OfIntegers;
 use crate::cel::value::Value;
 
-/// A step of a program.
+/// One operation of a program, with its operands.
 pub(crate) enum Node {
     /// A value that costs nothing.
     Constant(Value<'static>),
-    /// A variable or another value, and fields or elements of it.
+    /// A variable or other value, followed by field selections and indexes.
     Attribute(Attribute),
-    /// Whether the last field of the attribute is there.
+    /// Tests whether the last field of the attribute is present.
     Has(Attribute),
     And(Box<Node>, Box<Node>),
     Or(Box<Node>, Box<Node>),
@@ -26,7 +26,7 @@ pub(crate) enum Node {
     },
     NotStrictlyFalse(Box<Node>),
     Call(Box<Call>),
-    /// Whether the value is one of a literal list.
+    /// Tests whether a value is in a constant list.
     InSet(Box<Node>, Set),
     List {
         elements: Vec<Node>,
@@ -57,21 +57,21 @@ pub(crate) struct Attribute {
     pub(crate) qualifiers: Vec<Qualifier>,
 }
 
-/// What an attribute begins with.
+/// The value that an attribute's qualifiers are applied to.
 pub(crate) enum Base {
     /// A variable of the environment.
     Variable(usize, Arc<str>),
-    /// A field of a variable that has its values only when they are asked for.
+    /// A field that is declared as a variable of its own, so that it is computed only when it is read.
     Field { slot: usize, name: Arc<str>, optional: bool },
     /// A variable of a comprehension.
     Local(usize),
-    /// Another value.
+    /// The result of any other expression.
     Operand(Box<Node>),
-    /// One of two values.
+    /// The operator `?:`, with its condition and both branches.
     Conditional(Box<[Node; 3]>),
 }
 
-/// A field or an element.
+/// A field selection or an index.
 pub(crate) struct Qualifier {
     pub(crate) key: Key,
     pub(crate) optional: bool,
@@ -84,12 +84,12 @@ pub(crate) enum Key {
 
 pub(crate) struct Call {
     pub(crate) function: Arc<Function>,
-    /// The overload, where the checker left one.
+    /// The index of the overload, if the checker narrowed the call to one.
     pub(crate) overload: Option<usize>,
     pub(crate) arguments: Vec<Node>,
-    /// Whether an argument without a value keeps the ones behind it from being evaluated.
+    /// Whether a failed argument keeps the later ones from being evaluated.
     pub(crate) in_turn: bool,
-    /// What the call comes to, at the cost of 1, when both its arguments are integers.
+    /// A fast path for two integer arguments, which costs 1.
     pub(crate) of_integers: Option<OfIntegers>,
     pub(crate) overload_cost: Option<ActualCost>,
     pub(crate) named_cost: Option<NamedCost>,
@@ -98,31 +98,34 @@ pub(crate) struct Call {
     pub(crate) regex: Option<(Arc<str>, Arc<Regex>)>,
 }
 
-/// What calls of the standard library cost.
+/// How the cost of a call of the standard library depends on its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StandardCost {
     One,
-    /// The first argument is looked through.
+    /// Proportional to the length of the first argument.
     First,
-    /// The second argument is looked through.
+    /// Proportional to the length of the second argument.
     Second,
-    /// The second argument's elements.
+    /// The number of elements of the second argument.
     Elements,
-    /// The shorter argument is looked through.
+    /// Proportional to the length of the shorter argument.
     Shorter,
-    /// Both arguments are copied.
+    /// Proportional to the sum of both lengths.
     Both,
+    /// Proportional to the product of the lengths of the text and the regular expression.
     Pattern,
+    /// Proportional to the product of the lengths of the text and the substring.
     Search,
 }
 
-/// Values of a literal list.
+/// The elements of a constant list, with strings indexed for `in`.
 #[derive(Default)]
 pub(crate) struct Set {
     pub(crate) strings: HashSet<Arc<str>>,
     pub(crate) others: Vec<Value<'static>>,
 }
 
+/// A comprehension, with the slots of its one or two loop variables.
 pub(crate) struct Fold {
     pub(crate) range: Node,
     pub(crate) variable: usize,
@@ -141,11 +144,11 @@ pub(crate) enum FoldKind {
     Append {
         filter: Option<Node>,
         element: Node,
-        /// Whether the element is a constant, of which a list costs nothing.
+        /// Whether the element is a constant, so that the one-element list of each step costs nothing.
         constant: bool,
     },
     /// `transformMap` and `transformMapEntry`: the predicate and the key and value, or the map.
     Insert { filter: Option<Node>, arguments: Vec<Node> },
-    /// A name for a value, evaluated when it is first used.
+    /// Binds a variable to `value`, which is evaluated when `result` first reads it.
     Bind { accumulator: usize, value: Node, result: Node },
 }

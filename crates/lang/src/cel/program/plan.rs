@@ -1,4 +1,4 @@
-//! From a checked tree to a program: constants are folded, names become places.
+//! Compiles a checked syntax tree into a program: folds constants, and resolves names to slots.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ pub(crate) struct Planned {
 }
 
 pub(crate) fn plan(environment: &Environment, checked: &Checked) -> Result<Planned, Error> {
-    let (patterns, memory) = (checked.patterns.clone(), Memory::new(MEMORY));
+    let patterns = checked.patterns.clone();
+    let memory = Memory::new(MEMORY);
     let mut planner = Planner { environment, checked, patterns, memory, scopes: Vec::new(), locals: 0 };
     let root = planner.expr(&checked.root)?;
     Ok(Planned { root, locals: planner.locals })
@@ -28,11 +29,13 @@ pub(crate) fn plan(environment: &Environment, checked: &Checked) -> Result<Plann
 struct Planner<'c> {
     environment: &'c Environment,
     checked: &'c Checked,
-    /// Literal patterns, and what those that the checker has not seen may still take.
+    /// The compiled literal patterns, starting with those that the checker compiled.
     patterns: Patterns,
+    /// The memory that remains for further patterns.
     memory: Memory,
-    /// The variables of open comprehensions and their places.
+    /// The variables of the enclosing comprehensions, with their slots.
     scopes: Vec<(Arc<str>, usize)>,
+    /// The number of slots that the program needs for such variables.
     locals: usize,
 }
 
@@ -46,7 +49,7 @@ impl Planner<'_> {
                 let operand = self.expr(operand)?;
                 let attribute = match self.field(&operand, field, false) {
                     Some(field) => field,
-                    None => qualified(operand, Key::Constant(Value::string(field.clone())), false),
+                    None => with_qualifier(operand, Key::Constant(Value::string(field.clone())), false),
                 };
                 Ok(if *test { Node::Has(attribute) } else { Node::Attribute(attribute) })
             }
@@ -66,7 +69,8 @@ impl Planner<'_> {
                 let mut nodes = Vec::with_capacity(entries.len());
                 let mut folded = Some(Entries::default());
                 for entry in entries {
-                    let (key, value) = (self.expr(&entry.key)?, self.expr(&entry.value)?);
+                    let key = self.expr(&entry.key)?;
+                    let value = self.expr(&entry.value)?;
                     match (&mut folded, constant(&key), constant(&value)) {
                         (Some(folded), Some(key), Some(value)) if !entry.optional => folded.set(key, value),
                         _ => folded = None,
@@ -103,11 +107,11 @@ impl Planner<'_> {
                 _ => Base::Variable(*slot, name.clone()),
             },
             _ => {
-                let place = self.scopes.iter().rev().find(|(candidate, _)| candidate == name);
-                let Some((_, place)) = place else {
+                let slot = self.scopes.iter().rev().find(|(candidate, _)| candidate == name);
+                let Some((_, slot)) = slot else {
                     return Err(Error::new(format!("no such attribute(s): {name}")));
                 };
-                Base::Local(*place)
+                Base::Local(*slot)
             }
         };
         Ok(Node::Attribute(Attribute { base, qualifiers: Vec::new() }))
@@ -118,7 +122,7 @@ impl Planner<'_> {
         object.is_some_and(|object| object.declared.field(field).is_some())
     }
 
-    /// The field of a variable that is declared as a variable of its own.
+    /// Returns the attribute for `operand.field` if that field is declared as a variable of its own.
     fn field(&self, operand: &Node, field: &str, optional: bool) -> Option<Attribute> {
         let Node::Attribute(Attribute { base: Base::Variable(_, object), qualifiers }) = operand else {
             return None;
@@ -130,6 +134,8 @@ impl Planner<'_> {
         is_field.then(|| Attribute { base, qualifiers: Vec::new() })
     }
 
+    /// Plans a call. Operators with their own evaluation rules become special nodes, and the conversion of a
+    /// constant is folded.
     fn call(
         &mut self,
         expr: &Expr,
@@ -141,6 +147,7 @@ impl Planner<'_> {
         for argument in target.into_iter().chain(arguments) {
             nodes.push(self.expr(argument)?);
         }
+
         match (function, nodes.len()) {
             (operators::AND, 2) => return Ok(pair(nodes, Node::And)),
             (operators::OR, 2) => return Ok(pair(nodes, Node::Or)),
@@ -178,6 +185,7 @@ impl Planner<'_> {
             }
             _ => {}
         }
+
         let Reference::Call(found, positions) = self.checked.reference(expr.id) else {
             return Err(Error::no_such_overload());
         };
@@ -193,26 +201,14 @@ impl Planner<'_> {
                 Err(nodes) => nodes,
             };
         }
-        let conversion = matches!(
-            function,
-            "bool"
-                | "bytes"
-                | "double"
-                | "duration"
-                | "dyn"
-                | "int"
-                | "string"
-                | "timestamp"
-                | "type"
-                | "uint"
-        );
-        let fold = conversion && matches!(nodes.as_slice(), [Node::Constant(_)]);
+
+        let is_foldable = is_conversion(function) && matches!(nodes.as_slice(), [Node::Constant(_)]);
         let node = Node::Call(Box::new(self.plan_call(found, overload, nodes)?));
-        if fold {
+        if is_foldable {
             let budget = Budget::default();
             let mut evaluator = Evaluator::new(&Slots(&[]), 0, Memory::new(budget.memory), budget);
             let value = evaluator.evaluate(&node)?;
-            return Ok(match own(&value) {
+            return Ok(match to_owned_value(&value) {
                 Some(value) => Node::Constant(value),
                 None => node,
             });
@@ -245,6 +241,7 @@ impl Planner<'_> {
             }
             _ => None,
         };
+
         Ok(Call {
             function: function.clone(),
             overload,
@@ -260,33 +257,35 @@ impl Planner<'_> {
         })
     }
 
+    /// Declares a variable of a comprehension, and returns its slot.
     fn local(&mut self, name: &Arc<str>) -> usize {
-        let place = self.scopes.len();
-        self.scopes.push((name.clone(), place));
+        let slot = self.scopes.len();
+        self.scopes.push((name.clone(), slot));
         self.locals = self.locals.max(self.scopes.len());
-        place
+        slot
     }
 
     fn comprehension(&mut self, inner: &Comprehension) -> Result<Node, Error> {
-        let open = self.scopes.len();
+        let outer_scopes = self.scopes.len();
         if crate::cel::check::is_bind(inner) {
             let value = self.expr(&inner.initial)?;
             let accumulator = self.local(&inner.accumulator);
             let result = self.expr(&inner.result)?;
-            self.scopes.truncate(open);
+            self.scopes.truncate(outer_scopes);
             let range = Node::Constant(Value::list(Vec::new()));
             let kind = FoldKind::Bind { accumulator, value, result };
             return Ok(Node::Fold(Box::new(Fold { range, variable: 0, second: None, kind })));
         }
+
         let range = self.expr(&inner.range)?;
         let variable = self.local(&inner.variable);
         let second = inner.second.as_ref().map(|name| self.local(name));
         let kind = self.fold_kind(inner)?;
-        self.scopes.truncate(open);
+        self.scopes.truncate(outer_scopes);
         Ok(Node::Fold(Box::new(Fold { range, variable, second, kind })))
     }
 
-    /// What a macro's loop does; macros make no others.
+    /// Recognizes which macro a comprehension came from. Only macros create comprehensions.
     fn fold_kind(&mut self, inner: &Comprehension) -> Result<FoldKind, Error> {
         let unsupported = || Error::new("unsupported comprehension");
         let Kind::Call { function, arguments, .. } = &inner.step.kind else { return Err(unsupported()) };
@@ -304,6 +303,7 @@ impl Planner<'_> {
         }
     }
 
+    /// Plans the step of a macro that builds a list or a map.
     fn gather(&mut self, filter: Option<Node>, step: &Expr) -> Result<FoldKind, Error> {
         let Kind::Call { function, arguments, .. } = &step.kind else {
             return Err(Error::no_such_overload());
@@ -327,6 +327,13 @@ impl Planner<'_> {
     }
 }
 
+fn is_conversion(function: &str) -> bool {
+    matches!(
+        function,
+        "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint"
+    )
+}
+
 fn pair(nodes: Vec<Node>, make: impl FnOnce(Box<Node>, Box<Node>) -> Node) -> Node {
     let mut nodes = nodes.into_iter();
     match (nodes.next(), nodes.next()) {
@@ -335,8 +342,8 @@ fn pair(nodes: Vec<Node>, make: impl FnOnce(Box<Node>, Box<Node>) -> Node) -> No
     }
 }
 
-/// `operand` with a field or an element behind it.
-fn qualified(operand: Node, key: Key, optional: bool) -> Attribute {
+/// Appends a field selection or an index to `operand`.
+fn with_qualifier(operand: Node, key: Key, optional: bool) -> Attribute {
     let mut attribute = match operand {
         Node::Attribute(attribute) => attribute,
         other => Attribute { base: Base::Operand(Box::new(other)), qualifiers: Vec::new() },
@@ -370,15 +377,16 @@ fn index(nodes: Vec<Node>, optional: bool) -> Result<Node, Error> {
         }
         other => Key::Dynamic(other),
     };
-    Ok(Node::Attribute(qualified(operand, key, optional)))
+    Ok(Node::Attribute(with_qualifier(operand, key, optional)))
 }
 
-/// `x in [literals]` as a look into a set, or the arguments as they were.
+/// Turns `x in [constants]` into a set lookup. Returns the arguments unchanged if that is not possible.
 fn in_literal(mut nodes: Vec<Node>) -> Result<Node, Vec<Node>> {
     let list = match nodes.get(1) {
         Some(Node::Constant(Value::List(list))) => list.clone(),
         _ => return Err(nodes),
     };
+
     let mut set = Set::default();
     for item in list.iter().flatten() {
         match item {
@@ -404,8 +412,8 @@ fn constant(node: &Node) -> Option<Value<'static>> {
     }
 }
 
-/// `value` without what it borrows.
-fn own(value: &Value<'_>) -> Option<Value<'static>> {
+/// Copies `value` so that it borrows nothing. Returns `None` if it contains an object.
+fn to_owned_value(value: &Value<'_>) -> Option<Value<'static>> {
     Some(match value {
         Value::Null => Value::Null,
         Value::Bool(flag) => Value::Bool(*flag),
@@ -418,18 +426,18 @@ fn own(value: &Value<'_>) -> Option<Value<'static>> {
         Value::Duration(nanoseconds) => Value::Duration(*nanoseconds),
         Value::Type(inner) => Value::Type(inner.clone()),
         Value::List(list) => {
-            Value::list(list.iter().map(|item| own(&item.ok()?)).collect::<Option<Vec<_>>>()?)
+            Value::list(list.iter().map(|item| to_owned_value(&item.ok()?)).collect::<Option<Vec<_>>>()?)
         }
         Value::Map(map) => {
             let mut entries = Entries::default();
             for (key, value) in map.entries().ok()? {
-                entries.set(own(&key)?, own(&value)?);
+                entries.set(to_owned_value(&key)?, to_owned_value(&value)?);
             }
             Value::Map(Map::new(entries))
         }
         Value::Opaque(inner) => Value::Opaque(inner.clone()),
         Value::Optional(None) => Value::Optional(None),
-        Value::Optional(Some(inner)) => Value::some(own(inner)?),
+        Value::Optional(Some(inner)) => Value::some(to_owned_value(inner)?),
         Value::Object(_) => return None,
     })
 }

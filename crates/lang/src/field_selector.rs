@@ -1,9 +1,9 @@
-//! Field selectors: upstream's grammar and texts, and which fields each kind can be selected by.
+//! Field selectors with upstream's grammar and messages, and the selectable fields of each built-in kind.
 
 use coffer_types::Value;
 use coffer_types::meta::Meta;
 
-/// Conditions that must all hold. None at all selects everything.
+/// A set of conditions that must all hold. An empty selector selects everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FieldSelector {
     terms: Vec<Term>,
@@ -20,7 +20,7 @@ pub struct Term {
     pub value: String,
 }
 
-/// The text is no field selector, or names a field that the kind cannot be selected by. Upstream's words.
+/// A malformed field selector, or one with a field that is not selectable. The message is upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct FieldSelectorError(String);
@@ -47,19 +47,20 @@ impl FieldSelector {
         self.terms.is_empty()
     }
 
-    /// The conditions, ordered by their texts.
+    /// Returns the conditions, sorted by their source text.
     pub fn terms(&self) -> &[Term] {
         &self.terms
     }
 
-    /// The one value that `field` must have, if there is one: with `metadata.name`,
-    /// a single object is read, watched and authorized.
+    /// Returns the value that the selector requires `field` to equal, if any. A selector that fixes
+    /// `metadata.name` is read, watched and authorized as a request for a single object.
     pub fn exact(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|term| term.equal && term.field == field).map(|term| term.value.as_str())
     }
 
-    /// Checks that the kind can be selected by every field, and replaces aliases.
-    /// `selectable` are all fields of a custom resource.
+    /// Checks that every field is selectable for the kind, and replaces aliases with the stored fields' names.
+    ///
+    /// For a custom resource, `selectable` lists all of its selectable fields.
     pub fn for_kind(
         mut self,
         group: &str,
@@ -74,10 +75,11 @@ impl FieldSelector {
                 }
                 continue;
             }
+
             match fields_of(group, kind) {
                 Some(fields) if fields.contains(&field) => {
                     if group == "events.k8s.io" {
-                        // They are selected as the core Events that they are stored as.
+                        // These Events are stored as core Events, whose field names differ.
                         term.field = match field.strip_prefix("regarding.") {
                             Some(rest) => format!("involvedObject.{rest}"),
                             None => field.replace("reportingController", "reportingComponent"),
@@ -113,7 +115,7 @@ impl FieldSelector {
     }
 }
 
-/// The fields of the kinds that have more than the generic two; `None` for the others.
+/// Returns a kind's selectable fields, or `None` if it has just `metadata.name` and `metadata.namespace`.
 fn fields_of(group: &str, kind: &str) -> Option<&'static [&'static str]> {
     Some(match (group, kind) {
         ("", "Secret") => &["type", "metadata.name", "metadata.namespace"],
@@ -172,7 +174,9 @@ fn fields_of(group: &str, kind: &str) -> Option<&'static [&'static str]> {
     })
 }
 
-/// The text of a field; "" where it is absent. Two fields of Events and one of Nodes are not where they are named.
+/// Returns the string that a selector compares for `field`, which is empty if the field is absent.
+///
+/// An Event's `source` and a Pod's `status.podIPs` are computed, and two boolean fields default to `false`.
 fn field_value(object: &Value, field: &str) -> String {
     match field {
         "source" if object.kind() == "Event" || object.get("involvedObject").is_some() => {
@@ -191,6 +195,7 @@ fn field_value(object: &Value, field: &str) -> String {
         }
         _ => {}
     }
+
     let path: Vec<_> = field.split('.').collect();
     match object.at(&path) {
         Some(Value::String(text)) => text.clone(),
@@ -200,9 +205,11 @@ fn field_value(object: &Value, field: &str) -> String {
     }
 }
 
-/// Splits at commas that no backslash precedes.
+/// Splits a selector at its unescaped commas.
 fn split(text: &str) -> Vec<&str> {
-    let (mut parts, mut start, mut escaped) = (Vec::new(), 0, false);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut escaped = false;
     for (position, character) in text.char_indices() {
         match character {
             _ if escaped => escaped = false,
@@ -218,6 +225,7 @@ fn split(text: &str) -> Vec<&str> {
     parts
 }
 
+/// Splits a condition at its first operator into the field, whether it tests equality, and the value.
 fn term(part: &str) -> Option<(&str, bool, &str)> {
     part.char_indices().find_map(|(position, _)| {
         let rest = &part[position..];

@@ -1,7 +1,7 @@
 //! JSONPath in Kubernetes' dialect, as printer columns and selectable fields use it.
 //!
-//! Thin: templates (`{range}`, text between braces) are kubectl's business and
-//! are not here. A missing key is no error: it finds nothing.
+//! Only paths are supported, without kubectl's templates such as `{range}`. A missing key is not an error and
+//! simply matches nothing.
 
 use coffer_types::Value;
 
@@ -27,7 +27,7 @@ enum Step {
     Recursive,
     /// `['a','b']`, `[0,2]`.
     Union(Vec<Step>),
-    /// `[?(@.a == "b")]`; without comparison, whether there is such a thing.
+    /// `[?(@.a == "b")]`. Without a comparison, the filter tests whether the path exists.
     Filter(Vec<Step>, Option<(Comparison, Operand)>),
 }
 
@@ -47,7 +47,7 @@ enum Operand {
     Path(Vec<Step>),
 }
 
-/// The text is no expression.
+/// A syntax error in a JSONPath expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct JsonPathError(String);
@@ -58,18 +58,20 @@ impl JsonPath {
         if text.len() > JSONPATH_LENGTH {
             return Err(JsonPathError(format!("the expression is longer than {JSONPATH_LENGTH} bytes")));
         }
+
         let inner = text.strip_prefix('{').and_then(|text| text.strip_suffix('}')).unwrap_or(text);
         let mut parser = Parser { rest: inner.trim(), depth: 0 };
-        let inside = parser.rest.strip_prefix(['$', '@']).unwrap_or(parser.rest);
-        parser.rest = inside;
+        parser.rest = parser.rest.strip_prefix(['$', '@']).unwrap_or(parser.rest);
         let steps = parser.steps(true)?;
         match parser.rest {
             "" => Ok(Self { steps }),
-            rest => Err(JsonPathError(format!("unrecognized character in action: {}", quoted_first(rest)))),
+            rest => {
+                Err(JsonPathError(format!("unrecognized character in action: {}", first_code_point(rest))))
+            }
         }
     }
 
-    /// The names that a path of plain fields goes through; `None` for any other path.
+    /// Returns the field names of a path such as `.spec.color`, or `None` if it has any other kind of step.
     pub fn plain_fields(&self) -> Option<Vec<&str>> {
         self.steps
             .iter()
@@ -80,7 +82,7 @@ impl JsonPath {
             .collect()
     }
 
-    /// Everything that the expression finds in `root`.
+    /// Returns every value in `root` that the path matches.
     pub fn find<'a>(&self, root: &'a Value) -> Result<Vec<&'a Value>, Exhausted> {
         evaluate(&self.steps, root, &mut Budget::new(JSONPATH_STEPS))
     }
@@ -127,7 +129,7 @@ fn apply<'a>(
         Step::Filter(path, condition) => {
             for child in value.as_array().unwrap_or_default() {
                 budget.step()?;
-                if holds(child, path, condition.as_ref(), budget)? {
+                if passes_filter(child, path, condition.as_ref(), budget)? {
                     found.push(child);
                 }
             }
@@ -137,14 +139,14 @@ fn apply<'a>(
 }
 
 fn descend<'a>(value: &'a Value, found: &mut Vec<&'a Value>, budget: &mut Budget) -> Result<(), Exhausted> {
-    // A list of what is still to be visited, not recursion: depth costs no stack.
-    let mut open = vec![value];
-    while let Some(value) = open.pop() {
+    // An explicit stack replaces recursion, so that a deep value cannot overflow the call stack.
+    let mut pending = vec![value];
+    while let Some(value) = pending.pop() {
         budget.step()?;
         found.push(value);
-        let start = open.len();
-        open.extend(children(value));
-        open[start..].reverse();
+        let start = pending.len();
+        pending.extend(children(value));
+        pending[start..].reverse();
     }
     Ok(())
 }
@@ -158,7 +160,8 @@ fn slice<'a>(
     let items = value.as_array().unwrap_or_default();
     let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
     let bound = |bound: i64| (if bound < 0 { bound + length } else { bound }).clamp(0, length);
-    let (mut index, end) = (bound(start.unwrap_or(0)), bound(end.unwrap_or(length)));
+    let mut index = bound(start.unwrap_or(0));
+    let end = bound(end.unwrap_or(length));
     while index < end {
         budget.step()?;
         found.extend(usize::try_from(index).ok().and_then(|index| items.get(index)));
@@ -167,7 +170,7 @@ fn slice<'a>(
     Ok(())
 }
 
-fn holds(
+fn passes_filter(
     value: &Value,
     path: &[Step],
     condition: Option<&(Comparison, Operand)>,
@@ -184,6 +187,7 @@ fn holds(
     let (Some(left), Some(right)) = (left.first().copied(), right) else {
         return Ok(false);
     };
+
     let order = match (left, right) {
         (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
         (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
@@ -231,7 +235,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// Steps until the text ends or, inside a filter, something else begins.
+    /// Parses steps for as long as there are any. Only a `whole` expression may omit its first dot.
     fn steps(&mut self, whole: bool) -> Result<Vec<Step>, JsonPathError> {
         let mut steps = Vec::new();
         loop {
@@ -241,7 +245,7 @@ impl Parser<'_> {
                     steps.push(self.field()?);
                 }
             } else if self.eat(".") {
-                // A dot before a bracket, or alone, is nothing.
+                // A dot before a bracket or at the end adds no step.
                 if !self.rest.is_empty() && !self.rest.starts_with('[') {
                     steps.push(self.field()?);
                 }
@@ -272,7 +276,7 @@ impl Parser<'_> {
         if end == 0 {
             return Err(JsonPathError(format!(
                 "unrecognized character in action: {}",
-                quoted_first(self.rest)
+                first_code_point(self.rest)
             )));
         }
         self.rest = &self.rest[end..];
@@ -309,6 +313,7 @@ impl Parser<'_> {
         if let Some(quote) = self.rest.chars().next().filter(|first| matches!(first, '\'' | '"')) {
             return self.quoted(quote).map(Step::Field);
         }
+
         let end = self.rest.find([']', ',']).ok_or_else(|| JsonPathError("unterminated array".to_owned()))?;
         let (text, rest) = self.rest.split_at(end);
         self.rest = rest;
@@ -336,6 +341,7 @@ impl Parser<'_> {
         }
         let path = self.relative_path()?;
         self.skip_space();
+
         let operators = [
             ("==", Comparison::Equal),
             ("!=", Comparison::NotEqual),
@@ -353,6 +359,7 @@ impl Parser<'_> {
                 Some((comparison, self.operand()?))
             }
         };
+
         self.skip_space();
         if !self.eat(")") {
             return Err(JsonPathError("unterminated filter".to_owned()));
@@ -388,7 +395,7 @@ impl Parser<'_> {
                         (Ok(number), _) => Value::Int(number),
                         (_, Ok(number)) if number.is_finite() => Value::Float(number),
                         _ => {
-                            let fault = format!("unrecognized value in filter: {}", quoted_first(number));
+                            let fault = format!("unrecognized value in filter: {}", first_code_point(number));
                             return Err(JsonPathError(fault));
                         }
                     },
@@ -429,7 +436,8 @@ impl Parser<'_> {
     }
 }
 
-fn quoted_first(text: &str) -> String {
+/// Names the first character of `text` for an error message, as in `U+0020`.
+fn first_code_point(text: &str) -> String {
     text.chars()
         .next()
         .map_or_else(|| "end of expression".to_owned(), |first| format!("U+{:04X}", u32::from(first)))
@@ -534,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_paths_are_told_from_others() {
+    fn only_paths_of_field_names_are_plain() {
         let fields = |path: &str| {
             let parsed = JsonPath::parse(path).expect("well-formed");
             parsed.plain_fields().map(|fields| fields.join("/"))

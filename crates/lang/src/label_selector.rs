@@ -1,4 +1,4 @@
-//! Label selectors: upstream's grammar, texts and meaning.
+//! Label selectors, with upstream's grammar, messages and semantics.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,12 +7,12 @@ use coffer_types::names::{is_label_value, is_qualified_name};
 use coffer_types::validation::field::{FieldError, Path, aggregate};
 use coffer_types::{Map, Value};
 
-/// Requirements that must all hold. None at all selects everything.
+/// A set of requirements that must all hold. An empty selector selects everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LabelSelector {
     requirements: Vec<Requirement>,
-    /// What a selector object of unknown form selects: nothing.
-    nothing: bool,
+    /// Whether the selector came from an absent or null selector object, which selects nothing.
+    selects_nothing: bool,
 }
 
 /// One condition on one label.
@@ -29,27 +29,27 @@ pub struct Requirement {
 /// How a label is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
-    /// One of the values.
+    /// The label has one of the values.
     In,
-    /// None of the values; an absent label too.
+    /// The label is absent or has none of the values.
     NotIn,
-    /// The one value, `=`.
+    /// The label has the value, written with `=`.
     Equals,
-    /// The one value, `==`.
+    /// The label has the value, written with `==`.
     DoubleEquals,
-    /// Not the one value; an absent label too.
+    /// The label is absent or has another value.
     NotEquals,
     /// There is such a label.
     Exists,
     /// There is no such label.
     DoesNotExist,
-    /// A whole number above the one value.
+    /// The label is an integer greater than the value.
     GreaterThan,
-    /// A whole number below the one value.
+    /// The label is an integer less than the value.
     LessThan,
 }
 
-/// The text is no selector. Upstream's words.
+/// An invalid label selector. The message is upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct LabelSelectorError(String);
@@ -60,19 +60,21 @@ impl LabelSelector {
         let mut parser = Parser { tokens: lex(text), position: 0 };
         let mut requirements = parser.requirements().map_err(LabelSelectorError)?;
         requirements.sort_by(|left, right| left.key.cmp(&right.key));
-        Ok(Self { requirements, nothing: false })
+        Ok(Self { requirements, selects_nothing: false })
     }
 
-    /// From a `metav1.LabelSelector` object; `None` (absent) selects nothing, an empty one everything.
+    /// Converts a `metav1.LabelSelector` object. An absent one selects nothing, and an empty one everything.
     pub fn from_object(selector: Option<&Value>) -> Result<Self, LabelSelectorError> {
         let Some(selector) = selector.filter(|selector| !selector.is_null()) else {
-            return Ok(Self { requirements: Vec::new(), nothing: true });
+            return Ok(Self { requirements: Vec::new(), selects_nothing: true });
         };
+
         let mut requirements = Vec::new();
         for (key, value) in selector.get("matchLabels").and_then(Value::as_object).into_iter().flatten() {
             let values = [value.as_str().unwrap_or_default().to_owned()].into();
             requirements.push(Requirement::checked(key.clone(), Operator::Equals, values)?);
         }
+
         let expressions = selector.get("matchExpressions").and_then(Value::as_array).unwrap_or_default();
         for expression in expressions {
             let operator = match expression.str_at(&["operator"]) {
@@ -92,13 +94,14 @@ impl LabelSelector {
             let key = expression.str_at(&["key"]).to_owned();
             requirements.push(Requirement::checked(key, operator, values)?);
         }
+
         requirements.sort_by(|left, right| left.key.cmp(&right.key));
-        Ok(Self { requirements, nothing: false })
+        Ok(Self { requirements, selects_nothing: false })
     }
 
     /// Whether everything is selected.
     pub fn is_everything(&self) -> bool {
-        !self.nothing && self.requirements.is_empty()
+        !self.selects_nothing && self.requirements.is_empty()
     }
 
     /// The requirements, ordered by key.
@@ -108,17 +111,18 @@ impl LabelSelector {
 
     /// Whether an object with these labels is selected.
     pub fn matches(&self, labels: &Map) -> bool {
-        !self.nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
+        !self.selects_nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 
     /// As [`LabelSelector::matches`], for labels that are kept in another form.
     pub fn matches_with<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
-        !self.nothing
+        !self.selects_nothing
             && self.requirements.iter().all(|requirement| requirement.matches_value(label(&requirement.key)))
     }
 }
 
 impl Requirement {
+    /// Creates a requirement after validating its key, the number of its values, and each value.
     fn checked(
         key: String,
         operator: Operator,
@@ -129,6 +133,7 @@ impl Requirement {
         if !faults.is_empty() {
             errors.push(FieldError::invalid(&Path::new("key"), &key, faults.join("; ")));
         }
+
         let path = Path::new("values");
         let shown = Value::Array(values.iter().map(|value| value.as_str().into()).collect());
         let count = values.len();
@@ -148,6 +153,7 @@ impl Requirement {
             _ => None,
         };
         errors.extend(fault.map(|fault| FieldError::invalid(&path, &shown, fault)));
+
         for (index, value) in values.iter().enumerate() {
             let path = path.index(index);
             if matches!(operator, Operator::GreaterThan | Operator::LessThan) && number(value).is_none() {
@@ -162,6 +168,7 @@ impl Requirement {
                 errors.push(FieldError::invalid(&path, value, faults.join("; ")));
             }
         }
+
         if errors.is_empty() {
             Ok(Self { key, operator, values })
         } else {
@@ -214,7 +221,8 @@ impl fmt::Display for LabelSelector {
 impl fmt::Display for Requirement {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let values: Vec<_> = self.values.iter().map(String::as_str).collect();
-        let (key, values) = (&self.key, values.join(","));
+        let values = values.join(",");
+        let key = &self.key;
         match self.operator {
             Operator::In => write!(formatter, "{key} in ({values})"),
             Operator::NotIn => write!(formatter, "{key} notin ({values})"),
@@ -229,7 +237,7 @@ impl fmt::Display for Requirement {
     }
 }
 
-/// Go's `ParseInt`: a sign and digits.
+/// Parses an optional sign and decimal digits, as Go's `ParseInt` does.
 fn number(text: &str) -> Option<i64> {
     text.parse().ok()
 }
@@ -239,7 +247,7 @@ enum Kind {
     End,
     Identifier,
     Symbol,
-    /// `in` and `notin`, which are identifiers where a value may stand.
+    /// `in` or `notin`, which is an ordinary identifier where a key or value is expected.
     Keyword,
 }
 
@@ -266,7 +274,7 @@ fn word(rest: &str) -> (Token, usize) {
     ((kind, word.to_owned()), end)
 }
 
-/// The longest symbol at the start: `==` and `!=` are the only ones of two characters.
+/// Scans the longest symbol at the start of `rest`. Only `==` and `!=` have two characters.
 fn symbol(rest: &str) -> (Token, usize) {
     let end = if rest.starts_with("==") || rest.starts_with("!=") { 2 } else { 1 };
     ((Kind::Symbol, rest[..end].to_owned()), end)
@@ -326,9 +334,10 @@ impl Parser {
         }
         let faults = is_qualified_name(&key);
         if !faults.is_empty() {
-            // Upstream has no path here and prints its absence.
+            // Upstream passes a nil field path here, which prints as `<nil>`.
             return Err(FieldError::invalid(&Path::new("<nil>"), &key, faults.join("; ")).to_string());
         }
+
         let (kind, text) = self.peek();
         let checked =
             |key, operator, values| Requirement::checked(key, operator, values).map_err(|error| error.0);
@@ -338,6 +347,7 @@ impl Parser {
         if kind == Kind::End || text == "," {
             return checked(key, Operator::Exists, BTreeSet::new());
         }
+
         let (_, text) = self.next_raw();
         let operator = match text.as_str() {
             "in" => Operator::In,
@@ -380,6 +390,7 @@ impl Parser {
         }
     }
 
+    /// Parses the values inside parentheses. A comma without a value beside it adds the empty string.
     fn list(&mut self) -> Result<BTreeSet<String>, String> {
         let mut values = BTreeSet::new();
         loop {
@@ -426,7 +437,7 @@ impl Parser {
         }
     }
 
-    /// The next token, where `in` and `notin` are identifiers like any other.
+    /// Returns the next token without consuming it, treating `in` and `notin` as identifiers.
     fn peek(&self) -> Token {
         let (kind, text) = self.tokens.get(self.position).cloned().unwrap_or((Kind::End, String::new()));
         (if kind == Kind::Keyword { Kind::Identifier } else { kind }, text)
@@ -459,8 +470,8 @@ mod tests {
             let parsed = LabelSelector::parse(selector).unwrap_or_else(|error| panic!("{selector}: {error}"));
             assert_eq!(parsed.matches(&labels(pairs)), expected, "{selector} on {pairs:?}");
         };
-        let x1 = &[("x", "1")][..];
-        for (selector, on_x1, on_nothing) in [
+        let x_is_one = &[("x", "1")][..];
+        for (selector, matches_x_is_one, matches_no_labels) in [
             ("", true, true),
             ("x", true, false),
             ("!x", false, true),
@@ -488,8 +499,8 @@ mod tests {
             ("in in (in)", false, false),
             ("\tx\n", true, false),
         ] {
-            check(selector, x1, on_x1);
-            check(selector, &[], on_nothing);
+            check(selector, x_is_one, matches_x_is_one);
+            check(selector, &[], matches_no_labels);
         }
         check("x=", &[("x", "")], true);
         check("x>0", &[("x", "a")], false);

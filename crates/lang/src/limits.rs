@@ -1,13 +1,13 @@
-//! How much work one evaluation may do.
+//! The limits on parsing and evaluating a JSONPath expression.
 
-/// Most steps of one JSONPath evaluation: values that are looked at.
+/// The maximum number of values that one JSONPath evaluation visits.
 pub const JSONPATH_STEPS: usize = 100_000;
-/// Longest JSONPath expression, in bytes.
+/// The maximum length of a JSONPath expression, in bytes.
 pub const JSONPATH_LENGTH: usize = 10_000;
-/// Deepest nesting of filters in a JSONPath expression.
+/// The maximum nesting of filters in a JSONPath expression.
 pub const JSONPATH_DEPTH: usize = 16;
 
-/// Steps left of one evaluation.
+/// The steps that remain for one evaluation.
 #[derive(Debug)]
 pub struct Budget(usize);
 

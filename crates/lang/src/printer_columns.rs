@@ -8,15 +8,15 @@ use coffer_types::validation::field::go_json;
 
 use crate::jsonpath::JsonPath;
 
-/// The columns of one version, ready to make rows.
+/// The printer columns of one CRD version, with their paths parsed.
 #[derive(Debug, Clone)]
 pub struct PrinterColumns {
     columns: Vec<(Column, JsonPath)>,
 }
 
 impl PrinterColumns {
-    /// From the `additionalPrinterColumns` of a version; none of them means `Age`.
-    /// A column whose path cannot be read is left out.
+    /// Reads the `additionalPrinterColumns` of a version, which default to `Age`.
+    /// A column whose path does not parse is omitted.
     pub fn new(definitions: &[Value]) -> Self {
         let age = Value::from([
             ("name", "Age"),
@@ -68,8 +68,8 @@ impl PrinterColumns {
 fn cell(kind: &str, value: &Value, now: Timestamp) -> Value {
     match (kind, value) {
         ("string", Value::String(text)) => text.as_str().into(),
-        // Upstream prints what is no text as JSON, too.
         ("string", Value::Null) => Value::Null,
+        // Any other value that is not a string is printed as JSON.
         ("string", other) => go_json(other).into(),
         ("integer", Value::Int(number)) => Value::Int(*number),
         #[allow(clippy::cast_possible_truncation, reason = "as upstream converts it")]

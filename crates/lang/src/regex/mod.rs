@@ -1,4 +1,4 @@
-//! Regular expressions as Go reads them: RE2's syntax, linear time, bounds on size.
+//! Translates Go's regular expressions (RE2 syntax) for the `regex` crate, with Go's errors and size limits.
 
 mod pattern;
 
@@ -10,14 +10,14 @@ use regex::{Regex, RegexBuilder};
 
 pub use pattern::Pattern;
 
-/// Bounds of a pattern's compiled form: the least one that it fits is what it counts for.
-const SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-/// Largest cache of states of one match.
+/// The limits on a compiled pattern's size, which are tried in turn. The first that fits counts as its size.
+const SIZE_LIMITS: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
+/// The maximum size of the state cache for matching one pattern.
 const CACHE_SIZE: usize = 1 << 20;
-/// Most repetitions that a pattern may ask for.
-const REPETITIONS: u32 = 1000;
-/// Deepest nesting of groups.
-const NESTING: usize = 250;
+/// The maximum count in a repetition such as `a{1000}`.
+const MAX_REPETITIONS: u32 = 1000;
+/// The maximum nesting of groups.
+const MAX_NESTING: usize = 250;
 /// The names that `[[:name:]]` accepts.
 const ASCII_CLASSES: &str =
     "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
@@ -27,11 +27,11 @@ pub fn compile(pattern: &str) -> Result<Regex, String> {
     compile_measured(pattern).0
 }
 
-/// Compiles `pattern`, and tells what that counts for, in bytes; the error is Go's text.
+/// Compiles `pattern`, and also returns the bytes to charge for it, even if it is invalid.
 pub(crate) fn compile_measured(pattern: &str) -> (Result<Regex, String>, usize) {
     match translate(pattern) {
         Ok(translated) => build(pattern, &translated.out),
-        Err(error) => (Err(error), SIZES[0]),
+        Err(error) => (Err(error), SIZE_LIMITS[0]),
     }
 }
 
@@ -40,7 +40,7 @@ fn translate(pattern: &str) -> Result<Translator<'_>, String> {
 }
 
 fn build(pattern: &str, translated: &str) -> (Result<Regex, String>, usize) {
-    for size in SIZES {
+    for size in SIZE_LIMITS {
         match RegexBuilder::new(translated).size_limit(size).dfa_size_limit(CACHE_SIZE).build() {
             Ok(regex) => return (Ok(regex), size),
             Err(regex::Error::CompiledTooBig(_)) => {}
@@ -49,19 +49,21 @@ fn build(pattern: &str, translated: &str) -> (Result<Regex, String>, usize) {
             }
         }
     }
-    (Err("error parsing regexp: expression too large".to_owned()), SIZES[SIZES.len() - 1])
+    (Err("error parsing regexp: expression too large".to_owned()), SIZE_LIMITS[SIZE_LIMITS.len() - 1])
 }
 
+/// Rewrites a pattern from Go's syntax to that of the `regex` crate.
 struct Translator<'p> {
     pattern: &'p str,
     characters: Peekable<CharIndices<'p>>,
     out: String,
+    /// The number of groups that are currently open.
     groups: usize,
     /// The name of each capturing group, or the empty string.
     names: Vec<&'p str>,
-    /// Where the last repetition began, if nothing came since.
+    /// The start of the preceding token, if that was a repetition operator.
     repeated: Option<usize>,
-    /// Whether there is something that can be repeated.
+    /// Whether the preceding token can be repeated.
     repeatable: bool,
 }
 
@@ -113,8 +115,7 @@ impl<'p> Translator<'p> {
                 '}' => self.atom("\\}"),
                 other => {
                     self.out.push(other);
-                    self.repeatable = true;
-                    self.repeated = None;
+                    self.end_atom();
                 }
             }
         }
@@ -126,6 +127,11 @@ impl<'p> Translator<'p> {
 
     fn atom(&mut self, text: &str) {
         self.out.push_str(text);
+        self.end_atom();
+    }
+
+    /// Records that the output ends with something that a repetition operator may follow.
+    fn end_atom(&mut self) {
         self.repeatable = true;
         self.repeated = None;
     }
@@ -145,36 +151,39 @@ impl<'p> Translator<'p> {
         Ok(())
     }
 
-    /// The end of `{2}`, `{2,}` or `{2,3}` at `start`; anything else in braces is text.
+    /// Consumes a count such as `{2}`, `{2,}` or `{2,3}`, and returns its end. Other braces are literal text.
     fn counted(&mut self, start: usize) -> Result<Option<usize>, String> {
         let rest = self.rest();
         let Some(length) = rest.find('}') else { return Ok(None) };
         let inner = &rest[..length];
-        let (least, most) = inner.split_once(',').unwrap_or((inner, inner));
+        let (min, max) = inner.split_once(',').unwrap_or((inner, inner));
         let number = |text: &str| {
             let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
             (plain && (text == "0" || !text.starts_with('0')))
                 .then(|| text.parse::<u32>().unwrap_or(u32::MAX))
         };
-        let Some(least) = number(least) else { return Ok(None) };
-        let most = if most.is_empty() { Some(least) } else { number(most) };
-        let Some(most) = most else { return Ok(None) };
+        let Some(min) = number(min) else { return Ok(None) };
+        let max = if max.is_empty() { Some(min) } else { number(max) };
+        let Some(max) = max else { return Ok(None) };
+
         let end = start + 1 + length + 1;
-        if least > REPETITIONS || most > REPETITIONS || most < least {
+        if min > MAX_REPETITIONS || max > MAX_REPETITIONS || max < min {
             return Err(format!("invalid repeat count: `{}`", &self.pattern[start..end]));
         }
         self.skip(length + 1);
         Ok(Some(end))
     }
 
+    /// Translates what follows an opening parenthesis: a plain or named group, or flags.
     fn group(&mut self, start: usize) -> Result<(), String> {
         self.groups += 1;
-        if self.groups > NESTING {
+        if self.groups > MAX_NESTING {
             return Err(format!("expression nests too deeply: `{}`", self.pattern));
         }
         self.repeatable = false;
         self.repeated = None;
         self.out.push('(');
+
         let rest = self.rest();
         let Some(flags) = rest.strip_prefix('?') else {
             self.names.push("");
@@ -190,11 +199,12 @@ impl<'p> Translator<'p> {
                 let prefix = rest.len() - named.len();
                 return Err(format!("invalid named capture: `({}>`", &rest[..prefix + length]));
             }
-            // Kept aside, because Go's names may repeat or begin with a digit.
+            // Names are stored separately, because Go allows them to repeat or to begin with a digit.
             self.names.push(name);
             self.skip(rest.len() - named.len() + length + 1);
             return Ok(());
         }
+
         let length = flags.find([':', ')']).unwrap_or(flags.len());
         let valid = flags[..length].bytes().all(|byte| matches!(byte, b'i' | b'm' | b's' | b'U' | b'-'));
         let (set, cleared) = flags[..length].split_once('-').unwrap_or((&flags[..length], ""));
@@ -204,6 +214,7 @@ impl<'p> Translator<'p> {
                 bad.map_or(flags.len(), |bad| bad + flags[bad..].chars().next().map_or(0, char::len_utf8));
             return Err(format!("invalid or unsupported Perl syntax: `(?{}`", &flags[..end]));
         }
+
         // Go accepts repeated flags and none at all. `u` is on anyway and keeps the list non-empty.
         self.out.push_str("?u");
         self.out.extend("imsU".chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag)));
@@ -211,6 +222,7 @@ impl<'p> Translator<'p> {
             self.out.push('-');
             self.out.extend("imsU".chars().filter(|flag| cleared.contains(*flag)));
         }
+
         self.skip(length + 1);
         if flags[length..].starts_with(')') {
             self.out.push(')');
@@ -239,8 +251,7 @@ impl<'p> Translator<'p> {
             }
             'b' | 'B' => {
                 let _ = write!(self.out, "(?-u:\\{escaped})");
-                self.repeatable = true;
-                self.repeated = None;
+                self.end_atom();
                 Ok(())
             }
             'A' | 'z' => {
@@ -255,14 +266,13 @@ impl<'p> Translator<'p> {
                     }
                     Item::One(text) => self.out.push_str(&text),
                 }
-                self.repeatable = true;
-                self.repeated = None;
+                self.end_atom();
                 Ok(())
             }
         }
     }
 
-    /// What an escape means inside a class and outside of one.
+    /// Translates an escape that has the same meaning inside and outside a character class.
     fn class_escape(&mut self, start: usize, position: usize, escaped: char) -> Result<Item, String> {
         let perl = match escaped {
             'd' | 'D' => Some("0-9"),
@@ -273,6 +283,7 @@ impl<'p> Translator<'p> {
         if let Some(set) = perl {
             return Ok(Item::Set(set.to_owned(), escaped.is_ascii_uppercase()));
         }
+
         let invalid = |end: usize| format!("invalid escape sequence: `{}`", &self.pattern[start..end]);
         let after = position + escaped.len_utf8();
         Ok(Item::One(match escaped {
@@ -333,6 +344,7 @@ impl<'p> Translator<'p> {
         if self.characters.next_if(|(_, character)| *character == '^').is_some() {
             self.out.push('^');
         }
+
         let mut first = true;
         loop {
             let Some((position, character)) = self.characters.next() else {
@@ -385,9 +397,9 @@ impl<'p> Translator<'p> {
             }
             first = false;
         }
+
         self.out.push(']');
-        self.repeatable = true;
-        self.repeated = None;
+        self.end_atom();
         Ok(())
     }
 
@@ -399,14 +411,14 @@ impl<'p> Translator<'p> {
                 };
                 self.class_escape(position, at, escaped)
             }
-            // What has a meaning of its own in a class here, but not in Go.
+            // These characters are literal in Go's classes, but can be operators in the `regex` crate's.
             '[' | ']' | '&' | '~' | '-' | '^' => Ok(Item::One(format!("\\{character}"))),
             other => Ok(Item::One(other.to_string())),
         }
     }
 }
 
-/// Whether a class may have the range from `low` to `high`.
+/// Whether `low-high` is a valid range of a character class.
 fn in_order(low: &str, high: &str) -> bool {
     let single = |text: &str| {
         let mut characters = text.chars();
@@ -414,15 +426,15 @@ fn in_order(low: &str, high: &str) -> bool {
     };
     match (single(low), single(high)) {
         (Some(low), Some(high)) => low <= high,
-        // One of them is escaped.
+        // At least one bound is an escape, so the `regex` crate decides.
         _ => Regex::new(&format!("[{low}-{high}]")).is_ok(),
     }
 }
 
-/// Part of a class.
+/// A translated part of a character class.
 enum Item {
     One(String),
-    /// The inside of a class, and whether it is meant negated.
+    /// The contents of a class, and whether it is negated.
     Set(String, bool),
 }
 

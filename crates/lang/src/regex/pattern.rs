@@ -35,7 +35,7 @@ impl Pattern {
         self.regex.is_match(text)
     }
 
-    /// The first `most` matches. Each invalid byte matches as U+FFFD.
+    /// Returns the byte ranges of up to `most` matches. Each invalid byte matches as U+FFFD.
     pub fn find_all(&self, text: &[u8], most: usize) -> Vec<Range<usize>> {
         let subject = Subject::new(text);
         self.regex.find_iter(&subject.text).take(most).map(|found| subject.original(found.range())).collect()
@@ -92,7 +92,7 @@ impl Pattern {
     }
 }
 
-/// The group name after a dollar sign, and its length with braces.
+/// Parses the group name after a dollar sign, and also returns its length including any braces.
 fn reference(rest: &[u8]) -> Option<(&str, usize)> {
     let text = rest.split(|byte| *byte == b'$').next()?.utf8_chunks().next()?.valid();
     let inner = text.strip_prefix('{').unwrap_or(text);
@@ -104,10 +104,10 @@ fn reference(rest: &[u8]) -> Option<(&str, usize)> {
     Some((name, name.len()))
 }
 
-/// The searched bytes as valid UTF-8.
+/// The bytes to search, converted to valid UTF-8.
 struct Subject<'t> {
     text: Cow<'t, str>,
-    /// Offsets in `text` where three bytes stand for one invalid byte.
+    /// The offsets in `text` at which a three-byte U+FFFD replaces one invalid byte.
     replaced: Vec<usize>,
 }
 
@@ -128,6 +128,7 @@ impl<'t> Subject<'t> {
         Self { text: lossy(bytes).into(), replaced }
     }
 
+    /// Maps a range of `text` back to the original bytes.
     fn original(&self, range: Range<usize>) -> Range<usize> {
         let back = |offset: usize| offset - 2 * self.replaced.partition_point(|start| *start < offset);
         back(range.start)..back(range.end)

@@ -1,10 +1,10 @@
 //! `cargo xtask bench cel`: typical rules, compiled and evaluated by coffer and by the Go modules of
-//! kube-apiserver, in turns.
+//! kube-apiserver, alternately.
 //!
 //! Rules of custom resources are compiled for their schema's type, with their static cost; expressions of
 //! webhooks and policies in the environment that the server makes once. Both sides evaluate views of the
 //! same objects, with budgets and interruption. Figures are CPU time of one thread: on the Go side of the
-//! whole process, because its garbage is collected beside.
+//! whole process, because its garbage collector runs on other threads.
 
 #![allow(clippy::print_stdout, reason = "a benchmark's output is what it prints")]
 
@@ -28,11 +28,11 @@ use coffer_lang::cel::value::Value;
 use original::Original;
 use serde_json::{Value as Json, json};
 
-/// CPU time of one measurement at least.
+/// The minimum CPU time of one measurement.
 const ENOUGH: Duration = Duration::from_millis(100);
-/// Each side's turns; the fastest one counts.
+/// How many measurements each side gets. The fastest one counts.
 const TURNS: usize = 5;
-/// By how many times coffer is to be faster.
+/// The factor by which Coffer should be faster.
 const COMPILE: f64 = 3.0;
 const EVALUATE: f64 = 2.0;
 
@@ -82,7 +82,8 @@ fn main() {
 }
 
 fn rule(original: &mut Original, base: &Environment, text: &str, sums: &mut Sums) {
-    let (declared, own) = (tree(&schema()), tree(&object()));
+    let declared = tree(&schema());
+    let own = tree(&object());
     let declared = schemas::declared_type(&declared, false, "selfType").expect("a type");
     let compile = || compile_rule(base, &declared, text);
     let program = compile();
@@ -136,12 +137,13 @@ fn measure<'v>(
     let shown: String = text.chars().take(54).collect();
     for what in ["compile", "evaluate"] {
         request["bench"] = json!(what);
-        let (mut theirs, mut ours) = (f64::MAX, f64::MAX);
+        let mut theirs = f64::MAX;
+        let mut ours = f64::MAX;
         for _ in 0..TURNS {
             let answer = original.ask(&request);
             let took = answer["nanoseconds"].as_f64().unwrap_or_else(|| panic!("{text}: {answer}"));
             theirs = theirs.min(took);
-            // The work is the same: both come to the same value.
+            // Both sides must compute the same value, or their work would not be comparable.
             assert_eq!(answer["result"].as_str(), Some(&*cel::canonical(&evaluate())), "{text}");
             ours = ours.min(match what {
                 "compile" => cost(|| drop(black_box(compile()))),
@@ -181,7 +183,7 @@ impl Sums {
     }
 }
 
-/// Runs something more and more often, until that takes long enough, and gives nanoseconds of one run.
+/// Repeats a function until the total time is long enough to measure, and returns the nanoseconds per run.
 fn cost(mut once: impl FnMut()) -> f64 {
     let mut count = 1_u32;
     loop {
@@ -197,7 +199,7 @@ fn cost(mut once: impl FnMut()) -> f64 {
     }
 }
 
-/// How long this thread has run.
+/// Returns the CPU time that this thread has used.
 fn thread_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("the kernel counts");
     let nanoseconds = text.split_whitespace().next().and_then(|number| number.parse().ok());

@@ -1,8 +1,7 @@
-//! `cargo xtask bench cel`, second half: time and memory of expressions that mean harm, against limits.
+//! The second half of `cargo xtask bench cel`: checks the time and memory of hostile expressions against limits.
 //!
-//! Time is what the thread ran for one, the least of some tries, in each of which there are as many as take
-//! long; memory is the most that was allocated at a time beyond what was there before, in any of them. The
-//! stack is that of a server's thread.
+//! The time is the thread's CPU time for one evaluation, in the fastest of several tries. The memory is the
+//! peak of additional allocations in any try. The stack has the size of a server thread's.
 
 #![allow(clippy::print_stdout, reason = "a benchmark's output is what it prints")]
 
@@ -18,12 +17,12 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
 
-/// What one rule may take of a thread's time.
+/// The maximum CPU time of one rule.
 const MILLISECONDS: u64 = 50;
 const MEMORY: usize = 16 << 20;
 const STACK: usize = 2 << 20;
 const TRIES: usize = 3;
-/// The kernel counts in ticks: a try takes at least some of them.
+/// The minimum duration of a try, because the kernel counts CPU time in ticks.
 const ENOUGH: Duration = Duration::from_millis(100);
 
 fn main() {
@@ -43,9 +42,12 @@ fn measure() -> usize {
     println!("{:<64}{:>8}{:>8}", "hostile expressions", "ms", "MiB");
     let mut missed = 0;
     for hostile in hostile() {
-        let (mut least, mut most) = (Duration::MAX, 0);
+        let mut least = Duration::MAX;
+        let mut most = 0;
         for _ in 0..TRIES {
-            let (before, mut took, mut count) = (thread_time(), Duration::ZERO, 0);
+            let before = thread_time();
+            let mut took = Duration::ZERO;
+            let mut count = 0;
             while took < ENOUGH {
                 ALLOCATED.reset_peak_usage();
                 let had = ALLOCATED.current_usage();
@@ -58,7 +60,8 @@ fn measure() -> usize {
         }
         let held = least < time && most < MEMORY;
         missed += usize::from(!held);
-        let (milliseconds, mebibytes) = (least.as_secs_f64() * 1e3, most as f64 / f64::from(1 << 20));
+        let milliseconds = least.as_secs_f64() * 1e3;
+        let mebibytes = most as f64 / f64::from(1 << 20);
         let verdict = if held { "holds" } else { "EXCEEDED" };
         println!("{:<64}{milliseconds:>8.2}{mebibytes:>8.2}  {verdict}", hostile.shown());
     }
@@ -66,7 +69,7 @@ fn measure() -> usize {
     missed
 }
 
-/// How long this thread has run.
+/// Returns the CPU time that this thread has used.
 fn thread_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("the kernel counts");
     let nanoseconds = text.split_whitespace().next().and_then(|number| number.parse().ok());

@@ -1,4 +1,4 @@
-//! Requests and answers of `peers/go/cel`, and our answers to them.
+//! The requests and results of the Go peer `peers/go/cel`, and Coffer's results for the same requests.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,14 +24,14 @@ use coffer_lang::label_selector::LabelSelector;
 use coffer_types::codec::quantity;
 use serde_json::Value as Json;
 
-/// A request, with the original's answer.
+/// A request with upstream's result.
 pub(crate) struct Case {
     pub(crate) request: Json,
 }
 
 #[allow(dead_code, reason = "generated expressions are in no golden file")]
 impl Case {
-    /// The lines of a golden file. A line that is marked so has the surroundings of the one before.
+    /// Reads the lines of a golden file. A line can be marked to reuse the environment of the previous one.
     pub(crate) fn read(golden: &str) -> Vec<Self> {
         let mut cases: Vec<Self> = Vec::new();
         for line in golden.lines().filter(|line| !line.starts_with("//")) {
@@ -62,7 +62,7 @@ impl Case {
     }
 }
 
-/// What was said of a case, in the order in which it is compared.
+/// The result of a case, with its parts in the order in which they are compared.
 #[derive(Default)]
 pub(crate) struct Given {
     pub(crate) refused: Option<String>,
@@ -73,7 +73,7 @@ pub(crate) struct Given {
     pub(crate) error: Option<String>,
 }
 
-/// Our answer in an environment of these libraries.
+/// Computes Coffer's result in an environment with these libraries.
 pub(crate) fn answer(case: &Case, libraries: Vec<Library>, costs: CallCosts) -> Given {
     let request = &case.request;
     let mut environment = Environment::new(libraries, costs);
@@ -116,7 +116,7 @@ pub(crate) fn answer(case: &Case, libraries: Vec<Library>, costs: CallCosts) -> 
     given
 }
 
-/// Where answers differ.
+/// Collects the differences between Coffer's results and upstream's.
 #[derive(Default)]
 pub(crate) struct Failures {
     text: String,
@@ -126,12 +126,12 @@ pub(crate) struct Failures {
 
 #[allow(dead_code, reason = "generated expressions have no answers of their own")]
 impl Failures {
-    /// Compares our answer with the case's.
+    /// Compares Coffer's result with the recorded one.
     pub(crate) fn compare(&mut self, case: &Case, given: &Given) {
         self.compare_with(case, &case.request["answer"], given);
     }
 
-    /// Holds that our answer still is another one than the case's.
+    /// Checks that Coffer's result still differs from the recorded one, as a known difference must.
     pub(crate) fn differs(&mut self, case: &Case, given: &Given) {
         let mut apart = Self::default();
         apart.compare(case, given);
@@ -142,7 +142,7 @@ impl Failures {
         }
     }
 
-    /// Compares our answer with another one.
+    /// Compares Coffer's result with an explicitly given one.
     pub(crate) fn compare_with(&mut self, case: &Case, wanted: &Json, given: &Given) {
         self.compared += 1;
         let text = |name: &str| wanted.get(name).and_then(Json::as_str).map(str::to_owned);
@@ -175,7 +175,7 @@ impl Failures {
         (self.failed > 0).then_some(self.text)
     }
 
-    /// Fails when there were any.
+    /// Fails the test if there were any differences.
     pub(crate) fn report(self) {
         assert!(self.failed == 0, "{} of {} differ:\n{}", self.failed, self.compared, self.text);
         assert!(self.compared > 0, "nothing was compared");
@@ -218,7 +218,8 @@ fn parse_type(text: &str) -> Type {
     let (name, rest) = text.split_once('(').unwrap_or_else(|| panic!("unknown type {text}"));
     let inner = rest.strip_suffix(')').expect("closed");
     let mut parameters = Vec::new();
-    let (mut depth, mut start) = (0, 0);
+    let mut depth = 0;
+    let mut start = 0;
     for (place, letter) in inner.char_indices() {
         match letter {
             '(' => depth += 1,
@@ -344,7 +345,7 @@ pub(crate) fn canonical(value: &Value<'_>) -> String {
     }
 }
 
-/// The request's authorizer: the first row that has nothing else than what is asked.
+/// An authorizer that decides by the first row whose fields all match the request.
 pub(crate) struct Table {
     rows: Vec<Json>,
 }

@@ -1,4 +1,4 @@
-//! Expressions of webhooks and policies beside kube-apiserver's answers.
+//! Compares expressions of webhooks and policies with kube-apiserver's results.
 
 use coffer_lang::cel::admission::{Declarations, environment};
 use coffer_lang::cel::libraries::authorizer::{Resource, authorizer_value, resource_check_value};

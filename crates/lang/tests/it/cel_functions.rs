@@ -1,4 +1,4 @@
-//! The functions of CEL's libraries beside those of kube-apiserver's environment of 1.37.
+//! Compares the functions of the CEL libraries with those of kube-apiserver 1.37.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Expressions that mean harm are refused or stopped, soon. `cargo xtask bench cel` measures their
-//! time and memory in a release build.
+//! Hostile expressions are rejected or stopped quickly. `cargo xtask bench cel` measures their time and
+//! memory in a release build.
 
 use std::time::{Duration, Instant};
 
@@ -50,7 +50,7 @@ fn deep_nesting_is_refused() {
 }
 
 #[test]
-fn macros_that_double_what_they_stand_behind_are_refused() {
+fn macros_that_double_their_receiver_are_rejected() {
     stopped(Kind::Macros);
 }
 

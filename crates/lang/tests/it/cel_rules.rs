@@ -1,4 +1,4 @@
-//! Our answers to rules of custom resources.
+//! Computes Coffer's results for the validation rules of custom resources.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 
 use crate::cel::{Case, Given, canonical};
 
-/// Our answer to a rule of a custom resource, and that of its message.
+/// Computes Coffer's result for a rule of a custom resource, and for its message expression.
 pub(crate) fn rule(case: &Case, libraries: Vec<Library>, costs: CallCosts) -> (Given, Option<Given>) {
     let request = &case.request;
     let schema = tree(&request["schema"]);
@@ -50,7 +50,7 @@ pub(crate) fn rule(case: &Case, libraries: Vec<Library>, costs: CallCosts) -> (G
         }
         let mut given = Given {
             declared: Some(expression.result_type().evaluated()),
-            // The most is all that upstream tells of rules.
+            // For a rule, upstream reports only the maximum of the estimate.
             estimate: Some(Range::new(0, expression.estimate(&sizes).max)),
             ..Given::default()
         };
@@ -78,7 +78,7 @@ pub(crate) fn rule(case: &Case, libraries: Vec<Library>, costs: CallCosts) -> (G
     (given, message)
 }
 
-/// `self` and `oldSelf`, seen when they are used.
+/// `self` and `oldSelf`, which are converted when an evaluation reads them.
 struct Objects<'o> {
     objects: &'o [Option<coffer_types::Value>],
     declared: &'o DeclaredType,

@@ -1,12 +1,12 @@
-//! Expressions beside kube-apiserver's answers: type, static and actual cost, result and errors.
-//! `peers/go/cel` has the cases and wrote the answers.
+//! Compares the type, estimated and actual cost, result and errors of expressions with kube-apiserver's.
+//! `peers/go/cel` defines the cases and recorded the results.
 
 use coffer_lang::cel::libraries::{self, costs};
 
 use crate::cel::{Case, Failures, Given, answer};
 use crate::cel_rules::rule;
 
-/// Where we answer otherwise; `docs/reference/admission.md` says why. Each expression has a part of upstream's answer.
+/// The known differences, each with a part of upstream's result. `docs/reference/admission.md` explains them.
 const DIFFERENT: [(&str, &str); 2] = [
     ("google.protobuf.Duration{}", "duration(0ns)"),
     ("google.protobuf.Int32Value{value: 1}", "wrapper(int)"),
@@ -77,9 +77,8 @@ fn rules() {
     failures.report();
 }
 
-/// The cases of cel-spec, as Kubernetes' environment answers them: where that differs from the
-/// specification, the case says so, and the names that cannot be asked stand with their reasons in
-/// `conformance-skipped.txt`.
+/// The cases of cel-spec, with the results of Kubernetes' environment. A case notes where that differs from
+/// the specification, and `conformance-skipped.txt` lists the cases that cannot be run, with reasons.
 #[test]
 fn conformance() {
     check(include_str!("../golden/cel/conformance.jsonl"), 1_400);

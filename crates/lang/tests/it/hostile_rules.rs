@@ -1,4 +1,4 @@
-//! Expressions that mean harm, and what ends them.
+//! Hostile expressions, and the limits that stop them.
 
 use coffer_lang::cel::environment::Environment;
 use coffer_lang::cel::libraries;
@@ -11,11 +11,11 @@ const MEMORY: &str = "operation cancelled: the expression's values need too much
 const RECURSION: &str = "recursion limit exceeded";
 const DEPTH: &str = "max recursion depth exceeded";
 
-/// An expression that means harm.
+/// An expression that tries to exhaust time, memory or stack.
 pub(crate) struct Hostile {
     pub(crate) kind: Kind,
     pub(crate) text: String,
-    /// Part of what ends it; "a value" where it may come to its end.
+    /// A part of the error that stops the expression, or "a value" if it may complete.
     pub(crate) expected: &'static str,
 }
 
@@ -31,14 +31,14 @@ pub(crate) enum Kind {
 }
 
 impl Hostile {
-    /// Its beginning, to be shown.
+    /// Returns the start of the expression, for messages.
     pub(crate) fn shown(&self) -> &str {
         let end = self.text.char_indices().nth(60).map_or(self.text.len(), |(place, _)| place);
         &self.text[..end]
     }
 }
 
-/// All of them.
+/// Returns every hostile expression.
 pub(crate) fn hostile() -> Vec<Hostile> {
     let nested =
         |open: &str, close: &str, count: usize| format!("{}1{}", open.repeat(count), close.repeat(count));
@@ -137,7 +137,7 @@ pub(crate) fn hostile() -> Vec<Hostile> {
     rows.into_iter().map(|(kind, text, expected)| Hostile { kind, text, expected }).collect()
 }
 
-/// What they work on.
+/// The environment and data that the expressions are evaluated with.
 pub(crate) struct Surroundings {
     environment: Environment,
     variables: [Option<Value<'static>>; 2],
@@ -153,7 +153,7 @@ impl Surroundings {
         Self { environment, variables: [Some(items), Some(long)] }
     }
 
-    /// Compiles and evaluates; the end's text must be as expected.
+    /// Compiles and evaluates an expression, and checks that it ends as expected.
     pub(crate) fn stop(&self, hostile: &Hostile) {
         let ended = self.end(&hostile.text);
         let shown: String = ended.chars().take(300).collect();

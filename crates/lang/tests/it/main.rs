@@ -1,4 +1,4 @@
-//! What the evaluators do beside what upstream's do.
+//! Compares the evaluators with upstream's recorded results.
 
 mod cel;
 mod cel_admission;

@@ -19,9 +19,9 @@ const KEY_OF_BYTES: &str = "runtime error: hash of unhashable type types.Bytes";
 const REPEATED_KEYS: [&str; 2] = ["insert failed: key [", "insert failed: key {"];
 /// Upstream takes a variable whose value is a type for the name of one.
 const TYPE_IN_VARIABLE: &str = "program instantiation failed: reference to undefined type";
-/// How the oracle tells that upstream panicked where nothing catches it.
+/// How the Go peer reports a panic that upstream does not catch.
 const UNCAUGHT: &str = "panic: ";
-/// How upstream tells that the evaluation panicked.
+/// How upstream reports a panic that it caught during an evaluation.
 const PANIC: &str = "internal error: interface conversion: ";
 /// How many expressions every run compares.
 const EXPRESSIONS: u64 = 300;
@@ -30,8 +30,10 @@ const EXPRESSIONS: u64 = 300;
 #[allow(clippy::print_stdout, reason = "a long run tells what it compared")]
 fn generated_expressions_have_the_answers_of_kube_apiserver() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let (seed, seconds) = (number("COFFER_SEED").unwrap_or(1), number("COFFER_SECONDS"));
-    let (started, wanted) = (Instant::now(), number("COFFER_EXPRESSIONS").unwrap_or(EXPRESSIONS));
+    let seed = number("COFFER_SEED").unwrap_or(1);
+    let seconds = number("COFFER_SECONDS");
+    let started = Instant::now();
+    let wanted = number("COFFER_EXPRESSIONS").unwrap_or(EXPRESSIONS);
     let mut original = Original::start("cel");
     let mut generator = Generator::new(seed);
     let mut counts = Counts::default();
@@ -51,7 +53,7 @@ fn generated_expressions_have_the_answers_of_kube_apiserver() {
     assert!(counts.refused * 30 > counts.all, "{counts:?}");
 }
 
-/// What became of the expressions, as upstream says.
+/// Counts the outcomes of the expressions upstream.
 #[derive(Default, Debug)]
 struct Counts {
     all: u64,
@@ -60,7 +62,7 @@ struct Counts {
     refused: u64,
 }
 
-/// How our answer differs from upstream's.
+/// Describes how Coffer's result differs from upstream's.
 fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Option<String> {
     let case = Case { request: request(&tree.to_string()) };
     let wanted = original.ask(&case.request);
@@ -80,7 +82,7 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
         return None;
     }
     if error.starts_with(PANIC) {
-        // Upstream counts what sorting a list costs before it looks whether that is one.
+        // Upstream computes the cost of sorting before it checks that the argument is a list.
         return given.error.is_none().then(|| format!("{tree}\n  has a value, upstream panics"));
     }
     let mut failures = Failures::default();
@@ -88,7 +90,7 @@ fn difference(original: &mut Original, tree: &Tree, counts: &mut Counts) -> Opti
     failures.first()
 }
 
-/// Takes away what can go while there still is a difference; the expression before and the last difference.
+/// Shrinks an expression for as long as the results still differ, and returns it with the last difference.
 fn minimized(original: &mut Original, first: Tree, mut found: String) -> (Tree, String) {
     let mut smallest = first.clone();
     while let Some((tree, difference)) = smallest.smaller().into_iter().find_map(|tree| {

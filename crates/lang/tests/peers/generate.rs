@@ -13,7 +13,7 @@ impl Random {
     }
 }
 
-/// Makes expressions.
+/// Generates random expressions.
 pub(crate) struct Generator {
     random: Random,
     /// Variables of comprehensions: type and name.
@@ -24,7 +24,7 @@ pub(crate) struct Generator {
 /// Deepest nesting.
 const DEPTH: usize = 4;
 
-/// What has no parts: variables and literals, by type.
+/// The variables and literals of each type.
 const LEAVES: &[(&str, &[&str])] = &[
     ("i", &["i", "0", "1", "2", "-3", "7", "9223372036854775807", "size(s)", "m.k"]),
     ("u", &["u", "0u", "5u", "18446744073709551615u"]),
@@ -57,8 +57,8 @@ const LEAVES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// What has parts: `<T>` is an expression of type T, `%` and `&` are new names, and `<%T:R>` and
-/// `<%T&U:R>` expressions of type R that may use them.
+/// The compound expressions of each type. `<T>` is an expression of type T, `%` and `&` are new variable
+/// names, and `<%T:R>` and `<%T&U:R>` are expressions of type R that may use those variables.
 const FORMS: &[(&str, &[&str])] = &[
     (
         "i",
@@ -336,8 +336,8 @@ impl Tree {
         })
     }
 
-    /// All that are smaller by one step, the smallest of each part first: what wants the same type in its
-    /// place, or a leaf.
+    /// Returns the expressions that are one step smaller, in which a part is replaced by a leaf or by one of its
+    /// own parts of the same type.
     pub(crate) fn smaller(&self) -> Vec<Self> {
         let own = self.to_string().len();
         let leaves = options(LEAVES, &self.kind).iter().map(|text| Self::leaf(&self.kind, text));
@@ -385,7 +385,7 @@ impl Generator {
     }
 
     fn of(&mut self, asked: &str, depth: usize) -> Tree {
-        // Now and then something else than what fits.
+        // Occasionally an expression of the wrong type is generated on purpose.
         let wanted = if self.random.below(60) == 0 { ROOTS[self.random.below(ROOTS.len())] } else { asked };
         if depth == 0 {
             let text = self.leaf(wanted);
@@ -394,10 +394,12 @@ impl Generator {
         let forms = options(FORMS, wanted);
         let form = forms[self.random.below(forms.len())];
         self.names += 1;
-        let (first, second) = (format!("v{}", self.names), format!("w{}", self.names));
-        // Operators within operators.
+        let first = format!("v{}", self.names);
+        let second = format!("w{}", self.names);
+        // An operator needs parentheses, because it may become the operand of another.
         let open = form.contains(" ") && !form.ends_with(')') && !form.ends_with(']') && !form.ends_with('}');
-        let (mut pieces, mut text) = (Vec::new(), String::from(if open { "(" } else { "" }));
+        let mut pieces = Vec::new();
+        let mut text = String::from(if open { "(" } else { "" });
         let mut rest = form;
         while let Some(letter) = rest.chars().next() {
             match letter {

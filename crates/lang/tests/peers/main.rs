@@ -1,4 +1,4 @@
-//! CEL beside kube-apiserver's own (`peers/go/cel`).
+//! Compares CEL with kube-apiserver's implementation, which runs in `peers/go/cel`.
 
 #[path = "../it/cel.rs"]
 mod cel;

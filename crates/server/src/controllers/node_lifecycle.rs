@@ -7,8 +7,8 @@
 //! |---|---|
 //! | heard | silence is counted anew |
 //! | silent for 50 s (60 s when it has never posted a status) | its conditions become Unknown, as upstream |
-//! | Ready is not True | its pods' Ready becomes False; the `NoSchedule` taint `not-ready` (False) or `unreachable` (Unknown) |
-//! | silent that long | what its pods say of their Secrets becomes Unknown |
+//! | Ready is not True | the `NoSchedule` taint `not-ready` (False) or `unreachable` (Unknown) |
+//! | silent that long | its pods' Ready becomes False, and what they say of their Secrets becomes Unknown |
 //! | Ready is True again | the taints go; the node itself says what its pods hold |
 //!
 //! This loop adds no `NoExecute` taint. kube-controller-manager evicts the pods of a node that has one, and its
@@ -158,9 +158,10 @@ impl NodeLifecycle {
             if taints(node) != wanted_taints(node, key) {
                 actions.push(Action::Edit(target, Edit::NodeTaints(key)));
             }
-            if ready != "True" {
+            // A node that is heard reports on its pods itself, even while it is not ready.
+            if heard.silent {
                 let pods = self.pods.iter().filter(|pod| pod.str_at(&["spec", "nodeName"]) == node.name());
-                actions.extend(pods.filter_map(|pod| mark_pod(pod, heard.silent)));
+                actions.extend(pods.filter_map(mark_pod));
             }
         }
         actions
@@ -207,7 +208,8 @@ fn unknown_conditions(node: &Value) -> Vec<Condition> {
     CONDITIONS.into_iter().filter_map(become_unknown).collect()
 }
 
-fn mark_pod(pod: &Value, silent: bool) -> Option<Action> {
+/// The conditions that a pod on a silent node still has to get.
+fn mark_pod(pod: &Value) -> Option<Action> {
     let mut conditions = Vec::new();
     if let Some(ready) = condition(pod, "Ready").filter(|ready| ready.str_at(&["status"]) == "True") {
         // Reason and message stay, as upstream.
@@ -219,8 +221,7 @@ fn mark_pod(pod: &Value, silent: bool) -> Option<Action> {
         });
     }
     let secrets = condition(pod, SECRETS_CONDITION);
-    // A node that is heard says for itself what its pods hold.
-    if silent && secrets.is_some_and(|held| held.str_at(&["status"]) != "Unknown") {
+    if secrets.is_some_and(|held| held.str_at(&["status"]) != "Unknown") {
         let (reason, message) = (STOPPED.0.to_owned(), STOPPED.1.to_owned());
         conditions.push(Condition { kind: SECRETS_CONDITION, status: "Unknown", reason, message });
     }
@@ -331,14 +332,13 @@ mod tests {
                 (applied("nodes", &all_unknown), vec![unreachable, marked]),
                 (applied("nodes", &tainted(all_unknown.clone(), UNREACHABLE)), vec![marked]),
                 // Heard again: the node says itself that it is ready.
-                (lease("2026-01-02T03:09:05.000000Z"), vec!["later 50", "pods a/p: Ready=False:"]),
+                (lease("2026-01-02T03:09:05.000000Z"), vec!["later 50"]),
                 (applied("nodes", &tainted(node("True"), UNREACHABLE)), vec!["nodes /n1: taint "]),
                 (applied("nodes", &node("True")), vec![]),
-                // Not ready by its own word: no word about Secrets.
-                (
-                    applied("nodes", &node("False")),
-                    vec!["nodes /n1: taint node.kubernetes.io/not-ready", "pods a/p: Ready=False:"],
-                ),
+                // Not ready by its own word: what it reports about its pods stands.
+                (applied("nodes", &node("False")), vec!["nodes /n1: taint node.kubernetes.io/not-ready"]),
+                (applied("nodes", &tainted(node("False"), NOT_READY)), vec![]),
+                (applied("pods", &pod), vec![]),
                 (deleted("nodes", &node("False")), vec![]),
                 (silent(4), vec![]),
             ],

@@ -1,5 +1,7 @@
 //! Pod templates and what makes Pods of them.
 
+use std::collections::BTreeSet;
+
 use super::check::{
     is_set, list, not_negative, number, one_of, required, selector, selects_template, shown_selector,
     unchanged, unchanged_hidden,
@@ -292,7 +294,29 @@ fn stateful_set(object: &Value, errors: &mut FieldErrors) {
     }
     not_negative(object, &["spec", "replicas"], errors);
     not_negative(object, &["spec", "minReadySeconds"], errors);
-    selected_template(object, "statefulset", errors);
+    selected_template(&as_its_pods_run(object), "statefulset", errors);
+}
+
+/// A StatefulSet with the changes that its controller makes to each pod. Every claim template becomes a volume, which
+/// replaces one of the same name, and the host name and subdomain are overwritten.
+fn as_its_pods_run(set: &Value) -> Value {
+    let pod_field = |name| ["spec", "template", "spec", name];
+    let claims = list(set, &["spec", "volumeClaimTemplates"]);
+    let claim_names: BTreeSet<&str> = claims.iter().map(|claim| claim.name()).collect();
+
+    let claimed = claim_names.iter().map(|name| {
+        let source = Value::from([("claimName", *name)]);
+        Value::from([("name", Value::from(*name)), ("persistentVolumeClaim", source)])
+    });
+    let own = list(set, &pod_field("volumes"));
+    let own = own.iter().filter(|volume| !claim_names.contains(volume.str_at(&["name"])));
+    let volumes: Vec<Value> = claimed.chain(own.cloned()).collect();
+
+    let mut changed = set.clone();
+    changed.set(&pod_field("volumes"), volumes);
+    changed.remove(&pod_field("hostname"));
+    changed.remove(&pod_field("subdomain"));
+    changed
 }
 
 fn daemon_set(object: &Value, errors: &mut FieldErrors) {

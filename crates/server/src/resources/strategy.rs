@@ -153,6 +153,12 @@ impl Strategy for BuiltIn {
         }
     }
 
+    fn stamp(&self, _subresource: &str, new: &mut Value, old: Option<&Value>, stamp: &Stamp<'_>) {
+        if matches!(self, Self::Pod) && old.is_none() {
+            stamp_scheduling_gates(new, stamp.now);
+        }
+    }
+
     fn prepare_create(&self, object: &mut Value) {
         match self {
             Self::Namespace => plain::prepare_namespace_create(object),
@@ -425,6 +431,23 @@ fn stamp_phase(subresource: &str, new: &mut Value, old: Option<&Value>, now: &st
         (false, own) if own.is_none() || own.as_ref() == old.at(&TIME) => new.set(&TIME, now),
         _ => {}
     }
+}
+
+/// Gives a new pod that has scheduling gates the condition that says so.
+fn stamp_scheduling_gates(pod: &mut Value, now: &str) {
+    if pod.items_at(&["spec", "schedulingGates"]).is_empty() {
+        return;
+    }
+
+    let mut condition = Value::from([
+        ("type", "PodScheduled"),
+        ("status", "False"),
+        ("reason", "SchedulingGated"),
+        ("message", "Scheduling is blocked due to non-empty scheduling gates"),
+        ("lastTransitionTime", now),
+    ]);
+    condition.set(&["lastProbeTime"], Value::Null);
+    pod.set(&["status", "conditions"], vec![condition]);
 }
 
 /// When a taint of devices came to have its effect.

@@ -174,6 +174,13 @@ async fn list_error(
             let rest = start[request.range.start.len()..].to_vec();
             continue_expired(ContinueToken { revision: LATEST, start: rest }.encode())
         }
+        error => revision_error(shared, error, revision).await,
+    }
+}
+
+/// The error of a read as of `revision`.
+pub(crate) async fn revision_error(shared: &Shared, error: KvError, revision: Revision) -> Status {
+    match error {
         KvError::Compacted(_) => list_expired(),
         KvError::FutureRevision => {
             let current = shared.round_trips.current().await.unwrap_or(0);

@@ -231,9 +231,11 @@ impl Store {
         let key = self.key(&request.namespace, name)?;
         let (found, revision) = match at {
             ListAt::Exact(exact) => {
-                let (kv, current) = range::read_key(&self.shared, &self.objects, key.bytes(), *exact)
-                    .await
-                    .map_err(|error| self.read_one_error(error))?;
+                let (kv, current) =
+                    match range::read_key(&self.shared, &self.objects, key.bytes(), *exact).await {
+                        Ok(found) => found,
+                        Err(error) => return Err(range::revision_error(&self.shared, error, *exact).await),
+                    };
                 (kv, if *exact == 0 { current } else { *exact })
             }
             ListAt::Latest | ListAt::NotOlderThan(_) => {
@@ -267,13 +269,6 @@ impl Store {
             unreadable.finish(&self.objects.resource)?;
         }
         Ok(List { items, revision, continue_token: String::new(), remaining: None })
-    }
-
-    fn read_one_error(&self, error: KvError) -> Status {
-        match error {
-            KvError::Compacted(_) => super::error::list_expired(),
-            error => from_kv(error),
-        }
     }
 
     /// A page of a view; `range` and `token` say which.

@@ -9,6 +9,7 @@ use coffer_types::Status;
 
 use super::snapshot::Slot;
 use crate::kv::Revision;
+use crate::registry::objects::Unreadable;
 use crate::registry::{Event, EventType, Frames, Predicate, Stored};
 
 /// Changes that wait for one watcher at most before it has to read the history.
@@ -91,6 +92,24 @@ impl Change {
     fn unseen(&self) -> Self {
         let (previous, current) = (self.previous.clone(), self.current.clone());
         Self::new(self.sequence, self.recorded, self.revision, self.tail.clone(), previous, current)
+    }
+
+    /// The same change with the objects that were unreadable when it arrived and that `reopen` can read now, as after
+    /// a missing key has been added. `None` if there is no such object.
+    pub(crate) fn reopened(&self, reopen: impl Fn(&Unreadable) -> Option<Arc<Stored>>) -> Option<Self> {
+        let reopened = |slot: &Option<Slot>| match slot {
+            Some(Slot::Corrupt(unreadable)) => reopen(unreadable).map(Slot::Good),
+            _ => None,
+        };
+        let previous = reopened(&self.previous);
+        let current = reopened(&self.current);
+        if previous.is_none() && current.is_none() {
+            return None;
+        }
+
+        let previous = previous.or_else(|| self.previous.clone());
+        let current = current.or_else(|| self.current.clone());
+        Some(Self::new(self.sequence, self.recorded, self.revision, self.tail.clone(), previous, current))
     }
 
     fn seen(&self) -> &Seen {

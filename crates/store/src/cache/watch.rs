@@ -186,6 +186,9 @@ impl Watch {
         if change.revision <= self.start || !self.scope.contains(&change.tail) {
             return None;
         }
+
+        let reopened = change.reopened(|unreadable| self.cache.reopen(unreadable));
+        let change = reopened.as_ref().unwrap_or(change);
         if self.everything { Some(change.natural()) } else { change.seen_by(&*self.predicate) }
     }
 

@@ -181,6 +181,7 @@ pub(crate) async fn watch_with_unsafe_delete(world: World) {
 
 /// When the key comes back, so do the objects.
 pub(crate) async fn unreadable_objects_are_served_once_their_key_is_there(world: World) {
+    let before = world.list("").await.revision;
     let raw = br#"other:{"apiVersion":"v1","kind":"Pod","metadata":{"name":"bad","namespace":"ns"}}"#;
     let revision = world.write_raw("/registry/pods/ns/bad", raw).await;
     world.cached(revision).await;
@@ -190,4 +191,6 @@ pub(crate) async fn unreadable_objects_are_served_once_their_key_is_there(world:
     assert_eq!(world.store.unreadable(), 0);
     let mut watching = world.watch(watch("ns", None)).await;
     assert_eq!(watching.shown(1).await, [format!("ADDED ns/bad@{revision}")]);
+    let mut resumed = world.watch(watch("ns", Some(before))).await;
+    assert_eq!(resumed.shown(1).await, [format!("ADDED ns/bad@{revision}")]);
 }

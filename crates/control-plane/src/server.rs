@@ -110,6 +110,8 @@ pub struct ControlPlane {
     survey: Survey,
     guard: Arc<key_guard::Guard>,
     endpoints: Option<Reconciler>,
+    /// The task that keeps this server among the endpoints. It ends before the other tasks do.
+    publishing: JoinSet<()>,
     stop: CancellationToken,
     bootstrap: Arc<Bootstrap>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -226,7 +228,20 @@ impl ControlPlane {
         let survey =
             Survey { objects: objects.clone(), storage: storage.clone(), clusters, prefix, runs_controllers };
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
-        Ok(Self { server, metrics, objects, tasks, survey, guard, endpoints, stop, bootstrap, clock })
+        let publishing = JoinSet::new();
+        Ok(Self {
+            server,
+            metrics,
+            objects,
+            tasks,
+            survey,
+            guard,
+            endpoints,
+            publishing,
+            stop,
+            bootstrap,
+            clock,
+        })
     }
 
     /// Waits until every cache is filled, and the default roles and namespaces exist.
@@ -251,17 +266,23 @@ impl ControlPlane {
     /// Keeps this server in the endpoints of the kubernetes Service until it stops.
     pub fn publish_endpoint(&mut self) {
         if let Some(endpoints) = self.endpoints.clone() {
-            self.tasks.spawn(endpoints.run());
+            self.publishing.spawn(endpoints.run());
         }
     }
 
-    /// Ends controllers, then watches: a controller whose watches end would only start them again.
+    /// Leaves the endpoints and waits for the shutdown delay, during which everything still runs. Then it ends
+    /// controllers, and last watches: a controller whose watches end would only start them again.
     pub async fn stop(mut self) {
+        self.publishing.shutdown().await;
+        let withdraw = async {
+            if let Some(endpoints) = &self.endpoints {
+                endpoints.withdraw().await;
+            }
+        };
+        tokio::join!(self.server.drain(), withdraw);
+
         self.stop.cancel();
         self.tasks.shutdown().await;
-        if let Some(endpoints) = &self.endpoints {
-            endpoints.withdraw().await;
-        }
         self.server.shutdown();
     }
 }

@@ -109,6 +109,8 @@ pub struct ApiServer {
     pipeline: Arc<Pipeline>,
     server: Arc<Server>,
     storage: Arc<Storage>,
+    /// Makes `/readyz` fail. Stopping the server cancels it too.
+    draining: CancellationToken,
 }
 
 impl Foundation {
@@ -166,7 +168,8 @@ impl Foundation {
             .collect();
         let resources = Arc::new(Resources::new(resources));
         let storage = Arc::clone(&config.storage);
-        let mut health_checks = standard_checks::all(&storage, Arc::clone(&resources), &stop);
+        let draining = stop.child_token();
+        let mut health_checks = standard_checks::all(&storage, Arc::clone(&resources), &draining);
         health_checks.extend(policy.health_checks);
         let startup = Startup { metrics: Arc::clone(&config.metrics), stop: stop.clone() };
         for plugin in &policy.admission {
@@ -189,7 +192,7 @@ impl Foundation {
         objects.connect(Arc::clone(&server));
         CustomResources::start(Arc::clone(&server), Arc::clone(&storage), objects);
         let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log, options));
-        ApiServer { pipeline, server, storage }
+        ApiServer { pipeline, server, storage, draining }
     }
 }
 
@@ -287,6 +290,16 @@ impl ApiServer {
     /// Whether every cache is filled, and the CRDs are loaded or cannot be read.
     pub fn ready(&self) -> bool {
         standard_checks::not_loaded(&self.storage, &self.server.resources).is_empty()
+    }
+
+    /// Makes `/readyz` fail and waits for [`Options::shutdown_delay`], so that load balancers can stop sending
+    /// requests. The server keeps serving until [`ApiServer::shutdown`].
+    pub async fn drain(&self) {
+        self.draining.cancel();
+        let delay = self.pipeline.options.shutdown_delay;
+        if !delay.is_zero() {
+            self.server.clock.sleep(delay).await;
+        }
     }
 
     /// Ends watches, refuses new connections and makes `/readyz` fail.

@@ -43,7 +43,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Storage", "apiserver", "etcd-* data-dir storage-* event-ttl lease-*"),
     ("Encryption at rest", "apiserver", "encryption-*"),
     ("Serving", "apiserver", "secure-port bind-address advertise-address external-hostname tls-*"),
-    ("Serving", "apiserver", "disable-http2-serving strict-transport-* max-* request-timeout"),
+    ("Serving", "apiserver", "disable-http2-serving strict-transport-* max-* request-timeout shutdown-*"),
     ("Service accounts", "apiserver", "service-account-* legacy-service-account-* api-audiences"),
     ("Kubelets", "apiserver", "kubelet-*"),
     ("Authentication", "apiserver", "authentication-* oidc-* requestheader-* anonymous-auth"),

@@ -43,6 +43,10 @@ pub(crate) struct ServingFlags {
     /// Timeout of requests other than watches and logs
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration)]
     request_timeout: Duration,
+
+    /// How long to keep serving after SIGTERM, while /readyz already fails
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = go_duration)]
+    shutdown_delay_duration: Duration,
 }
 
 impl ServingFlags {
@@ -58,6 +62,7 @@ impl ServingFlags {
         options.max_reads = self.max_requests_inflight;
         options.max_writes = self.max_mutating_requests_inflight;
         options.request_timeout = self.request_timeout;
+        options.shutdown_delay = self.shutdown_delay_duration;
         let directives = self.strict_transport_security_directives.join("; ");
         if !directives.is_empty() {
             let header = directives

@@ -1,9 +1,9 @@
-//! SIGTERM while the operator of `coffer up` has a call in flight.
+//! SIGTERM while the operator of `coffer up` has a call in flight, and with a shutdown delay.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use coffer_sim::peers::{Coffer, until};
+use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, Pki, until};
 use rustix::process::Signal;
 
 const MANIFESTS: &str = r#"
@@ -63,4 +63,23 @@ fn coffer_up_records_a_push_in_flight_before_its_api_server_stops() {
     // A second push would get no response.
     coffer.restart();
     assert_eq!(coffer.kubectl().ok(&condition), "Synced");
+}
+
+#[test]
+fn during_the_shutdown_delay_the_server_is_not_ready_but_serves_and_follows_new_roles() {
+    let etcd = Etcd::start();
+    let pki = Pki::create(&etcd.directory().join("pki"));
+    let options =
+        ApiserverOptions { more: &["--shutdown-delay-duration=1h".to_owned()], ..Default::default() };
+    let mut coffer = Coffer::apiserver(crate::quiet, &etcd, &pki, &options);
+    let kubectl = coffer.kubectl();
+    let api = kubectl.api();
+
+    coffer.process().signal(Signal::TERM);
+    until("/readyz to fail", || api.text("/readyz").is_none().then_some(()));
+
+    assert_eq!(api.text("/livez").as_deref(), Some("ok"));
+    kubectl.ok(&["create", "clusterrolebinding", "late", "--clusterrole=cluster-admin", "--user=ann"]);
+    until("the new binding", || (kubectl.run(&["get", "secrets", "--as=ann"]).code == 0).then_some(()));
+    coffer.kill();
 }

@@ -8,8 +8,8 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
         Honoured("serving"),
         "advertise-address bind-address disable-http2-serving endpoint-reconciler-type external-hostname
         max-mutating-requests-inflight max-requests-inflight request-timeout secure-port
-        service-cluster-ip-range strict-transport-security-directives tls-cert-file tls-cipher-suites
-        tls-curve-preferences tls-min-version tls-private-key-file",
+        service-cluster-ip-range shutdown-delay-duration strict-transport-security-directives tls-cert-file
+        tls-cipher-suites tls-curve-preferences tls-min-version tls-private-key-file",
     ),
     (
         Honoured("storage"),
@@ -82,7 +82,7 @@ pub(super) const FLAGS: &[(Treatment, &str)] = &[
     ),
     (
         Ignored("start-up and shutdown timeouts are fixed"),
-        "livez-grace-period shutdown-delay-duration shutdown-send-retry-after?
+        "livez-grace-period shutdown-send-retry-after?
         shutdown-watch-termination-grace-period storage-initialization-timeout",
     ),
     (Ignored("the watch cache is always on"), "default-watch-cache-size watch-cache? watch-cache-sizes"),

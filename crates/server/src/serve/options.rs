@@ -44,6 +44,8 @@ pub struct Options {
     pub max_writes: usize,
     /// The timeout of requests other than watches and logs.
     pub request_timeout: Duration,
+    /// How long [`ApiServer::drain`](crate::api::ApiServer::drain) keeps serving after `/readyz` has begun to fail.
+    pub shutdown_delay: Duration,
 }
 
 impl Default for Options {
@@ -55,6 +57,7 @@ impl Default for Options {
             max_reads: MAX_READS,
             max_writes: 200,
             request_timeout: Duration::from_secs(60),
+            shutdown_delay: Duration::ZERO,
         }
     }
 }

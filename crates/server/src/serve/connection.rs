@@ -38,11 +38,11 @@ const GOODBYE_DEADLINE: Duration = Duration::from_secs(10);
 /// Requests that one HTTP/2 connection may have open, as upstream.
 const MAX_STREAMS: u32 = 250;
 
-/// Size of one request's headers.
-const MAX_HEADERS: u32 = 64 * 1024;
+/// Size of one request's headers. In HTTP/1.1, hyper buffers as much of a response that is not being read.
+const MAX_HEADERS: u32 = 400 * 1024;
 
-/// Header fields of one request.
-const MAX_HEADER_FIELDS: usize = 100;
+/// Header fields of one HTTP/1.1 request. A proxy sends one for each group of a user, who can have a thousand.
+const MAX_HEADER_FIELDS: usize = 2000;
 
 /// A peer that is silent for so long is asked whether it still lives, and gets as long to answer.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -125,11 +125,16 @@ pub(super) async fn serve(
     }
 }
 
-fn builder(http2: bool, clock: &Arc<dyn Clock>) -> Builder<TokioExecutor> {
+fn builder(http2: bool, clock: &Arc<dyn Clock>) -> Builder<StreamExecutor> {
     let timer = HttpTimer::new(Arc::clone(clock));
-    let builder = Builder::new(TokioExecutor::new());
+    let builder = Builder::new(StreamExecutor);
     let mut builder = if http2 { builder.http2_only() } else { builder.http1_only() };
-    builder.http1().timer(timer.clone()).header_read_timeout(HEADER_DEADLINE).max_headers(MAX_HEADER_FIELDS);
+    builder
+        .http1()
+        .timer(timer.clone())
+        .header_read_timeout(HEADER_DEADLINE)
+        .max_buf_size(MAX_HEADERS as usize)
+        .max_headers(MAX_HEADER_FIELDS);
     builder
         .http2()
         .timer(timer)

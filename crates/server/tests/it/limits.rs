@@ -355,3 +355,17 @@ async fn large_answers_are_compressed_for_those_who_ask() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_proxy_can_impersonate_a_user_with_a_thousand_groups() {
+    let listening = listening(secured().await).await;
+    for (groups, expected) in [(1_000, "HTTP/1.1 200"), (2_000, "HTTP/1.1 431")] {
+        let groups: String = (0..groups).map(|group| format!("impersonate-group: g{group}\r\n")).collect();
+        let request = format!(
+            "GET /version HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {ADMIN_TOKEN}\r\nconnection: close\r\n\
+             impersonate-user: ann\r\n{groups}\r\n"
+        );
+
+        assert!(listening.ask(&request).await.starts_with(expected), "{expected}");
+    }
+}

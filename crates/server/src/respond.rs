@@ -58,6 +58,10 @@ pub(crate) fn raw(code: StatusCode, content_type: &'static str, bytes: impl Into
     response
 }
 
+/// An extension of a response whose body may outlast the request's deadline.
+#[derive(Clone, Copy)]
+pub(crate) struct Unlimited;
+
 /// A body that is made while it is read; it ends with the server.
 pub(crate) fn streamed(
     content_type: &'static str,
@@ -66,6 +70,7 @@ pub(crate) fn streamed(
 ) -> Response<Body> {
     let frames = pieces.take_until(stop.cancelled_owned()).map(|piece| Ok(Frame::data(piece)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    response.extensions_mut().insert(Unlimited);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

@@ -12,14 +12,16 @@ use bytes::Bytes;
 use coffer_runtime::clock::HttpTimer;
 use coffer_types::time::Clock;
 use http_body::{Frame, SizeHint};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use super::cut_off::{StreamExecutor, Timer};
 use super::gather::{ROOM, gather};
+use super::limited_body::SendDeadline;
 use super::linger::Lingering;
 use super::pipeline::{Peer, Pipeline};
 use super::unread;
@@ -71,14 +73,18 @@ pub(super) async fn serve(
         hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
             let open = Activity::begin(&activity);
             let (request, unread) = unread::track(request);
-            let unread = unread.map(|unread| (unread, Arc::clone(&clock)));
+            let clock = Arc::clone(&clock);
             let answer = Arc::clone(&pipeline).handle(request, Arc::clone(&peer));
             async move {
                 let mut answer = answer.await;
-                if let Some((unread, clock)) = unread {
+                if let Some(unread) = unread {
                     unread.discard(answer.headers_mut(), &*clock).await;
                 }
-                Ok::<_, std::convert::Infallible>(answer.map(|body| Answering { body, _open: open }))
+                let timer = answer.extensions().get().and_then(|SendDeadline(deadline)| {
+                    Timer::start(clock.sleep(deadline.saturating_sub(clock.monotonic())))
+                });
+                let answer = answer.map(|body| Answering { body, _open: open, _timer: timer });
+                Ok::<_, std::convert::Infallible>(answer)
             }
         })
     };
@@ -177,6 +183,7 @@ impl Drop for Open {
 struct Answering {
     body: Body,
     _open: Open,
+    _timer: Option<Timer>,
 }
 
 impl http_body::Body for Answering {

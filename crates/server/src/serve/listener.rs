@@ -10,9 +10,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::connection;
 use super::half_open::HalfOpen;
 use super::pipeline::Pipeline;
+use super::{connection, cut_off};
 
 /// A client that has not finished the TLS handshake by then is cut off.
 pub const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
@@ -70,7 +70,9 @@ pub(crate) async fn serve(
             };
             drop(place);
             match stream {
-                Ok(stream) => connection::serve(stream, address, pipeline, clock, stop).await,
+                Ok(stream) => {
+                    cut_off::supervise(connection::serve(stream, address, pipeline, clock, stop)).await
+                }
                 Err(error) => tracing::debug!(%address, %error, "TLS handshake failed"),
             }
         });

@@ -1,10 +1,12 @@
 //! From a socket, or from inside the process, to a handler and back.
 
 pub mod connection;
+mod cut_off;
 mod deadline;
 mod gather;
 mod half_open;
 mod in_process;
+mod limited_body;
 pub mod linger;
 pub mod listener;
 pub mod options;

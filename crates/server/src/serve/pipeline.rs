@@ -16,10 +16,10 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::options::Options;
-use super::{deadline, warnings};
+use super::{deadline, limited_body, warnings};
 use crate::audit_log::{AuditLog, Entry, Received};
 use crate::authz::{self, Selectors, impersonation};
 use crate::body::{self, Body};
@@ -74,9 +74,9 @@ struct Head {
 pub(crate) struct Pipeline {
     server: Arc<Server>,
     audit_log: Option<Arc<AuditLog>>,
-    reads: Semaphore,
-    writes: Semaphore,
-    probes: Semaphore,
+    reads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+    probes: Arc<Semaphore>,
     pub(crate) options: Options,
 }
 
@@ -91,20 +91,24 @@ struct Record {
     acting_as: Option<String>,
     /// Where the audit log wants the request.
     entry: Option<Entry>,
+    /// The request's place among those in flight.
+    slot: Option<OwnedSemaphorePermit>,
+    /// When the response must have been sent, on the monotonic clock. Long-running requests have no deadline.
+    deadline: Option<Duration>,
 }
 
 impl Pipeline {
     pub(crate) fn new(server: Arc<Server>, audit_log: Option<AuditLog>, options: Options) -> Self {
         let slots = |limit| match limit {
-            1..Semaphore::MAX_PERMITS => Semaphore::new(limit),
-            _ => Semaphore::new(Semaphore::MAX_PERMITS),
+            1..Semaphore::MAX_PERMITS => Arc::new(Semaphore::new(limit)),
+            _ => Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)),
         };
         Self {
             server,
             audit_log: audit_log.map(Arc::new),
             reads: slots(options.max_reads),
             writes: slots(options.max_writes),
-            probes: Semaphore::new(MAX_PROBES),
+            probes: slots(MAX_PROBES),
             options,
         }
     }
@@ -186,6 +190,9 @@ impl Pipeline {
             user = record.user(), authenticator = record.authenticator(),
             acting_as = record.acting_as.as_deref().unwrap_or_default(), "request"
         );
+        if let Some(deadline) = record.deadline {
+            response = limited_body::limit(response, record.slot, deadline, &self.server.clock);
+        }
         match record.entry {
             Some(entry) => audited(response, entry, info.is_some_and(|info| is_long_running(&info))),
             None => response,
@@ -225,6 +232,7 @@ impl Pipeline {
         };
         let deadline = deadline.inspect_err(|_| record.entry = self.entry(parts, info, peer, None))?;
         let must_end = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
+        record.deadline = must_end;
         let run = async {
             let authenticated = self.authenticate(parts, info, peer).await;
             record.entry = self.entry(parts, info, peer, authenticated.as_ref().ok());
@@ -240,7 +248,8 @@ impl Pipeline {
                 Err(status) => return Ok(unsniffable(record.refusal(&status, parts, query))),
             };
             record.note_acting_as(&user);
-            let Some(_slot) = self.slot(&parts.method, info, &user) else { return Ok(too_many()) };
+            let Some(Slot(slot)) = self.slot(&parts.method, info, &user) else { return Ok(too_many()) };
+            record.slot = slot;
             let attributes = attributes(info, user);
             if let Some(refusal) = Self::refusal(authorizer, &attributes, query, parts, record).await? {
                 return Ok(refusal);
@@ -330,7 +339,7 @@ impl Pipeline {
     }
 
     /// A place among the requests in flight; `None` when there is none left.
-    fn slot(&self, method: &Method, info: &RequestInfo, user: &UserInfo) -> Option<Slot<'_>> {
+    fn slot(&self, method: &Method, info: &RequestInfo, user: &UserInfo) -> Option<Slot> {
         if is_long_running(info) {
             return Some(Slot(None));
         }
@@ -339,7 +348,7 @@ impl Pipeline {
             method if is_read(method) => &self.reads,
             _ => &self.writes,
         };
-        match slots.try_acquire() {
+        match Arc::clone(slots).try_acquire_owned() {
             Ok(permit) => Some(Slot(Some(permit))),
             Err(_) => user.groups.iter().any(|group| group == PRIVILEGED_GROUP).then_some(Slot(None)),
         }
@@ -456,7 +465,7 @@ fn unsniffable(mut response: Response<Body>) -> Response<Body> {
 }
 
 /// A place among the requests in flight; watches need none.
-struct Slot<'a>(#[allow(dead_code, reason = "held, not read")] Option<SemaphorePermit<'a>>);
+struct Slot(Option<OwnedSemaphorePermit>);
 
 fn too_many() -> Response<Body> {
     let mut response =

@@ -28,6 +28,7 @@ mod reload;
 mod secured;
 mod siblings;
 mod support;
+mod unread_responses;
 mod unreadable;
 mod webhooks;
 mod wire_client;

@@ -245,6 +245,7 @@ fn built_in(
         terminating: false,
         deprecation: (built.kind == "Endpoints").then(|| ENDPOINTS.to_owned()),
         definition_version: String::new(),
+        retired: None,
     })
 }
 

@@ -64,6 +64,7 @@ mod handlers;
 pub mod health;
 pub mod kms;
 pub mod kubelet;
+mod list_batches;
 mod list_body;
 mod metrics;
 mod negotiate;

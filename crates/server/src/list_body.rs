@@ -7,51 +7,76 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use coffer_types::Status;
 use http_body::Frame;
 
 use crate::body::BoxError;
 use crate::gzip::Encoder;
+use crate::list_batches::Batches;
 use crate::wire::Pieces;
 
 /// Bytes of a piece. Larger ones would come from the system and go back to it each time.
 const PIECE: usize = 64 * 1024;
 
+/// What produces the bytes of a large list.
+pub(crate) enum ListWriter {
+    /// Transcodes stored bytes.
+    Transcoded(Pieces),
+    /// Renders any other list in JSON or YAML.
+    Batched(Batches),
+}
+
+impl ListWriter {
+    /// Appends about one piece to `out`, and returns whether anything is left.
+    pub(crate) fn write(&mut self, out: &mut Vec<u8>) -> Result<bool, Status> {
+        match self {
+            Self::Transcoded(pieces) => pieces.write(out.len() + PIECE, out),
+            Self::Batched(batches) => batches.write(out),
+        }
+    }
+
+    /// Whether a piece can take so long that other requests should get their turn after each.
+    pub(crate) fn is_expensive(&self) -> bool {
+        match self {
+            Self::Transcoded(pieces) => pieces.decodes(),
+            Self::Batched(_) => true,
+        }
+    }
+}
+
 /// A list on its way out.
 pub(crate) struct ListBody {
-    pieces: Pieces,
+    writer: ListWriter,
     /// What has been written already.
     ready: Vec<u8>,
     gzip: Option<Encoder>,
+    /// Whether other tasks get their turn before the next piece.
+    must_yield: bool,
     done: bool,
 }
 
 impl ListBody {
-    /// The rest of `pieces` after what is `ready`.
-    pub(crate) fn new(pieces: Pieces, ready: Vec<u8>, compressed: bool) -> Self {
+    /// The rest of what `writer` produces, after what is `ready`.
+    pub(crate) fn new(writer: ListWriter, ready: Vec<u8>, compressed: bool) -> Self {
         let gzip = compressed.then(Encoder::new);
-        Self { pieces, ready, gzip, done: false }
+        Self { writer, ready, gzip, must_yield: false, done: false }
     }
 
-    /// The next piece; an empty one is the end.
-    fn next_piece(&mut self) -> Result<Vec<u8>, BoxError> {
-        loop {
-            if self.done {
-                return Ok(Vec::new());
-            }
-            let mut piece = std::mem::take(&mut self.ready);
-            if piece.is_empty() {
-                piece.reserve(PIECE + PIECE / 8);
-                self.done = !self.pieces.write(PIECE, &mut piece)?;
-            }
-            let Some(gzip) = &mut self.gzip else { return Ok(piece) };
-            gzip.write(&piece);
-            if self.done {
-                gzip.finish();
-            }
-            if self.done || PIECE / 2 <= gzip.ready() {
-                return Ok(gzip.take(Vec::with_capacity(PIECE)));
-            }
+    /// Writes one piece. Returns `None` while its compressed form is too small to be sent.
+    fn next_piece(&mut self) -> Result<Option<Vec<u8>>, Status> {
+        let mut piece = std::mem::take(&mut self.ready);
+        if piece.is_empty() {
+            piece.reserve(PIECE + PIECE / 8);
+            self.done = !self.writer.write(&mut piece)?;
         }
+
+        let Some(gzip) = &mut self.gzip else { return Ok(Some(piece)) };
+        gzip.write(&piece);
+        if self.done {
+            gzip.finish();
+        }
+        let is_sendable = self.done || PIECE / 2 <= gzip.ready();
+        Ok(is_sendable.then(|| gzip.take(Vec::with_capacity(PIECE))))
     }
 }
 
@@ -61,16 +86,25 @@ impl http_body::Body for ListBody {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _context: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Poll::Ready(match self.next_piece() {
-            Ok(piece) if piece.is_empty() => None,
-            Ok(piece) => Some(Ok(Frame::data(Bytes::from(piece)))),
-            Err(error) => {
-                // The connection tells the client that the answer is not whole.
-                self.done = true;
-                Some(Err(error))
+        while !self.done {
+            if std::mem::take(&mut self.must_yield) {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
             }
-        })
+
+            self.must_yield = self.writer.is_expensive();
+            match self.next_piece() {
+                Ok(Some(piece)) => return Poll::Ready(Some(Ok(Frame::data(Bytes::from(piece))))),
+                Ok(None) => {}
+                Err(status) => {
+                    // The connection tells the client that the answer is not whole.
+                    self.done = true;
+                    return Poll::Ready(Some(Err(status.into())));
+                }
+            }
+        }
+        Poll::Ready(None)
     }
 }

@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::body::{self, Body};
 use crate::gzip;
-use crate::list_body::ListBody;
+use crate::list_body::{ListBody, ListWriter};
 use crate::negotiate::{self, Accepted, Media, Offers};
 use crate::query::Query;
-use crate::wire::{self, Pieces};
+use crate::wire;
 
 /// Answers below this size are never compressed, as upstream.
 pub(crate) const GZIP_THRESHOLD: usize = 128 * 1024;
@@ -115,22 +115,29 @@ fn raw_parts(code: StatusCode, content_type: &'static str) -> Response<()> {
 }
 
 /// A list, whose end is made while its beginning is sent when it is large.
-pub(crate) fn in_pieces(
+pub(crate) async fn in_pieces(
     accepted: &Accepted,
-    mut pieces: Pieces,
+    mut writer: ListWriter,
     headers: &HeaderMap,
 ) -> Result<Response<Body>, Status> {
     let response = raw_parts(StatusCode::OK, accepted.media.name());
-    let mut ready = Vec::with_capacity(GZIP_THRESHOLD + GZIP_THRESHOLD / 8);
-    if !pieces.write(GZIP_THRESHOLD + 1, &mut ready)? {
-        return Ok(compressed(response, ready, headers));
+    // Only the size of the output says whether it is compressed.
+    let mut ready = Vec::with_capacity(GZIP_THRESHOLD + GZIP_THRESHOLD / 4);
+    while ready.len() <= GZIP_THRESHOLD {
+        if !writer.write(&mut ready)? {
+            return Ok(compressed(response, ready, headers));
+        }
+        if writer.is_expensive() {
+            tokio::task::yield_now().await;
+        }
     }
+
     let (mut parts, ()) = response.into_parts();
     let compressed = takes_gzip(headers);
     if compressed {
         note_gzip(&mut parts.headers);
     }
-    Ok(Response::from_parts(parts, ListBody::new(pieces, ready, compressed).boxed_unsync()))
+    Ok(Response::from_parts(parts, ListBody::new(writer, ready, compressed).boxed_unsync()))
 }
 
 fn takes_gzip(headers: &HeaderMap) -> bool {
@@ -157,7 +164,8 @@ pub(crate) fn compressed(response: Response<()>, bytes: Vec<u8>, headers: &Heade
     Response::from_parts(parts, body::full(bytes))
 }
 
-fn indented(bytes: Vec<u8>, pretty: bool) -> Vec<u8> {
+/// The JSON, indented if the client wants that.
+pub(crate) fn indented(bytes: Vec<u8>, pretty: bool) -> Vec<u8> {
     if pretty { indent(&bytes) } else { bytes }
 }
 

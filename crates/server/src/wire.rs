@@ -20,7 +20,7 @@ use coffer_types::meta::{self, Meta as _};
 use coffer_types::schema::{self, Kind};
 use coffer_types::{Status, Value};
 
-pub(crate) use self::custom::{CustomCodec, CustomState, CustomWire};
+pub(crate) use self::custom::{CustomCodec, CustomWire};
 pub(crate) use self::fields::Writer;
 pub(crate) use self::frames::{bookmark, event_frame};
 pub(crate) use self::list::Pieces;
@@ -29,6 +29,9 @@ use crate::negotiate::{Media, MetaVersion};
 use crate::quote;
 use crate::resources::info::ResourceInfo;
 use crate::resources::strategy::Strategy;
+
+/// More than a `resourceVersion` and a separator add to the JSON of an object.
+const REVISION_BYTES: usize = 48;
 
 /// A decoded body.
 #[derive(Debug)]
@@ -211,7 +214,7 @@ impl Wire {
     pub(crate) fn read(&self, stored: &Stored) -> Result<Value, Status> {
         let mut object = match self {
             Self::BuiltIn(wire) => wire.read(&stored.bytes)?,
-            Self::Custom(wire) => wire.read(&stored.bytes)?,
+            Self::Custom(wire) => wire.read(stored)?,
         };
         object.set_meta_str("resourceVersion", &stored.revision.to_string());
         Ok(object)
@@ -219,10 +222,13 @@ impl Wire {
 
     /// The type and the metadata of an object, which may go without `managedFields`.
     pub(crate) fn metadata(&self, stored: &Stored) -> Result<Value, Status> {
-        let Some(Source { kind: Some(kind), .. }) = self.source(stored, Part::Whole) else {
-            return self.read(stored);
+        let mut object = match (self, self.source(stored, Part::Whole)) {
+            (Self::Custom(wire), _) if !stored.attributes.needs_decoding => wire.metadata(stored)?,
+            (_, Some(Source { kind: Some(kind), .. })) => {
+                proto::decode_metadata(&stored.bytes, kind).map_err(|error| unreadable(&error))?
+            }
+            _ => return self.read(stored),
         };
-        let mut object = proto::decode_metadata(&stored.bytes, kind).map_err(|error| unreadable(&error))?;
         object.set_meta_str("resourceVersion", &stored.revision.to_string());
         Ok(object)
     }
@@ -237,13 +243,8 @@ impl Wire {
             {
                 None
             }
-            Self::BuiltIn(_) => return None,
-            Self::Custom(wire) => {
-                if part == Part::Whole && !wire.serves_what_is_stored() {
-                    return None;
-                }
-                None
-            }
+            Self::Custom(_) if part != Part::Whole => None,
+            Self::BuiltIn(_) | Self::Custom(_) => return None,
         };
         (!stored.attributes.needs_decoding).then(|| Source {
             kind,
@@ -254,6 +255,14 @@ impl Wire {
 
     /// One stored object as a whole document.
     pub(crate) fn object(&self, stored: &Stored, media: Media) -> Result<Vec<u8>, Status> {
+        if let (Self::Custom(wire), Media::Json) = (self, media)
+            && let Some(prepared) = wire.prepared(stored)
+        {
+            let mut out = Vec::with_capacity(prepared.json().len() + REVISION_BYTES);
+            prepared.append(stored.revision, &mut out);
+            out.push(b'\n');
+            return Ok(out);
+        }
         let Some(source) = self.source(stored, Part::Whole) else {
             return self.value(&self.read(stored)?, media);
         };
@@ -306,7 +315,7 @@ impl Wire {
     pub(crate) fn shares_events(&self) -> bool {
         match self {
             Self::BuiltIn(wire) => wire.stored != Form::Autoscaler,
-            Self::Custom(wire) => wire.converter.is_some() || wire.version == wire.storage_version,
+            Self::Custom(wire) => wire.converter.is_some() || wire.is_stored,
         }
     }
 

@@ -5,6 +5,7 @@
 pub(crate) mod error;
 mod lease;
 pub(crate) mod objects;
+mod prepared;
 mod range;
 pub(crate) mod sealing;
 mod store;
@@ -24,6 +25,7 @@ use crate::kv::Revision;
 pub use self::error::MAX_UNREADABLE_NAMED;
 pub(crate) use self::lease::Reuse;
 pub use self::lease::{MAX_OBJECTS_PER_LEASE, REUSE_DURATION};
+pub use self::prepared::PreparedJson;
 pub use self::range::MAX_PAGE;
 pub use self::store::{ResourceConfig, Store};
 
@@ -85,6 +87,14 @@ pub struct Stored {
 pub struct Findings {
     sound: OnceLock<bool>,
     plan: OnceLock<Option<Planned>>,
+    prepared: OnceLock<Box<PreparedVersion>>,
+}
+
+/// A custom object in one version. Few objects are read in a second version, so the versions form a linked list.
+struct PreparedVersion {
+    version: usize,
+    json: Option<PreparedJson>,
+    next: OnceLock<Box<Self>>,
 }
 
 impl Findings {
@@ -96,6 +106,24 @@ impl Findings {
     /// How the whole object is written into a protobuf list; `None` when that cannot be.
     pub fn plan(&self, find_out: impl FnOnce() -> Option<Planned>) -> Option<Planned> {
         *self.plan.get_or_init(find_out)
+    }
+
+    /// A custom object as it is served in the version that the server numbers `version`; `None` when it has no such form.
+    pub fn prepared(
+        &self,
+        version: usize,
+        prepare: impl Fn() -> Option<PreparedJson>,
+    ) -> Option<&PreparedJson> {
+        let mut link = &self.prepared;
+        loop {
+            let found = link.get_or_init(|| {
+                Box::new(PreparedVersion { version, json: prepare(), next: OnceLock::new() })
+            });
+            if found.version == version {
+                return found.json.as_ref();
+            }
+            link = &found.next;
+        }
     }
 }
 

@@ -100,6 +100,13 @@ impl Storage {
         }
     }
 
+    /// Makes the next [`Storage::open`] of a resource create a new store. The present one serves the requests that
+    /// hold it, and closes when the last of them drops it.
+    pub fn detach(&self, group: &str, resource: &str) {
+        let store = self.stores.lock().remove(&(group.to_owned(), resource.to_owned()));
+        drop(store);
+    }
+
     /// Closes all stores.
     pub fn close_all(&self) {
         for (_, store) in self.stores.lock().drain() {

@@ -108,7 +108,7 @@ impl View {
         for index in &unseen {
             objects.push(self.converter.settle(&stored[*index].bytes)?);
         }
-        let objects = self.converter.convert(objects, &self.wire.api_version()).await?;
+        let objects = self.converter.convert(objects, self.wire.api_version()).await?;
         for (index, object) in unseen.into_iter().zip(objects) {
             let one = &stored[index];
             let made = Arc::new(self.stored_as(&object, one));
@@ -237,7 +237,7 @@ impl Updater for Between<'_> {
             None => None,
             Some(object) => {
                 let api_version = self.view.wire.api_version();
-                let converted = self.view.converter.convert(vec![object], &api_version).await;
+                let converted = self.view.converter.convert(vec![object], api_version).await;
                 let converted = converted.map_err(|why| Status::plain(undecodable(current.revision, &why)));
                 Some(one(converted?)?)
             }

@@ -1,5 +1,7 @@
 //! DELETE of a collection: what the selectors choose, one by one.
 
+use std::sync::Arc;
+
 use coffer_store::registry::ListRequest;
 use coffer_types::Status;
 use http::Response;
@@ -16,7 +18,7 @@ use crate::resources::Resource;
 /// Objects that are listed at one time.
 const PAGE: usize = 10_000;
 
-pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
+pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = accept_list(call, &resource.info)?;
     let options = ListOptions::parse(&call.query, false)?;
     let deletion = delete::read_options(call).await?.for_collection()?;
@@ -38,7 +40,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
                 at,
                 limit,
                 continue_token: std::mem::take(&mut continue_token),
-                predicate: std::sync::Arc::clone(&predicate),
+                predicate: Arc::clone(&predicate),
             })
             .await?;
         for item in &page.items {
@@ -70,5 +72,5 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     if options.limit > 0 {
         whole.continue_token = continue_token;
     }
-    list::answer(call, resource, &accepted, whole)
+    list::answer(call, resource, &accepted, whole).await
 }

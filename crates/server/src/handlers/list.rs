@@ -1,22 +1,27 @@
-//! LIST: stored bytes are transcoded one after the other into the answer; no object is built, and no
-//! large answer is whole in memory.
+//! LIST: no large answer is whole in memory, and most are written without decoding an object.
+
+use std::sync::Arc;
 
 use coffer_store::registry::{List, ListRequest};
 use coffer_types::Status;
+use coffer_types::codec::transcode::Part;
+use coffer_types::time::Timestamp;
 use http::{Response, StatusCode};
 
 use super::answer::accept_list;
 use super::call::Call;
 use super::options::ListOptions;
 use super::selection::Selection;
-use super::table;
+use super::table::{self, Include};
 use crate::body::Body;
-use crate::negotiate::{self, Accepted, Shape};
+use crate::list_batches::{Batches, Syntax};
+use crate::list_body::ListWriter;
+use crate::negotiate::{self, Accepted, Media, Shape};
 use crate::resources::Resource;
 use crate::respond;
 use crate::wire::Pieces;
 
-pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
+pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = accept_list(call, &resource.info)?;
     let options = ListOptions::parse(&call.query, false)?;
     let selection = Selection::parse(&options, resource)?;
@@ -30,51 +35,104 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
         predicate: selection.into_predicate(),
     };
     let page = resource.registry()?.list(request).await?;
-    answer(call, resource, &accepted, page)
+    answer(call, resource, &accepted, page).await
 }
 
 /// Writes a page in the negotiated form.
-pub(super) fn answer(
+pub(super) async fn answer(
     call: &Call,
-    resource: &Resource,
+    resource: &Arc<Resource>,
     accepted: &Accepted,
-    page: List,
+    mut page: List,
 ) -> Result<Response<Body>, Status> {
-    let page = match in_pieces(call, resource, accepted, page)? {
-        Ok(response) => return Ok(response),
-        Err(page) => page,
-    };
-    let bytes = match accepted.shape {
-        Shape::Object | Shape::Partial(_) => resource.wire.list(&resource.info, &page, accepted.media)?,
-        Shape::PartialList(version) => resource.wire.partial_list(&page, version, accepted.media)?,
-        Shape::Table(version) => {
-            let include = table::Include::parse(&call.query)?;
-            table::of_list(call, resource, &page, version, include, accepted.media)?
-        }
-    };
-    Ok(respond::encoded(StatusCode::OK, accepted, bytes, &call.headers, &call.query))
+    let format = Format::new(call, resource, *accepted)?;
+
+    let stored_bytes: usize = page.items.iter().map(|stored| stored.bytes.len()).sum();
+    if stored_bytes > respond::GZIP_THRESHOLD {
+        page = match format.writer(page).await {
+            Ok(writer) => return respond::in_pieces(accepted, writer, &call.headers).await,
+            Err(page) => page,
+        };
+    }
+    Ok(respond::encoded(StatusCode::OK, accepted, format.document(&page)?, &call.headers, &call.query))
 }
 
-/// A large page as an answer that is made while it is sent; gives the page back where that cannot be.
-fn in_pieces(
-    call: &Call,
-    resource: &Resource,
-    accepted: &Accepted,
-    page: List,
-) -> Result<Result<Response<Body>, List>, Status> {
-    let stored: usize = page.items.iter().map(|stored| stored.bytes.len()).sum();
-    if stored <= respond::GZIP_THRESHOLD || negotiate::pretty(&call.query, &call.headers, accepted) {
-        return Ok(Err(page));
+/// How one request wants its list.
+#[derive(Clone)]
+struct Format {
+    resource: Arc<Resource>,
+    accepted: Accepted,
+    is_indented: bool,
+    /// What the rows of a Table carry besides their cells.
+    include: Include,
+    /// The time from which all rows of a Table count their ages.
+    now: Timestamp,
+}
+
+impl Format {
+    fn new(call: &Call, resource: &Arc<Resource>, accepted: Accepted) -> Result<Self, Status> {
+        let include = match accepted.shape {
+            Shape::Table(_) => Include::parse(&call.query)?,
+            _ => Include::default(),
+        };
+        let is_indented = negotiate::pretty(&call.query, &call.headers, &accepted);
+        Ok(Self {
+            resource: Arc::clone(resource),
+            accepted,
+            is_indented,
+            include,
+            now: call.server.clock.now(),
+        })
     }
-    let pieces = match accepted.shape {
-        Shape::Object | Shape::Partial(_) => {
-            Pieces::of_objects(&resource.wire, &resource.info, page, accepted.media)
+
+    /// A page as a whole document, not yet indented.
+    fn document(&self, page: &List) -> Result<Vec<u8>, Status> {
+        let Resource { wire, info, .. } = &*self.resource;
+        let media = self.accepted.media;
+        match self.accepted.shape {
+            Shape::Object | Shape::Partial(_) => wire.list(info, page, media),
+            Shape::PartialList(version) => wire.partial_list(page, version, media),
+            Shape::Table(version) => {
+                table::of_list(&self.resource, page, version, self.include, media, self.now)
+            }
         }
-        Shape::PartialList(version) => Pieces::of_metadata(&resource.wire, page, version, accepted.media),
-        Shape::Table(_) => Err(page),
-    };
-    Ok(match pieces {
-        Ok(pieces) => Ok(respond::in_pieces(accepted, pieces, &call.headers)?),
-        Err(page) => Err(page),
-    })
+    }
+
+    /// What writes a large page piece by piece. `Err` gives the page back if it has to be encoded as a whole: when an
+    /// item cannot be encoded, which the client must learn first, or for protobuf that is not stored as such.
+    async fn writer(&self, page: List) -> Result<ListWriter, List> {
+        let page = match self.transcoded(page).await {
+            Ok(pieces) => return Ok(ListWriter::Transcoded(pieces)),
+            Err(page) => page,
+        };
+
+        let syntax = match self.accepted.media {
+            Media::Json if self.is_indented => Syntax::INDENTED_JSON,
+            Media::Json => Syntax::JSON,
+            Media::Yaml => Syntax::YAML,
+            Media::Protobuf => return Err(page),
+        };
+        let part = match self.accepted.shape {
+            Shape::PartialList(version) => Part::Metadata(version.api_version()),
+            _ => Part::Whole,
+        };
+        if !self.resource.wire.is_sound(&page.items, part).await {
+            return Err(page);
+        }
+
+        let format = self.clone();
+        let render = move |batch: &List| Ok(respond::indented(format.document(batch)?, format.is_indented));
+        Ok(ListWriter::Batched(Batches::new(page, syntax, Box::new(render))))
+    }
+
+    async fn transcoded(&self, page: List) -> Result<Pieces, List> {
+        let Resource { wire, info, .. } = &*self.resource;
+        let media = self.accepted.media;
+        match self.accepted.shape {
+            _ if self.is_indented => Err(page),
+            Shape::Object | Shape::Partial(_) => Pieces::of_objects(wire, info, page, media).await,
+            Shape::PartialList(version) => Pieces::of_metadata(wire, page, version, media).await,
+            Shape::Table(_) => Err(page),
+        }
+    }
 }

@@ -330,9 +330,11 @@ impl Watching {
                 }
                 continue;
             };
+            let retired = resource.retired.as_ref().unwrap_or(&server.stop);
             let event = tokio::select! {
+                biased;
                 event = events.next() => event,
-                () = server.stop.cancelled() => return None,
+                () = retired.cancelled() => None,
             };
             match event {
                 Some(Ok(event)) => {

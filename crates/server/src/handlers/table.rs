@@ -57,14 +57,13 @@ pub(super) fn of_one(
 
 /// A table of a page.
 pub(super) fn of_list(
-    call: &Call,
     resource: &Resource,
     page: &List,
     version: MetaVersion,
     include: Include,
     media: Media,
+    now: Timestamp,
 ) -> Result<Vec<u8>, Status> {
-    let now = call.server.clock.now();
     let mut rows = Vec::with_capacity(page.items.len());
     for stored in &page.items {
         rows.push(row(resource, resource.wire.read(stored)?, version, include, now));

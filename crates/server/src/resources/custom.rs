@@ -5,10 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coffer_admission::webhook::Services;
 use coffer_store::Storage;
-use coffer_store::key::Origin;
-use coffer_store::registry::{Registry, ResourceConfig};
 use coffer_types::Value;
 use coffer_types::fields::scale::ReplicasPaths;
 use coffer_types::meta::Meta as _;
@@ -17,24 +14,21 @@ use coffer_types::validation::field::{FieldError, FieldErrors};
 use coffer_types::validation::meta::{self, MetaRules};
 use futures::StreamExt as _;
 
+use super::custom_store::CustomStore;
 use super::info::{Behaviour, ResourceInfo, SubresourceInfo};
 use super::printer::Printer;
 use super::scale::Scale;
 use super::strategy::Strategy;
 use super::{CustomGroup, Resource, Unserved, builtin};
-use crate::conversion::Converter;
-use crate::conversion::registry::Converted;
 use crate::crd::columns::Columns;
 use crate::crd::definition::FINALIZER;
 use crate::crd::names::is_established;
 use crate::crd::scale::ScalePaths;
-use crate::crd::selectable::SelectableField;
 use crate::crd::{definition, resource};
 use crate::negotiate::Offers;
 use crate::ports::{Change, GroupResource, Interest, Objects};
 use crate::state::Server;
-use crate::wire::schemas::Schemas;
-use crate::wire::{CustomCodec, CustomState, CustomWire, StorageCodec, Wire};
+use crate::wire::{CustomWire, Wire};
 
 /// Verbs of a custom resource, in upstream's order.
 const VERBS: &[&str] = &["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
@@ -62,17 +56,13 @@ pub(crate) struct CustomResources {
     pending: BTreeMap<String, Value>,
     served: BTreeMap<String, Vec<Arc<Resource>>>,
     opened: BTreeMap<String, Opened>,
+    /// Stores of earlier specs. Their watches end once the new ones are served, so that a client that resumes finds those.
+    replaced: Vec<CustomStore>,
 }
 
 /// An open store of custom resources.
 struct Opened {
-    group: String,
-    plural: String,
-    /// The definition that it was opened for.
-    uid: String,
-    /// What its cache knows of the objects.
-    selection: Vec<Value>,
-    codec: Arc<CustomCodec>,
+    store: CustomStore,
     /// The storage version, if no version is served. Its objects still have to be deleted with the CRD.
     unserved: Option<Arc<Resource>>,
 }
@@ -87,6 +77,7 @@ impl CustomResources {
             pending: BTreeMap::new(),
             served: BTreeMap::new(),
             opened: BTreeMap::new(),
+            replaced: Vec::new(),
         };
         tokio::spawn(async move { follower.run().await });
     }
@@ -134,17 +125,17 @@ impl CustomResources {
                 }
             }
         }
-        self.opened.retain(|name, opened| {
-            let stays = self.served.contains_key(name);
-            if !stays {
-                self.storage.close(&opened.group, &opened.plural);
-            }
-            stays
-        });
+        let gone: Vec<_> = self.opened.extract_if(.., |name, _| !self.served.contains_key(name)).collect();
+
         let all = self.served.values().flatten().cloned().collect();
         let unserved = self.opened.values().filter_map(|opened| opened.unserved.clone());
         let unserved: Unserved = unserved.map(|resource| (resource.info.name(), resource)).collect();
         self.server.resources.set_custom(all, self.groups(), unserved);
+
+        self.replaced.clear();
+        for (_, Opened { store, .. }) in gone {
+            self.storage.close(&store.group, &store.plural);
+        }
     }
 
     fn groups(&self) -> Vec<CustomGroup> {
@@ -162,82 +153,33 @@ impl CustomResources {
             .collect()
     }
 
-    /// The codec of a definition's store. A store whose cache no longer fits is closed.
-    fn codec(&mut self, definition: &Value, state: CustomState) -> Arc<CustomCodec> {
-        let (name, selection) = (definition.name(), selection(definition));
-        if let Some(opened) = self.opened.get(name) {
-            if opened.uid == definition.uid() && opened.selection == selection {
-                opened.codec.set(state);
-                return Arc::clone(&opened.codec);
-            }
-            self.storage.close(&opened.group, &opened.plural);
+    /// Opens a store for a CRD, unless the open one is for its present spec.
+    fn open(&mut self, definition: &Value) -> Result<(), String> {
+        let name = definition.name();
+        if self.opened.get(name).is_some_and(|opened| opened.store.is_for(definition)) {
+            return Ok(());
         }
-        let codec = Arc::new(CustomCodec::new(state));
-        let opened = Opened {
-            group: definition.str_at(&["spec", "group"]).to_owned(),
-            plural: definition.str_at(&["spec", "names", "plural"]).to_owned(),
-            uid: definition.uid().to_owned(),
-            selection,
-            codec: Arc::clone(&codec),
-            unserved: None,
-        };
-        self.opened.insert(name.to_owned(), opened);
-        codec
+
+        let store = CustomStore::open(definition, &self.server, &self.storage, &self.objects)?;
+        let replaced = self.opened.insert(name.to_owned(), Opened { store, unserved: None });
+        self.replaced.extend(replaced.map(|opened| opened.store));
+        Ok(())
     }
 
     /// One resource for each served version.
     fn resources(&mut self, definition: &Value) -> Result<Vec<Arc<Resource>>, String> {
-        let group = definition.str_at(&["spec", "group"]).to_owned();
-        let plural = definition.str_at(&["spec", "names", "plural"]).to_owned();
+        self.open(definition)?;
+        let Opened { store, unserved } = self.opened.get_mut(definition.name()).ok_or("no store is open")?;
+
+        let CustomStore { group, plural, storage_version, .. } = &*store;
         let kind = definition.str_at(&["spec", "names", "kind"]).to_owned();
         let namespaced = definition.str_at(&["spec", "scope"]) == "Namespaced";
         let versions = definition::versions(definition);
-        let storage_version = versions
-            .iter()
-            .find(|version| version.get("storage").and_then(Value::as_bool) == Some(true))
-            .map(|version| version.str_at(&["name"]).to_owned())
-            .ok_or("no version is stored")?;
-        let schemas = versions.iter().map(|version| {
-            let api_version = coffer_types::meta::api_version(&group, version.str_at(&["name"]));
-            (api_version, version.at(&["schema", "openAPIV3Schema"]))
-        });
-        let schemas = Arc::new(Schemas::new(schemas));
-        let services = Arc::new(Services(Arc::clone(&self.objects) as Arc<dyn Objects>));
-        let (clock, random) = (Arc::clone(&self.server.clock), Arc::clone(&self.server.random));
-        let converter =
-            Converter::of(definition, Arc::clone(&schemas), services, clock, random).map(Arc::new);
-        let wires: BTreeMap<&str, Arc<CustomWire>> = versions
-            .iter()
-            .map(|version| {
-                let names = [group.as_str(), &kind, &storage_version];
-                let wire =
-                    CustomWire::new(names, namespaced, version, Arc::clone(&schemas), converter.clone());
-                (version.str_at(&["name"]), Arc::new(wire))
-            })
-            .collect();
-        let stored = wires.get(storage_version.as_str()).cloned().ok_or("no version is stored")?;
-        // What is converted is selected by what comes of it.
-        let selecting = match &converter {
-            Some(_) => Vec::new(),
-            None => wires.values().filter(|wire| wire.selects()).cloned().collect(),
-        };
-        let codec = self.codec(definition, CustomState { stored, selecting });
-        let store = self
-            .storage
-            .open(ResourceConfig {
-                group: group.clone(),
-                resource: plural.clone(),
-                origin: Origin::Extension,
-                namespaced,
-                codec: Arc::new(StorageCodec::Custom(codec)),
-                ttl_seconds: 0,
-            })
-            .map_err(|error| error.to_string())?;
         let terminating = definition.deletion_timestamp().is_some();
         let mut managed = ReplicasPaths::default();
         for version in versions {
             let names = ScalePaths::of_version(version).map(|paths| paths.names());
-            let api_version = coffer_types::meta::api_version(&group, version.str_at(&["name"]));
+            let api_version = coffer_types::meta::api_version(group, version.str_at(&["name"]));
             managed.insert(api_version, names.as_deref());
         }
         let managed = Arc::new(managed);
@@ -278,16 +220,7 @@ impl CustomResources {
                     offers: Offers::Custom,
                 },
             };
-            let wire = wires.get(info.version.as_str()).cloned().ok_or("no such version")?;
-            let registry: Arc<dyn Registry> = match &converter {
-                None => Arc::clone(&store) as _,
-                Some(converter) => {
-                    let storage = coffer_types::meta::api_version(&group, &storage_version);
-                    let stored = Arc::clone(&store) as _;
-                    let root = format!("/{group}/{plural}/");
-                    Arc::new(Converted::new(stored, Arc::clone(converter), Arc::clone(&wire), storage, root))
-                }
-            };
+            let (wire, registry) = store.versions.get(&name).cloned().ok_or("no such version")?;
             let strategy =
                 CustomStrategy { namespaced, has_status, scale: scale.clone(), wire: Arc::clone(&wire) };
             let scale = scale.and_then(|paths| Scale::new(paths, Arc::clone(&managed), &info)).map(Box::new);
@@ -301,13 +234,12 @@ impl CustomResources {
                 printer: Printer::Custom(Arc::new(Columns::of_version(version))),
                 scale,
                 terminating,
-                deprecation: deprecation(version, versions, &group, &kind),
+                deprecation: deprecation(version, versions, group, &kind),
                 definition_version: definition.resource_version().to_owned(),
+                retired: Some(store.retired.clone()),
             }));
         }
-        if let Some(opened) = self.opened.get_mut(definition.name()) {
-            opened.unserved = resources.pop_if(|_| !is_served);
-        }
+        *unserved = resources.pop_if(|_| !is_served);
         Ok(resources)
     }
 }
@@ -354,23 +286,6 @@ fn subresources(kind: &str, has_status: bool, has_scale: bool) -> Vec<Subresourc
         });
     }
     subresources
-}
-
-/// What decides how stored objects are selected by fields of their own: the watch cache holds the fields
-/// of each object, and is filled anew when this changes. So it is when conversion begins or ends.
-fn selection(definition: &Value) -> Vec<Value> {
-    if definition.str_at(&["spec", "conversion", "strategy"]) == "Webhook" {
-        return vec![Value::from("Webhook")];
-    }
-    let versions = definition::versions(definition);
-    if versions.iter().all(|version| SelectableField::of_version(version).is_empty()) {
-        return Vec::new();
-    }
-    let parts = |version: &Value| -> Vec<Value> {
-        let part = |name: &str| version.get(name).cloned().unwrap_or_default();
-        ["name", "schema", "selectableFields"].map(part).into()
-    };
-    versions.iter().map(|version| parts(version).into()).collect()
 }
 
 /// How a version is preferred: general availability, then beta, then alpha, each by number; others last, by name.

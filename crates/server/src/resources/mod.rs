@@ -3,6 +3,7 @@
 mod app_armor;
 pub(crate) mod builtin;
 pub(crate) mod custom;
+mod custom_store;
 pub(crate) mod info;
 pub(crate) mod printer;
 pub(crate) mod row;
@@ -16,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use coffer_store::registry::Registry;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use self::builtin::groups_in_order;
 use self::info::ResourceInfo;
@@ -49,6 +51,8 @@ pub(crate) struct Resource {
     pub(crate) deprecation: Option<String>,
     /// `resourceVersion` of the definition of a custom resource.
     pub(crate) definition_version: String,
+    /// Of a custom resource: cancelled when the spec of its CRD has changed, or the server stops. That ends its watches.
+    pub(crate) retired: Option<CancellationToken>,
 }
 
 impl Resource {
@@ -199,11 +203,6 @@ impl Resources {
     /// Whether only custom resources are in the group.
     pub(crate) fn is_custom_group(&self, group: &str) -> bool {
         self.served.load().is_custom_group(group)
-    }
-
-    /// Whether nothing has changed since that was loaded.
-    pub(crate) fn is_current(&self, served: &Arc<Served>) -> bool {
-        Arc::ptr_eq(&self.served.load(), served)
     }
 
     pub(crate) fn preferred(&self, name: &GroupResource) -> Option<Arc<Resource>> {

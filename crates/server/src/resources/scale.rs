@@ -55,6 +55,7 @@ impl Scale {
             terminating: false,
             deprecation: None,
             definition_version: String::new(),
+            retired: None,
             scale: None,
         };
         Some(Self { paths, managed, resource, built_in: object.behaviour.offers != Offers::Custom })

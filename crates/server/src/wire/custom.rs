@@ -1,13 +1,15 @@
 //! Objects of custom resources: JSON trees with only `metadata` of a known shape.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
-use coffer_types::codec::{json, yaml};
+use bytes::Bytes;
+use coffer_store::registry::{PreparedJson, Stored};
+use coffer_types::codec::{json, transcode, yaml};
 use coffer_types::meta::{Meta as _, split_api_version};
 use coffer_types::schema::{self, Message, Shape, Type};
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, to_status};
-use coffer_types::{Status, Value};
+use coffer_types::{SecretBytes, Status, Value};
 
 use super::Decoded;
 use super::schemas::Schemas;
@@ -26,8 +28,10 @@ pub(crate) struct CustomWire {
     pub(crate) kind: String,
     /// Whether objects live in namespaces.
     pub(crate) namespaced: bool,
-    /// The version that is written to the store.
-    pub(crate) storage_version: String,
+    /// Whether this is the version that is written to the store.
+    pub(super) is_stored: bool,
+    /// The position of this version in `spec.versions`.
+    index: usize,
     /// The schemas of all versions.
     pub(crate) schemas: Arc<Schemas>,
     /// The key of the served version in `schemas`.
@@ -40,11 +44,11 @@ pub(crate) struct CustomWire {
 }
 
 impl CustomWire {
-    /// The wire of one entry of `spec.versions`.
+    /// The wire of one entry of `spec.versions`, which comes with its position.
     pub(crate) fn new(
-        [group, kind, storage_version]: [&str; 3],
+        [group, kind]: [&str; 2],
         namespaced: bool,
-        version: &Value,
+        (index, version): (usize, &Value),
         schemas: Arc<Schemas>,
         converter: Option<Arc<Converter>>,
     ) -> Self {
@@ -58,7 +62,8 @@ impl CustomWire {
             version: name.to_owned(),
             kind: kind.to_owned(),
             namespaced,
-            storage_version: storage_version.to_owned(),
+            is_stored: version.get("storage").and_then(Value::as_bool) == Some(true),
+            index,
             api_version: coffer_types::meta::api_version(group, name),
             selectable: selectable.collect(),
             converter,
@@ -83,8 +88,8 @@ impl CustomWire {
         !self.selectable.is_empty()
     }
 
-    pub(crate) fn api_version(&self) -> String {
-        self.api_version.clone()
+    pub(crate) fn api_version(&self) -> &str {
+        &self.api_version
     }
 
     /// Structural schema of the served version.
@@ -134,7 +139,7 @@ impl CustomWire {
                 self.api_version()
             )));
         }
-        object.set_type(&self.api_version(), &self.kind);
+        object.set_type(&self.api_version, &self.kind);
         self.accept(object, tree.strict_errors).map_err(|why| {
             Status::bad_request(format!(
                 "{} in version {} cannot be handled as a {}: {why}",
@@ -157,7 +162,7 @@ impl CustomWire {
             return invalid("kind", kind, &self.kind);
         }
         if !api_version.is_empty() && api_version != own {
-            return invalid("apiVersion", api_version, &own);
+            return invalid("apiVersion", api_version, own);
         }
         Ok(())
     }
@@ -209,7 +214,7 @@ impl CustomWire {
             );
             object.set(&["metadata"], typed.object);
         }
-        object.set_type(&self.api_version(), &self.kind);
+        object.set_type(&self.api_version, &self.kind);
         if let Some(schema) = self.schema() {
             let unknown = prune::prune(&mut object, schema);
             strict.extend(unknown.iter().map(|path| format!("unknown field {}", quote(path))));
@@ -218,8 +223,46 @@ impl CustomWire {
         Ok(Decoded { object, strict })
     }
 
-    /// A stored object in the served version.
-    pub(super) fn read(&self, stored: &[u8]) -> Result<Value, Status> {
+    /// A stored object as this version serves it. It is pruned and defaulted at its first read, and shares the stored
+    /// bytes unless that changes it. `None` if it cannot be read, or has no name.
+    pub(super) fn prepared<'s>(&self, stored: &'s Stored) -> Option<&'s PreparedJson> {
+        stored.findings.prepared(self.index, || PreparedJson::new(self.prepare(&stored.bytes)?))
+    }
+
+    fn prepare(&self, stored: &Bytes) -> Option<Bytes> {
+        let unchanged = stored.slice(..stored.trim_ascii_end().len());
+        if self.converter.is_some() {
+            return Some(unchanged);
+        }
+
+        let mut json = Vec::with_capacity(2 * stored.len());
+        json::encode_untyped(&self.settled(stored).ok()?, &mut json);
+        let json = SecretBytes::new(json);
+        if json.expose() == unchanged {
+            return Some(unchanged);
+        }
+        // The copy has no spare capacity, and is wiped when the last reader is gone.
+        Some(Bytes::from_owner(SecretBytes::new(json.expose().to_vec())))
+    }
+
+    /// A stored object in the served version, decoded.
+    pub(super) fn read(&self, stored: &Stored) -> Result<Value, Status> {
+        match self.prepared(stored) {
+            Some(prepared) => super::decode_custom(prepared.json()).map_err(Status::internal),
+            None => self.settled(&stored.bytes),
+        }
+    }
+
+    /// The type and the metadata of a stored object, without `managedFields`. No schema changes those.
+    pub(super) fn metadata(&self, stored: &Stored) -> Result<Value, Status> {
+        let metadata = transcode::decode_json_metadata(&stored.bytes).map_err(Status::internal)?;
+        let mut object = Value::from([("metadata", metadata)]);
+        object.set_type(&self.api_version, &self.kind);
+        Ok(object)
+    }
+
+    /// Decodes, prunes and defaults a stored object, and gives it the served version.
+    fn settled(&self, stored: &[u8]) -> Result<Value, Status> {
         let object = super::decode_custom(stored).map_err(Status::internal)?;
         if self.converter.is_some() {
             return Ok(object);
@@ -229,7 +272,7 @@ impl CustomWire {
 
     /// A decoded object in the served version.
     pub(super) fn served(&self, mut object: Value) -> Value {
-        self.schemas.rename(&mut object, &self.api_version(), &self.kind);
+        self.schemas.rename(&mut object, &self.api_version, &self.kind);
         object
     }
 
@@ -238,15 +281,10 @@ impl CustomWire {
         self.selectable.iter().map(move |(field, key)| (Arc::clone(key), field.value(&object)))
     }
 
-    /// Whether what is read is what is served: the same version, and nothing to fill in or drop.
-    pub(super) fn serves_what_is_stored(&self) -> bool {
-        self.converter.is_some() || (self.version == self.storage_version && self.schema().is_none())
-    }
-
     /// What the rules of the schema say against an object of which `found` is wrong otherwise.
     pub(crate) fn validate_rules(&self, object: &Value, old: Option<&Value>, found: &FieldErrors) -> Said {
         let Some(schema) = self.schema() else { return Said::default() };
-        let Some(rules) = self.schemas.rules(&self.api_version()) else { return Said::default() };
+        let Some(rules) = self.schemas.rules(&self.api_version) else { return Said::default() };
         match validations::blocked(found) {
             Some(error) => Said { errors: vec![error], warnings: Vec::new() },
             None => rules.validate(object, old, schema),
@@ -273,11 +311,8 @@ impl CustomWire {
     }
 }
 
-/// How the objects of a definition are stored and what selectors see of them, by the definition as it is now.
-pub(crate) struct CustomCodec(ArcSwap<CustomState>);
-
-/// What of a definition matters to what is stored.
-pub(crate) struct CustomState {
+/// How the objects of a CRD are stored, and what selectors see of them.
+pub(crate) struct CustomCodec {
     /// The version that is written.
     pub(crate) stored: Arc<CustomWire>,
     /// The versions whose objects are selected by fields of their own.
@@ -285,27 +320,20 @@ pub(crate) struct CustomState {
 }
 
 impl CustomCodec {
-    pub(crate) fn new(state: CustomState) -> Self {
-        Self(ArcSwap::from_pointee(state))
-    }
-
-    /// The definition has changed.
-    pub(crate) fn set(&self, state: CustomState) {
-        self.0.store(Arc::new(state));
-    }
-
     /// A stored object, in the version that it is stored in.
     pub(super) fn decode(&self, stored: &[u8]) -> Result<Value, String> {
         let object = super::decode_custom(stored).map_err(|error| error.0)?;
-        self.0.load().stored.schemas.settle(object)
+        self.stored.schemas.settle(object)
     }
 
     /// The stored form of an object of any version.
     pub(super) fn encode(&self, object: &Value) -> Result<Vec<u8>, String> {
-        let state = self.0.load();
-        let wire = &state.stored;
-        let mut object = object.clone();
-        wire.schemas.rename(&mut object, &wire.api_version(), &wire.kind);
+        let wire = &self.stored;
+        let mut object = Cow::Borrowed(object);
+        if object.api_version() != wire.api_version || object.kind() != wire.kind {
+            wire.schemas.rename(object.to_mut(), &wire.api_version, &wire.kind);
+        }
+
         let mut out = Vec::with_capacity(1024);
         json::encode_untyped(&object, &mut out);
         out.push(b'\n');
@@ -314,13 +342,12 @@ impl CustomCodec {
 
     /// The fields by which a stored object is selected, besides name and namespace.
     pub(super) fn selected(&self, stored: &[u8]) -> Box<[(Arc<str>, String)]> {
-        let state = self.0.load();
-        if state.selecting.is_empty() {
+        if self.selecting.is_empty() {
             return Box::default();
         }
         // What cannot be read has no fields; whoever reads it is told why.
         let Ok(object) = self.decode(stored) else { return Box::default() };
-        state.selecting.iter().flat_map(|wire| wire.selected(&object)).collect()
+        self.selecting.iter().flat_map(|wire| wire.selected(&object)).collect()
     }
 }
 

@@ -7,7 +7,7 @@ use coffer_types::codec::transcode::{self, ListHead, Part, Planned, Source};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value, schema};
 
-use super::{Wire, encode, encode_as, partial_tree, unreadable};
+use super::{CustomWire, REVISION_BYTES, Wire, encode, encode_as, partial_tree, unreadable};
 use crate::negotiate::{Media, MetaVersion};
 use crate::resources::info::ResourceInfo;
 
@@ -18,15 +18,17 @@ impl Wire {
         if custom && media == Media::Protobuf {
             return Err(Status::internal("no protobuf for a custom resource"));
         }
-        if let Some(sources) = self.sources(page, Part::Whole) {
-            let api_version = info.api_version();
-            return document(
-                &head(page, &api_version, &info.list_kind, Part::Whole, custom),
-                custom,
-                sources,
-                media,
-            );
+        let api_version = info.api_version();
+        let head = head(page, &api_version, &info.list_kind, Part::Whole, custom);
+        if let (Self::Custom(wire), Media::Json) = (self, media)
+            && let Some(json) = prepared_list(wire, &head, &page.items)
+        {
+            return Ok(json);
         }
+        if let Some(sources) = self.sources(page, Part::Whole) {
+            return document(&head, custom, sources, media);
+        }
+
         let mut items = Vec::with_capacity(page.items.len());
         for stored in &page.items {
             let mut object = self.read(stored)?;
@@ -37,7 +39,7 @@ impl Wire {
             items.push(object);
         }
         let mut list = Value::object();
-        list.set_type(&info.api_version(), &info.list_kind);
+        list.set_type(&api_version, &info.list_kind);
         let mut meta = list_meta(page);
         if custom && page.continue_token.is_empty() {
             // Lists of custom resources always carry it.
@@ -76,12 +78,75 @@ impl Wire {
         Ok(encode_as(kind, version.api_version(), &list, media))
     }
 
+    /// Whether every item of a page can be encoded. Each revision of an object is tried once, and other requests get
+    /// their turn meanwhile.
+    pub(crate) async fn is_sound(&self, items: &[Arc<Stored>], part: Part) -> bool {
+        let mut turn = Turn::default();
+        for stored in items {
+            if !self.is_sound_object(stored, part) {
+                return false;
+            }
+            if turn.is_over_after(stored) {
+                tokio::task::yield_now().await;
+            }
+        }
+        true
+    }
+
+    fn is_sound_object(&self, stored: &Stored, part: Part) -> bool {
+        let part = if matches!(self, Self::Custom(_)) { part } else { Part::Whole };
+        match (self, self.source(stored, part)) {
+            (_, Some(source)) => stored.findings.sound(|| {
+                source.to_json(Part::Whole, true, &mut Vec::with_capacity(2 * stored.bytes.len())).is_ok()
+            }),
+            (Self::Custom(wire), None) => wire.prepared(stored).is_some(),
+            (Self::BuiltIn(_), None) => stored.findings.sound(|| self.read(stored).is_ok()),
+        }
+    }
+
     fn sources<'a>(&self, page: &'a List, part: Part) -> Option<Vec<Source<'a>>> {
         page.items.iter().map(|stored| self.source(stored, part)).collect()
     }
 }
 
 const PARTIAL_LIST: &str = "PartialObjectMetadataList";
+
+/// Bytes of stored objects that a request works on before other requests get their turn.
+const TURN_BYTES: usize = 256 * 1024;
+
+/// Counts the bytes of a request's turn.
+#[derive(Default)]
+struct Turn(usize);
+
+impl Turn {
+    fn is_over_after(&mut self, stored: &Stored) -> bool {
+        self.0 += stored.bytes.len();
+        let is_over = TURN_BYTES <= self.0;
+        if is_over {
+            self.0 = 0;
+        }
+        is_over
+    }
+}
+
+/// A JSON list of custom objects, copied from their prepared bytes; `None` if one of them has none.
+fn prepared_list(wire: &CustomWire, head: &ListHead<'_>, items: &[Arc<Stored>]) -> Option<Vec<u8>> {
+    let mut size = 0;
+    for stored in items {
+        size += wire.prepared(stored)?.json().len() + REVISION_BYTES;
+    }
+
+    let mut out = Vec::with_capacity(size + head.continue_token.len() + 256);
+    transcode::begin_json(head, true, &mut out);
+    for (index, stored) in items.iter().enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        wire.prepared(stored)?.append(stored.revision, &mut out);
+    }
+    transcode::end_json(head, true, &mut out);
+    Some(out)
+}
 
 fn head<'a>(
     page: &'a List,
@@ -160,7 +225,7 @@ fn bring_near(items: &[Arc<Stored>], first: usize) -> usize {
     next
 }
 
-/// A list that is written piece by piece, so that it never lies in memory as a whole.
+/// A list that is transcoded from its stored bytes piece by piece, so that it never lies in memory as a whole.
 ///
 /// It is certain from the beginning that every item can be written: a client that has got a part of
 /// the answer cannot be told any more what is wrong with the rest.
@@ -188,8 +253,8 @@ enum Stage {
 }
 
 impl Pieces {
-    /// A page of whole objects; `Err` gives it back where only a whole document can be made of it.
-    pub(crate) fn of_objects(
+    /// A page of whole objects; `Err` gives it back if it cannot be transcoded.
+    pub(crate) async fn of_objects(
         wire: &Wire,
         info: &ResourceInfo,
         page: List,
@@ -209,10 +274,11 @@ impl Pieces {
             stage: Stage::Begin,
         }
         .checked()
+        .await
     }
 
     /// A page of metadata; `Err` as for whole objects.
-    pub(crate) fn of_metadata(
+    pub(crate) async fn of_metadata(
         wire: &Wire,
         page: List,
         version: MetaVersion,
@@ -232,14 +298,18 @@ impl Pieces {
             stage: Stage::Begin,
         }
         .checked()
+        .await
     }
 
     /// Makes sure that every item can be written.
-    fn checked(mut self) -> Result<Self, List> {
+    async fn checked(mut self) -> Result<Self, List> {
+        let has_sources =
+            || self.page.items.iter().all(|stored| self.wire.source(stored, self.part).is_some());
         let plans = match self.media {
-            Media::Json => self.page.items.iter().all(|stored| self.is_sound(stored)).then(Vec::new),
-            Media::Protobuf if self.custom() && self.part == Part::Whole => None,
-            Media::Protobuf => self.planned(),
+            Media::Json => {
+                (has_sources() && self.wire.is_sound(&self.page.items, self.part).await).then(Vec::new)
+            }
+            Media::Protobuf => self.planned().await,
             Media::Yaml => None,
         };
         match plans {
@@ -251,24 +321,29 @@ impl Pieces {
         }
     }
 
-    /// Whether an object can be written as JSON. Each version of it is tried once.
-    fn is_sound(&self, stored: &Stored) -> bool {
-        let Some(source) = self.wire.source(stored, self.part) else { return false };
-        stored.findings.sound(|| {
-            source.to_json(Part::Whole, true, &mut Vec::with_capacity(2 * stored.bytes.len())).is_ok()
-        })
-    }
-
-    fn planned(&self) -> Option<Vec<Planned>> {
-        let plan = |stored: &Stored| {
+    async fn planned(&self) -> Option<Vec<Planned>> {
+        let mut plans = Vec::with_capacity(self.page.items.len());
+        let mut turn = Turn::default();
+        for stored in &self.page.items {
             let source = self.wire.source(stored, self.part)?;
             let plan = || transcode::plan_protobuf(&source, self.part).ok();
-            match self.part {
+            let planned = match self.part {
                 Part::Whole => stored.findings.plan(plan),
                 Part::Metadata(_) => plan(),
+            };
+            plans.push(planned?);
+
+            // Only the metadata of custom resources is decoded to plan it.
+            if self.custom() && turn.is_over_after(stored) {
+                tokio::task::yield_now().await;
             }
-        };
-        self.page.items.iter().map(|stored| plan(stored)).collect()
+        }
+        Some(plans)
+    }
+
+    /// Whether writing an item decodes a part of it, as is needed for the metadata of JSON.
+    pub(crate) fn decodes(&self) -> bool {
+        self.custom()
     }
 
     fn custom(&self) -> bool {

@@ -1,7 +1,5 @@
 //! The stored form of objects, and what selectors see of them.
 
-use std::sync::Arc;
-
 use coffer_store::registry::{Attributes, ObjectCodec};
 use coffer_types::codec::stored::{self, Encoding};
 use coffer_types::codec::{DecodeError, autoscaling, definitions, json, proto, transcode};
@@ -17,7 +15,7 @@ pub(crate) enum StorageCodec {
     /// A built-in kind, as it is served, and what it is written in unless it is always JSON.
     BuiltIn(&'static Kind, Form, Media),
     /// A custom resource.
-    Custom(Arc<CustomCodec>),
+    Custom(CustomCodec),
 }
 
 impl StorageCodec {

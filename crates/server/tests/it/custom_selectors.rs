@@ -202,7 +202,7 @@ async fn each_version_is_watched_in_its_own_form() {
 
 /// A definition that changes its stored version while objects are watched.
 #[tokio::test]
-async fn a_new_storage_version_is_taken_up_by_open_watches() {
+async fn a_new_storage_version_ends_open_watches() {
     let api = server().await;
     let client = Client::new(&api);
     let mut plain = definition();
@@ -211,7 +211,7 @@ async fn a_new_storage_version_is_taken_up_by_open_watches() {
     }
     define(&client, &plain, &shirts("v1beta1")).await;
     make(&client, "old", json!({"color": "blue"})).await;
-    let url = format!("{}?watch=1&timeoutSeconds=20", shirts("v1"));
+    let url = format!("{}?watch=1", shirts("v1"));
     let mut events = Events::new(client.open("GET", &url, &[], b"").await);
     assert_eq!(events.next().await.expect("an event")["object"]["metadata"]["name"], "old");
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/shirts.tests.example.org";
@@ -224,13 +224,8 @@ async fn a_new_storage_version_is_taken_up_by_open_watches() {
     let changed = client.patch(definitions, "json", &patch.to_string()).await;
     assert_eq!(changed.code, 200, "{}", changed.text);
     assert_eq!(changed.json()["status"]["storedVersions"], json!(["v1", "v2"]));
-    crate::support::eventually(&client, &shirts("v2"), |answer| answer.code == 200).await;
+    assert_eq!(events.next().await, None);
+
     make(&client, "new", json!({"color": "red"})).await;
-    let event = events.next().await.expect("an event");
-    assert_eq!(
-        (event["object"]["metadata"]["name"].as_str(), event["object"]["apiVersion"].as_str()),
-        (Some("new"), Some("tests.example.org/v1")),
-        "{event}"
-    );
     assert_eq!(names(&client, &shirts("v2")).await, ["new", "old"]);
 }

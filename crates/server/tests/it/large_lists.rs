@@ -8,11 +8,11 @@ use coffer_crypto::Identity;
 use coffer_runtime::clock::SystemClock;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, Op, SharedValue, Txn};
-use coffer_types::codec::proto;
+use coffer_types::codec::{proto, text, yaml};
 use http_body_util::BodyExt as _;
 use serde_json::json;
 
-use crate::support::{Answer, Client, secured_on};
+use crate::support::{Answer, Client, define, secured_on, server};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const JSON: &str = "application/json";
@@ -71,7 +71,6 @@ async fn a_list_in_pieces_has_the_bytes_of_one_in_one_piece() {
         if accept.starts_with(JSON) {
             let whole: serde_json::Value = serde_json::from_slice(&plain).expect("JSON");
             assert_eq!(whole["items"].as_array().map(Vec::len), Some(count), "{accept}");
-            // Indented lists are made in one piece.
             let separator = if url.contains('?') { '&' } else { '?' };
             let (answer, pretty) = list(&admin, &format!("{url}{separator}pretty=1"), &accept, false).await;
             assert_eq!(
@@ -130,4 +129,125 @@ async fn a_list_with_an_object_that_cannot_be_written_fails_before_anything_is_s
     assert_eq!(admin.get(&format!("{SECRETS}/zzz")).await.code, 500);
     let partial = format!("{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1");
     assert_eq!(admin.send("GET", SECRETS, &[("accept", &partial)], b"").await.code, 500);
+}
+
+const NOTES: &str = "/apis/lists.example.org/v1/namespaces/default/notes";
+const TABLE: &str = ";as=Table;g=meta.k8s.io;v=v1";
+const METADATA: &str = ";as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+
+/// Creates 100 custom objects of 8 kB, whose `status` gets its default only when they are read.
+async fn create_notes(client: &Client) {
+    let schema = json!({"type": "object", "properties": {
+        "text": {"type": "string"},
+        "status": {"type": "string", "default": "new"},
+    }});
+    let version = json!({
+        "name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema},
+        "subresources": {"status": {}},
+        "additionalPrinterColumns": [{"name": "Text", "type": "string", "jsonPath": ".text"}],
+    });
+    let definition = json!({"metadata": {"name": "notes.lists.example.org"}, "spec": {
+        "group": "lists.example.org", "scope": "Namespaced", "names": {"plural": "notes", "kind": "Note"},
+        "versions": [version],
+    }});
+    define(client, &definition, NOTES).await;
+
+    for number in 0..100 {
+        // YAML folds the one string, and writes the other as a block that keeps its empty lines.
+        let note = json!({
+            "apiVersion": "lists.example.org/v1", "kind": "Note",
+            "metadata": {"name": format!("n{number:03}"), "annotations": {"a": "some words ".repeat(370)}},
+            "text": "\"items\":[]\n".repeat(300) + "\n",
+        });
+        assert_eq!(client.post(NOTES, &note.to_string()).await.code, 201);
+    }
+}
+
+/// Reads a list, and checks that its length was not known at its start.
+async fn streamed(client: &Client, url: &str, accept: &str) -> Vec<u8> {
+    let mut body = client.open("GET", url, &[("accept", accept)], b"").await.into_body();
+    assert_eq!(http_body::Body::size_hint(&body).exact(), None, "{url} {accept} was encoded as a whole");
+
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend(frame.expect("no error").into_data().expect("data"));
+    }
+    bytes
+}
+
+/// Checks a large list in every text format against its items, which are read in pages too small to be streamed.
+async fn check_every_format(client: &Client, url: &str) {
+    for (shape, member) in [("", "items"), (METADATA, "items"), (TABLE, "rows")] {
+        let accept = format!("{JSON}{shape}");
+        let mut expected = Vec::new();
+        let mut token = String::new();
+        loop {
+            let page = format!("{url}?limit=10&continue={token}");
+            let page = client.send("GET", &page, &[("accept", &accept)], b"").await.json();
+            expected.extend(page[member].as_array().expect("items").iter().cloned().map(without_cells));
+            token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
+            if token.is_empty() {
+                break;
+            }
+        }
+        let items = |json: &[u8]| {
+            let list: serde_json::Value = serde_json::from_slice(json).expect("JSON");
+            Vec::from_iter(list[member].as_array().expect("items").iter().cloned().map(without_cells))
+        };
+
+        let compact = streamed(client, url, &accept).await;
+        assert!(items(&compact) == expected, "{url} {accept}");
+
+        let indented = streamed(client, &format!("{url}?pretty=1"), &accept).await;
+        let mut compacted = Vec::new();
+        text::compact(&mut compacted, &indented);
+        let mut indented_again = Vec::new();
+        text::indent(&mut indented_again, &compacted);
+        assert!(items(&indented) == expected && indented_again == indented, "{url} {accept}, indented");
+
+        let as_yaml = streamed(client, url, &format!("application/yaml{shape}")).await;
+        let tree = yaml::decode_untyped(&as_yaml).expect("YAML").object;
+        let mut as_json = Vec::new();
+        coffer_types::codec::json::encode_untyped(&tree, &mut as_json);
+        let mut in_one_piece = Vec::new();
+        yaml::encode_untyped(&tree, &mut in_one_piece);
+        assert!(items(&as_json) == expected && in_one_piece == as_yaml, "{url} {accept}, as YAML");
+    }
+}
+
+/// Keeps only the name among the cells of a row, because its age changes between two requests.
+fn without_cells(mut item: serde_json::Value) -> serde_json::Value {
+    if let Some(cells) = item.get_mut("cells").and_then(|cells| cells.as_array_mut()) {
+        cells.truncate(1);
+    }
+    item
+}
+
+#[tokio::test]
+async fn custom_objects_are_streamed_in_every_format() {
+    let api = server().await;
+    let client = Client::new(&api);
+    create_notes(&client).await;
+
+    check_every_format(&client, NOTES).await;
+    let list = client.get(NOTES).await.json();
+    assert_eq!(list["items"][99]["status"], "new");
+    assert_eq!(list["items"][99], client.get(&format!("{NOTES}/n099")).await.json());
+}
+
+#[tokio::test]
+async fn built_in_kinds_are_streamed_in_every_format_even_if_they_are_stored_as_another() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let events = "/api/v1/namespaces/default/events";
+    for number in 0..100 {
+        let event = json!({
+            "metadata": {"name": format!("e{number:03}"), "annotations": {"a": "some words ".repeat(370)}},
+            "involvedObject": {"kind": "Pod", "namespace": "default", "name": "p"},
+        });
+        assert_eq!(client.post(events, &event.to_string()).await.code, 201);
+    }
+
+    check_every_format(&client, events).await;
+    check_every_format(&client, "/apis/events.k8s.io/v1/namespaces/default/events").await;
 }

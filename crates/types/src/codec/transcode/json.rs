@@ -1,5 +1,7 @@
 //! Custom resources: stored JSON, whose keys are sorted, with a `resourceVersion` put in.
 
+use std::cmp::Ordering;
+
 use super::METADATA_KIND;
 use crate::codec::{DecodeError, json, proto, text};
 use crate::schema::{self, Message};
@@ -15,6 +17,47 @@ pub(super) fn whole(stored: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(
     put_metadata(&stored[metadata.clone()], revision, out)?;
     out.extend_from_slice(&stored[metadata.end..]);
     Ok(())
+}
+
+/// The offset after the last member of `metadata` that sorts before `resourceVersion`, in JSON with sorted keys.
+///
+/// Returns `None` if there is no such member, or if the object already has a `resourceVersion`.
+pub fn revision_offset(object: &[u8]) -> Option<usize> {
+    let start = metadata_start(object)?;
+    let mut members = Members { json: object, at: start + 1 };
+    let mut offset = None;
+    while let Some(member) = members.next().ok()? {
+        match member.name.cmp(RESOURCE_VERSION) {
+            Ordering::Less => offset = Some(member.end),
+            Ordering::Equal => return None,
+            Ordering::Greater => break,
+        }
+    }
+    offset
+}
+
+/// Appends an object that was split at its [`revision_offset`], with a `resourceVersion` between the parts.
+pub fn insert_revision((before, after): (&[u8], &[u8]), revision: i64, out: &mut Vec<u8>) {
+    out.extend_from_slice(before);
+    out.extend_from_slice(b",\"resourceVersion\":\"");
+    text::int(out, revision);
+    out.push(b'"');
+    out.extend_from_slice(after);
+}
+
+/// Decodes the metadata of stored JSON, except for `managedFields`, which take longer than all the rest.
+pub fn decode_json_metadata(stored: &[u8]) -> Result<Value, DecodeError> {
+    let stored = stored.trim_ascii();
+    let start = metadata_start(stored).ok_or_else(|| broken("no metadata"))?;
+    let mut members = Members { json: stored, at: start + 1 };
+    let mut metadata = Map::new();
+    while let Some(member) = members.next()? {
+        if member.name != b"managedFields" {
+            let value = json::decode_untyped(&stored[member.value_start..member.end])?.object;
+            metadata.insert(text::lossy(member.name), value);
+        }
+    }
+    Ok(Value::Object(metadata))
 }
 
 /// `PartialObjectMetadata`: the fields in the order of the tables.
@@ -92,13 +135,22 @@ fn put_metadata(metadata: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(),
 
 /// Where the value of the top-level member `metadata` stands.
 fn find_metadata(stored: &[u8]) -> Result<std::ops::Range<usize>, DecodeError> {
-    let mut members = Members::new(stored)?;
-    while let Some(member) = members.next()? {
-        if member.name == b"metadata" && stored.get(member.value_start) == Some(&b'{') {
-            return Ok(member.value_start..member.end);
+    let start = metadata_start(stored).ok_or_else(|| broken("no metadata"))?;
+    let mut members = Members { json: stored, at: start };
+    members.skip_value()?;
+    Ok(start..members.at)
+}
+
+/// The offset of the brace that opens the top-level member `metadata`.
+fn metadata_start(stored: &[u8]) -> Option<usize> {
+    let mut members = Members::new(stored).ok()?;
+    while let Some(name) = members.next_name().ok()? {
+        if name == b"metadata" && stored.get(members.at) == Some(&b'{') {
+            return Some(members.at);
         }
+        members.skip_value().ok()?;
     }
-    Err(broken("no metadata"))
+    None
 }
 
 fn broken(what: &str) -> DecodeError {
@@ -128,6 +180,14 @@ impl<'a> Members<'a> {
     }
 
     fn next(&mut self) -> Result<Option<Member<'a>>, DecodeError> {
+        let Some(name) = self.next_name()? else { return Ok(None) };
+        let value_start = self.at;
+        self.skip_value()?;
+        Ok(Some(Member { name, value_start, end: self.at }))
+    }
+
+    /// Reads the name of the next member, and stops at the start of its value.
+    fn next_name(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         self.skip(b" \t\r\n,");
         if self.json.get(self.at) != Some(&b'"') {
             return Ok(None);
@@ -136,9 +196,7 @@ impl<'a> Members<'a> {
         let name = self.json.get(self.at + 1..name_end - 1).ok_or_else(|| broken("no name"))?;
         self.at = name_end;
         self.skip(b" \t\r\n:");
-        let value_start = self.at;
-        self.skip_value()?;
-        Ok(Some(Member { name, value_start, end: self.at }))
+        Ok(Some(name))
     }
 
     fn skip(&mut self, any_of: &[u8]) {

@@ -16,6 +16,7 @@ pub use frames::{
     ListHead, Planned, begin_json, begin_protobuf, end_json, end_protobuf, item_protobuf, items_json,
     list_json, list_protobuf, plan_protobuf, watch_json, watch_protobuf,
 };
+pub use json::{decode_json_metadata, insert_revision, revision_offset};
 
 use super::DecodeError;
 use super::proto::{self, MAGIC};

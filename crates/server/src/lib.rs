@@ -78,6 +78,7 @@ pub mod serve;
 pub mod service_addresses;
 mod standard_checks;
 mod state;
+mod websocket;
 mod wire;
 
 pub use coffer_admission as admission;

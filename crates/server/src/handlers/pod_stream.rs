@@ -4,6 +4,7 @@
 
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
+use http::header::SEC_WEBSOCKET_PROTOCOL;
 use http::{HeaderMap, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -16,7 +17,7 @@ use crate::body::{self, Body, BoxError};
 use crate::ports::{Attributes, Decision, Operation};
 use crate::query::{Query, escape};
 use crate::resources::Resource;
-use crate::{quote, respond};
+use crate::{quote, respond, websocket};
 
 /// The options that ask for a stream, and what a kubelet calls them.
 const STREAMS: [(&str, &str); 4] =
@@ -116,7 +117,13 @@ fn handshake(headers: &HeaderMap) -> HeaderMap {
         ) || name.starts_with("sec-websocket-")
     };
     let passed = headers.iter().filter(|(name, _)| passes(name.as_str()));
-    passed.map(|(name, value)| (name.clone(), value.clone())).collect()
+    let mut passed: HeaderMap = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
+
+    passed.remove(SEC_WEBSOCKET_PROTOCOL);
+    if let Some(protocols) = websocket::header_value(&websocket::protocols(headers)) {
+        passed.insert(SEC_WEBSOCKET_PROTOCOL, protocols);
+    }
+    passed
 }
 
 async fn tunnel(client: OnUpgrade, kubelet: OnUpgrade) {
@@ -127,5 +134,19 @@ async fn tunnel(client: OnUpgrade, kubelet: OnUpgrade) {
     };
     if let Err(error) = copied.await {
         tracing::debug!(%error, "a pod stream failed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_in_a_subprotocol_does_not_reach_the_kubelet() {
+        let offered = "v5.channel.k8s.io, base64url.bearer.authorization.k8s.io.bWFkZS11cA,v4.channel.k8s.io";
+        let headers = HeaderMap::from_iter([(SEC_WEBSOCKET_PROTOCOL, offered.parse().expect("a header"))]);
+
+        assert_eq!(handshake(&headers)[SEC_WEBSOCKET_PROTOCOL], "v5.channel.k8s.io, v4.channel.k8s.io");
+        assert!(handshake(&HeaderMap::new()).is_empty());
     }
 }

@@ -2,19 +2,20 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use coffer_store::registry::{Event, EventStream, EventType, WatchOptions};
 use coffer_types::Status;
 use coffer_types::time::Sleep;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt as _};
 use http::Response;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
+use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use super::call::Call;
 use super::options::{ListOptions, revision};
@@ -22,8 +23,8 @@ use super::selection::Selection;
 use super::table;
 use crate::body::{Body, BoxError};
 use crate::negotiate::{self, Accepted, Media, MetaVersion, Offers, Shape};
-use crate::resources::{Resource, Served};
-use crate::state::Server;
+use crate::resources::Resource;
+use crate::websocket::{self, Handshake};
 use crate::wire;
 
 /// Shortest watch when the client names no length; upstream takes a random one from here to twice this.
@@ -47,6 +48,12 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
         Some(timeout) => timeout,
         None => MIN_WATCH + MIN_WATCH.mul_f64(fraction(call)?),
     };
+    let handshake = if websocket::is_requested(&call.headers) {
+        Some(Handshake::new(&call.headers, call.upgrade.take())?)
+    } else {
+        None
+    };
+
     let from_now = from.is_none_or(|from| from == 0);
     // Without a version the present state comes first, as if it had been asked for.
     let initial = options.send_initial_events.or(from_now.then_some(true));
@@ -62,26 +69,41 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
             predicate: selection.into_predicate(),
         })
         .await?;
-    let body = WatchBody {
-        stream,
-        encoder: Encoder {
-            served: call.server.resources.load(),
-            server: Arc::clone(&call.server),
-            resource: Arc::clone(resource),
-            accepted,
-            include,
-            columns_sent: false,
-            clock: Arc::clone(&call.server.clock),
-        },
-        ends: [call.server.clock.sleep(timeout), Box::pin(call.server.stop.clone().cancelled_owned())]
-            .into_iter()
-            .collect(),
-        closed: false,
-        _gauge: call.server.metrics.watcher(&resource.info),
+
+    let clock = &call.server.clock;
+    let encoder = Encoder {
+        resource: Arc::clone(resource),
+        accepted,
+        include,
+        columns_sent: false,
+        clock: Arc::clone(clock),
     };
-    let mut response = Response::new(body.boxed_unsync());
+    let frames =
+        EventFrames { stream, encoder, closed: false, _gauge: call.server.metrics.watcher(&resource.info) };
+    let retired = resource.retired.as_ref().unwrap_or(&call.server.stop);
+    let mut ends =
+        FuturesUnordered::from_iter([clock.sleep(timeout), Box::pin(retired.clone().cancelled_owned())]);
+
+    if let Some(handshake) = handshake {
+        let messages = frames.map(move |frame| message(accepted.media, frame));
+        let end = async move {
+            ends.next().await;
+        };
+        return Ok(handshake.accept(messages, end, Arc::clone(clock)));
+    }
+    let mut response = Response::new(WatchBody { frames, ends }.boxed_unsync());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(accepted.media.stream_name()));
     Ok(response)
+}
+
+/// One event as a WebSocket message: text for JSON, and binary without the length prefix for protobuf.
+fn message(media: Media, frame: Bytes) -> Message {
+    if media == Media::Protobuf {
+        return Message::Binary(frame.slice(size_of::<u32>()..));
+    }
+    // Stored JSON that another program has written may be invalid UTF-8, which a text message must not be.
+    let text = Utf8Bytes::try_from(frame.clone());
+    Message::Text(text.unwrap_or_else(|_| String::from_utf8_lossy(&frame).into_owned().into()))
 }
 
 /// A random number in [0, 1), so that watches do not all end together.
@@ -93,9 +115,6 @@ fn fraction(call: &Call) -> Result<f64, Status> {
 
 /// Turns events into frames.
 struct Encoder {
-    server: Arc<Server>,
-    /// What was served when `resource` was last looked up.
-    served: Arc<Served>,
     resource: Arc<Resource>,
     accepted: Accepted,
     include: table::Include,
@@ -105,22 +124,6 @@ struct Encoder {
 }
 
 impl Encoder {
-    /// Takes over a definition that has changed; `false` when the resource is not served any more.
-    fn refresh(&mut self) -> bool {
-        if self.resource.info.behaviour.offers != Offers::Custom
-            || self.server.resources.is_current(&self.served)
-        {
-            return true;
-        }
-        self.served = self.server.resources.load();
-        let info = &self.resource.info;
-        match self.served.find(&info.group, &info.version, &info.plural) {
-            Some(resource) => self.resource = Arc::clone(resource),
-            None => return false,
-        }
-        true
-    }
-
     /// The number of the format among an event's shared encodings, if it is shared.
     fn format(&self) -> Option<usize> {
         if !self.resource.wire.shares_events() {
@@ -217,16 +220,37 @@ fn event_name(event_type: EventType) -> &'static str {
     }
 }
 
-/// The body of a watch: ends with its time, with the server, or after an error event.
-struct WatchBody {
+/// The frames of a watch, one for each event. An error event is the last.
+struct EventFrames {
     stream: EventStream,
     encoder: Encoder,
-    /// Its time and the server's end. In this set they are polled when they are due and not after every event,
-    /// for which all watches would take the same two locks.
-    ends: FuturesUnordered<Sleep>,
     closed: bool,
     /// Counts this watch as long as it is open.
     _gauge: crate::metrics::WatcherGauge,
+}
+
+impl Stream for EventFrames {
+    type Item = Bytes;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if self.closed {
+            return Poll::Ready(None);
+        }
+        let next = ready!(self.stream.as_mut().poll_next(context));
+        self.closed = !matches!(next, Some(Ok(_)));
+        Poll::Ready(next.map(|event| match event {
+            Ok(event) => self.encoder.frame(&event),
+            Err(status) => self.encoder.error(&status),
+        }))
+    }
+}
+
+/// The body of a watch over plain HTTP.
+struct WatchBody {
+    frames: EventFrames,
+    /// The timeout, and the end of the server or of the CRD's spec. In this set they are polled when they are due
+    /// and not after every event, for which all watches would take the same two locks.
+    ends: FuturesUnordered<Sleep>,
 }
 
 impl http_body::Body for WatchBody {
@@ -237,62 +261,22 @@ impl http_body::Body for WatchBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if self.closed {
-            return Poll::Ready(None);
-        }
-        let mut first: Option<Bytes> = None;
+        let first = match self.frames.poll_next_unpin(context) {
+            Poll::Ready(Some(frame)) => frame,
+            Poll::Ready(None) => return Poll::Ready(None),
+            Poll::Pending => return self.ends.poll_next_unpin(context).map(|_| None),
+        };
+
+        // A lone event, the usual case, is not copied.
         let mut batch = BytesMut::new();
-        loop {
-            match self.stream.as_mut().poll_next(context) {
-                Poll::Ready(Some(Ok(_))) if !self.encoder.refresh() => {
-                    self.closed = true;
-                    break;
-                }
-                Poll::Ready(Some(Ok(event))) => {
-                    let frame = self.encoder.frame(&event);
-                    match &first {
-                        // A lone event, the usual case, is not copied.
-                        None => first = Some(frame),
-                        Some(start) => {
-                            if batch.is_empty() {
-                                batch.extend_from_slice(start);
-                            }
-                            batch.extend_from_slice(&frame);
-                        }
-                    }
-                    if batch.len() >= BATCH_BYTES {
-                        break;
-                    }
-                }
-                Poll::Ready(Some(Err(status))) => {
-                    let frame = self.encoder.error(&status);
-                    if let Some(start) = &first
-                        && batch.is_empty()
-                    {
-                        batch.extend_from_slice(start);
-                    }
-                    batch.extend_from_slice(&frame);
-                    first = Some(Bytes::new());
-                    self.closed = true;
-                    break;
-                }
-                Poll::Ready(None) => {
-                    self.closed = true;
-                    break;
-                }
-                Poll::Pending => break,
+        while batch.len() < BATCH_BYTES
+            && let Poll::Ready(Some(frame)) = self.frames.poll_next_unpin(context)
+        {
+            if batch.is_empty() {
+                batch.extend_from_slice(&first);
             }
+            batch.extend_from_slice(&frame);
         }
-        if !batch.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(batch.freeze()))));
-        }
-        if let Some(frame) = first {
-            return Poll::Ready(Some(Ok(Frame::data(frame))));
-        }
-        if self.closed || self.ends.poll_next_unpin(context).is_ready() {
-            self.closed = true;
-            return Poll::Ready(None);
-        }
-        Poll::Pending
+        Poll::Ready(Some(Ok(Frame::data(if batch.is_empty() { first } else { batch.freeze() }))))
     }
 }

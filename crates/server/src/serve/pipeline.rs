@@ -33,6 +33,7 @@ use crate::query::{self, Query};
 use crate::respond;
 use crate::route::RequestInfo;
 use crate::state::Server;
+use crate::websocket::Closed;
 
 /// Longest that a write may take.
 const WRITE_DEADLINE: Duration = Duration::from_secs(34);
@@ -432,10 +433,17 @@ impl Record {
     }
 }
 
-/// Ends an entry of the audit log: now, or with the body of a `long` answer.
+/// Ends an entry of the audit log: now, or with the body or the WebSocket of a `long` answer.
 fn audited(response: Response<Body>, mut entry: Entry, long: bool) -> Response<Body> {
     entry.answered(response.status().as_u16(), long);
     if !long {
+        return response;
+    }
+    if let Some(Closed(closed)) = response.extensions().get().cloned() {
+        tokio::spawn(async move {
+            closed.cancelled().await;
+            drop(entry);
+        });
         return response;
     }
     let holding = move |frame| {

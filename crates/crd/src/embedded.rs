@@ -1,10 +1,10 @@
 //! Objects within an object: each has a type, and metadata that holds by itself.
 
-use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::names::{is_dns1035_label, path_segment};
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 use coffer_types::validation::meta::{self, MetaRules};
+use coffer_types::{Map, Value};
 
 use super::schema::Schema;
 
@@ -21,7 +21,7 @@ fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldE
             if let (true, Some(path)) = (schema.embedded_resource, path) {
                 check(value, path, errors);
             }
-            for (name, member) in members {
+            for (name, member) in containers(members) {
                 let below = |structured: bool| match (path, structured) {
                     (Some(path), true) => path.child(name),
                     (Some(path), false) => path.key(name),
@@ -42,6 +42,11 @@ fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldE
         }
         _ => {}
     }
+}
+
+/// The members that hold further values. A walk that skips the others builds no path for them.
+pub(crate) fn containers(members: &Map) -> impl Iterator<Item = (&String, &Value)> {
+    members.iter().filter(|(_, member)| matches!(member, Value::Object(_) | Value::Array(_)))
 }
 
 fn check(object: &Value, path: &Path, errors: &mut FieldErrors) {

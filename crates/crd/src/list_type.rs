@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown, go_json};
 use coffer_types::{Map, Value};
 
+use super::embedded::containers;
 use super::schema::Schema;
 
 /// Every item that is there twice in a list of type `set` or `map`.
@@ -17,7 +18,7 @@ pub fn validate(object: &Value, schema: &Schema) -> FieldErrors {
 fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldErrors) {
     match value {
         Value::Object(members) => {
-            for (name, member) in members {
+            for (name, member) in containers(members) {
                 let here = |structured: bool| match (path, structured) {
                     (Some(path), true) => path.child(name),
                     (Some(path), false) => path.key(name),

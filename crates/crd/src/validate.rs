@@ -36,7 +36,7 @@ const NO_FIELD: &str = "<nil>";
 
 /// What a value below `path` is called in texts.
 fn below(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    if path.is_empty() { name.to_owned() } else { [path, ".", name].concat() }
 }
 
 fn field(path: &str) -> Path {

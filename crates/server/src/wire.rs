@@ -343,8 +343,10 @@ impl BuiltInWire {
         let kind = self.kind;
         let (mut object, strict) = match media {
             Media::Json => {
-                self.check_type(json::peek_type(body).map_err(|error| self.unrecognized(&error.0, body))?)?;
-                let decoded = json::decode(kind.message, body).map_err(|error| self.undecodable(&error.0))?;
+                let unrecognized = |error: DecodeError| self.unrecognized(&error.0, body);
+                let document = json::Document::parse(body).map_err(unrecognized)?;
+                self.check_type(document.type_meta().map_err(unrecognized)?)?;
+                let decoded = document.decode(kind.message).map_err(|error| self.undecodable(&error.0))?;
                 (decoded.object, decoded.strict_errors)
             }
             Media::Yaml => {

@@ -27,7 +27,7 @@ impl GroupVersionKind {
 
 /// `v1` for the core group, else `group/version`.
 pub fn api_version(group: &str, version: &str) -> String {
-    if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }
+    if group.is_empty() { version.to_owned() } else { [group, "/", version].concat() }
 }
 
 /// Splits an `apiVersion` into group and version.
@@ -91,8 +91,11 @@ impl Meta for Value {
     }
 
     fn set_type(&mut self, api_version: &str, kind: &str) {
-        self.set(&["apiVersion"], api_version);
-        self.set(&["kind"], kind);
+        for (name, text) in [("apiVersion", api_version), ("kind", kind)] {
+            if self.get(name).and_then(Value::as_str) != Some(text) {
+                self.set(&[name], text);
+            }
+        }
     }
 
     fn meta_str(&self, field: &str) -> &str {

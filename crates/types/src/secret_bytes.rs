@@ -68,7 +68,18 @@ impl AsRef<[u8]> for SecretBytes {
 
 impl PartialEq for SecretBytes {
     fn eq(&self, other: &Self) -> bool {
-        self.0.as_slice().ct_eq(other.0.as_slice()).into()
+        if self.len() != other.len() {
+            return false;
+        }
+
+        // Each comparison passes an optimization barrier, so it compares a word and not a byte.
+        let (words, rest) = self.0.as_chunks::<8>();
+        let (other_words, other_rest) = other.0.as_chunks::<8>();
+        let mut is_equal = rest.ct_eq(other_rest);
+        for (word, other_word) in words.iter().zip(other_words) {
+            is_equal &= u64::from_ne_bytes(*word).ct_eq(&u64::from_ne_bytes(*other_word));
+        }
+        is_equal.into()
     }
 }
 
@@ -106,5 +117,10 @@ mod tests {
     fn equality_is_by_content() {
         assert_eq!(SecretBytes::new(vec![1, 2]), SecretBytes::new(vec![1, 2]));
         assert_ne!(SecretBytes::new(vec![1, 2]), SecretBytes::new(vec![1, 2, 3]));
+        for place in 0..19 {
+            let mut other = vec![7; 19];
+            other[place] = 8;
+            assert_ne!(SecretBytes::new(vec![7; 19]), SecretBytes::new(other), "{place}");
+        }
     }
 }

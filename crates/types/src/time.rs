@@ -8,6 +8,8 @@ use std::time::Duration;
 
 pub use jiff::{SignedDuration, Timestamp};
 
+use crate::codec::times;
+
 /// A future that a clock hands out.
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -25,7 +27,9 @@ pub trait Clock: Send + Sync {
 
 /// `metav1.Time` in JSON: RFC 3339 in UTC with whole seconds.
 pub fn rfc3339(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    // Before 1970 the fraction of a timestamp is negative.
+    let seconds = time.as_second() - i64::from(time.subsec_nanosecond() < 0);
+    times::format(times::Instant { seconds, nanos: 0 }, false)
 }
 
 /// `metav1.MicroTime` in JSON: RFC 3339 in UTC with six digits of fraction.

@@ -48,18 +48,15 @@ pub(crate) async fn run(scope: &mut Scope<'_>, mut object: Value) -> Result<Outp
     scope.mutate(Operation::Create, None, Some(&mut object)).await?;
     scope.merge_owners(&mut object, true);
     let generated = object.name().is_empty() && !object.meta_str("generateName").is_empty();
+    if !generated {
+        return once(scope, object, false).await;
+    }
+
     let mut attempt = 1;
     loop {
-        let outcome = once(scope, object.clone(), generated).await;
-        match outcome {
-            Err(status) if generated && status.reason == "AlreadyExists" && attempt < GENERATE_ATTEMPTS => {
-                attempt += 1;
-            }
-            Err(status) if scope.tracks_fields && is_too_large(&status) => {
-                scope.tracks_fields = false;
-                object.remove(&["metadata", "managedFields"]);
-            }
-            Err(mut status) if generated && status.reason == "AlreadyExists" => {
+        match once(scope, object.clone(), true).await {
+            Err(status) if status.reason == "AlreadyExists" && attempt < GENERATE_ATTEMPTS => attempt += 1,
+            Err(mut status) if status.reason == "AlreadyExists" => {
                 status.message.push_str(", the server was not able to generate a unique name for the object");
                 return Err(status.retry_after(1));
             }
@@ -95,7 +92,12 @@ async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Statu
             Err(status) => Err(status),
         };
     }
-    registry.create(&scope.namespace, &name, &object, 0).await.map(Output::Stored)
+
+    let mut created = registry.create(&scope.namespace, &name, &object, 0).await;
+    if created.as_ref().is_err_and(is_too_large) && object.remove(&["metadata", "managedFields"]).is_some() {
+        created = registry.create(&scope.namespace, &name, &object, 0).await;
+    }
+    created.map(Output::Stored)
 }
 
 /// Everything between admission's changes and the store: also how PUT and PATCH create.

@@ -249,7 +249,14 @@ pub(super) fn put_nested(out: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut
         out[start] = length as u8;
         return;
     }
-    let mut prefix = Vec::with_capacity(10);
-    put_varint(&mut prefix, length as u64);
-    out.splice(start..=start, prefix);
+
+    // The length is written at the end, and moved in front of the message over the reserved byte.
+    let end = out.len();
+    put_varint(out, length as u64);
+    let mut prefix = [0; 10];
+    let prefix = &mut prefix[..out.len() - end];
+    prefix.copy_from_slice(&out[end..]);
+    out.copy_within(start + 1..end, start + prefix.len());
+    out[start..start + prefix.len()].copy_from_slice(prefix);
+    out.pop();
 }

@@ -26,13 +26,13 @@ pub struct Comparison {
 
 impl Comparison {
     /// Without the paths of `excluded` and what is below them.
-    pub(crate) fn without(self, excluded: Option<&Set>) -> Self {
-        let Some(excluded) = excluded.filter(|set| !set.is_empty()) else { return self };
-        Self {
-            removed: self.removed.recursive_difference(excluded),
-            modified: self.modified.recursive_difference(excluded),
-            added: self.added.recursive_difference(excluded),
+    pub(crate) fn without(mut self, excluded: Option<&Set>) -> Self {
+        if let Some(excluded) = excluded.filter(|set| !set.is_empty()) {
+            for set in [&mut self.removed, &mut self.modified, &mut self.added] {
+                set.remove_recursively(excluded);
+            }
         }
+        self
     }
 }
 
@@ -123,9 +123,9 @@ impl Walker {
             Handled::Map(map) => {
                 let (old, new) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
                 let is_empty = |side: Option<&Map>| side.is_none_or(Map::is_empty);
-                let always_there = self.structs && map.message().is_some_and(shows);
+                let always_there = || self.structs && map.message().is_some_and(shows);
                 if !map.atomic
-                    && (!is_empty(old) || !is_empty(new) || (always_there && (old.or(new)).is_some()))
+                    && (!is_empty(old) || !is_empty(new) || (always_there() && (old.or(new)).is_some()))
                 {
                     self.members(&map, old, new)?;
                     return Ok(false);
@@ -156,14 +156,22 @@ impl Walker {
         old: Option<&Map>,
         new: Option<&Map>,
     ) -> Result<(), TypeErrors> {
-        let mut names: BTreeSet<&str> =
-            [old, new].into_iter().flatten().flat_map(|members| members.keys().map(String::as_str)).collect();
+        let mut names = Vec::with_capacity(old.map_or(0, Map::len) + new.map_or(0, Map::len));
+        for members in [old, new].into_iter().flatten() {
+            names.extend(members.keys().map(String::as_str));
+        }
         let message = map.message().filter(|_| self.structs);
         if let Some(message) = message {
             always_shown(message, &mut names);
         }
+        names.sort_unstable();
+        names.dedup();
+
         for name in names {
             let (old, new) = (view(message, old, name), view(message, new, name));
+            if is_same_text(old.as_deref(), new.as_deref()) {
+                continue;
+            }
             self.path.push(PathElement::field(name));
             self.compare(map.member(name), old.as_deref(), new.as_deref())?;
             self.path.pop();
@@ -222,21 +230,24 @@ impl Walker {
     }
 }
 
+/// Whether both are the same string, which is no change whatever the schema says.
+fn is_same_text(old: Option<&Value>, new: Option<&Value>) -> bool {
+    matches!((old, new), (Some(Value::String(old)), Some(Value::String(new))) if old == new)
+}
+
 /// Whether even an empty struct marshals to something.
 fn shows(message: &'static Message) -> bool {
-    let mut names = BTreeSet::new();
+    let mut names = Vec::new();
     always_shown(message, &mut names);
     !names.is_empty()
 }
 
 /// The fields that are always there.
-fn always_shown(message: &'static Message, names: &mut BTreeSet<&str>) {
+fn always_shown(message: &'static Message, names: &mut Vec<&str>) {
     for field in message.fields {
         match field.inlined() {
             Some(inlined) => always_shown(inlined, names),
-            None if !field.optional && !field.omit_empty => {
-                names.insert(field.json);
-            }
+            None if !field.optional && !field.omit_empty => names.push(field.json),
             None => {}
         }
     }

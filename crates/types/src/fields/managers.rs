@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use crate::codec::text;
 use crate::fields::error::SetError;
 use crate::fields::set::Set;
 use crate::meta::Meta as _;
-use crate::validation::field::{go_json, go_quote};
+use crate::validation::field::go_quote;
 use crate::{Map, Value};
 
 /// Most entries of operation `Update`; older ones are merged into one.
@@ -28,10 +29,13 @@ pub(crate) struct Identity {
 impl Identity {
     /// The text by which upstream tells managers apart, and orders those of one time.
     pub(crate) fn key(&self) -> String {
-        let mut parts = Vec::new();
-        let mut add = |name: &str, text: &str| {
-            if !text.is_empty() {
-                parts.push(format!("\"{name}\":{}", go_json(&text.into())));
+        let mut key = Vec::with_capacity(128);
+        let mut add = |name: &str, value: &str| {
+            if !value.is_empty() {
+                key.push(if key.is_empty() { b'{' } else { b',' });
+                text::quote(&mut key, name.as_bytes());
+                key.push(b':');
+                text::quote(&mut key, value.as_bytes());
             }
         };
         add("manager", &self.manager);
@@ -39,7 +43,8 @@ impl Identity {
         // An applier keeps its entry across versions.
         add("apiVersion", if self.applied { "" } else { &self.api_version });
         add("subresource", &self.subresource);
-        format!("{{{}}}", parts.join(","))
+        key.push(b'}');
+        String::from_utf8(key).unwrap_or_default()
     }
 
     /// As a conflict names it.
@@ -106,6 +111,10 @@ impl Managers {
 
     /// Merges the oldest updaters of one version into one, until there are few enough.
     pub(crate) fn cap(&mut self) {
+        if self.0.len() <= UPDATE_ENTRIES_LIMIT {
+            return;
+        }
+
         let mut updaters: Vec<(String, String)> = self
             .0
             .iter()
@@ -149,8 +158,8 @@ impl Managers {
     /// Writes the entries into an object, in upstream's order: appliers first, then by time, manager,
     /// version and subresource.
     pub(crate) fn write_to(self, object: &mut Value) {
-        object.remove(&PATH);
         if self.0.is_empty() {
+            object.remove(&PATH);
             return;
         }
         let mut all: Vec<Owned> = self.0.into_values().collect();
@@ -196,13 +205,21 @@ impl Owned {
 
     fn encode(self) -> Value {
         let operation = if self.identity.applied { "Apply" } else { "Update" };
-        let mut entry = Value::from([("operation", operation), ("fieldsType", "FieldsV1")]);
-        entry.set_str(&["manager"], &self.identity.manager);
-        entry.set_str(&["apiVersion"], &self.api_version);
-        entry.set_str(&["time"], &self.time.unwrap_or_default());
-        entry.set_str(&["subresource"], &self.identity.subresource);
-        entry.set(&["fieldsV1"], self.set.to_value());
-        entry
+        let mut entry = Map::new();
+        for (name, text) in [
+            ("apiVersion", self.api_version),
+            ("fieldsType", "FieldsV1".to_owned()),
+            ("manager", self.identity.manager),
+            ("operation", operation.to_owned()),
+            ("subresource", self.identity.subresource),
+            ("time", self.time.unwrap_or_default()),
+        ] {
+            if !text.is_empty() {
+                entry.insert(name.to_owned(), text.into());
+            }
+        }
+        entry.insert("fieldsV1".to_owned(), self.set.to_value());
+        entry.into()
     }
 
     fn order(&self) -> (bool, &str, &str, &str, &str) {

@@ -103,8 +103,13 @@ impl Set {
     /// The paths in this one only, and nothing that lies below a path of the other.
     pub fn recursive_difference(&self, other: &Self) -> Self {
         let mut rest = self.clone();
-        rest.take_out(other, true);
+        rest.remove_recursively(other);
         rest
+    }
+
+    /// Takes the paths of the other out of this one, with all that lies below them.
+    pub(crate) fn remove_recursively(&mut self, other: &Self) {
+        self.take_out(other, true);
     }
 
     fn take_out(&mut self, other: &Self, recursive: bool) {
@@ -230,7 +235,7 @@ impl Set {
         if include_self && !(self.members.is_empty() && self.children.is_empty()) {
             contents.insert(".".to_owned(), Value::object());
         }
-        for member in &self.members {
+        for member in self.members.iter().filter(|member| self.below(member).is_none()) {
             contents.insert(member.serialize(), Value::object());
         }
         for (element, child) in &self.children {

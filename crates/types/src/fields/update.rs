@@ -131,11 +131,11 @@ impl Write<'_> {
         self.versions.schema(self.api_version).map_err(|error| error.to_string())
     }
 
-    pub(crate) fn kept(&self, set: Set) -> Set {
-        match self.versions.reset(self.api_version) {
-            Some(reset) if !reset.is_empty() => set.recursive_difference(reset),
-            _ => set,
+    pub(crate) fn kept(&self, mut set: Set) -> Set {
+        if let Some(reset) = self.versions.reset(self.api_version).filter(|reset| !reset.is_empty()) {
+            set.remove_recursively(reset);
         }
+        set
     }
 
     /// The managers after a write that is no apply.
@@ -162,7 +162,8 @@ impl Write<'_> {
             Err(Failure::Conflicts(conflicts)) => return Err(conflicts.to_string()),
             Err(Failure::Other(text)) => return Err(text),
         };
-        let gained = self.kept(comparison.modified.union(&comparison.added)).difference(never_owned());
+        let mut gained = self.kept(comparison.modified.union(&comparison.added));
+        gained.remove_all(never_owned());
         if !gained.is_empty() {
             let identity = self.identity(false);
             let key = identity.key();
@@ -221,17 +222,19 @@ impl Write<'_> {
         for (key, owned) in managers.0.iter().filter(|(key, _)| is_other(key)) {
             let Some(comparison) = changes(owned) else { continue };
             let taken = owned.set.intersection(&comparison.modified.union(&comparison.added));
-            taken.for_each(&mut |path| {
-                conflicts.0.push(Conflict { owner: owned.identity.clone(), path: path.to_vec() });
-            });
+            if !force {
+                taken.for_each(&mut |path| {
+                    conflicts.0.push(Conflict { owner: owned.identity.clone(), path: path.to_vec() });
+                });
+            }
             lost.insert(key.clone(), taken.union(&comparison.removed));
         }
-        if !force && !conflicts.0.is_empty() {
+        if !conflicts.0.is_empty() {
             return Err(Failure::Conflicts(conflicts));
         }
         for (key, lost) in lost {
             if let Some(owned) = managers.0.get_mut(&key) {
-                owned.set = owned.set.difference(&lost);
+                owned.set.remove_all(&lost);
             }
         }
         managers.0.retain(|_, owned| !owned.set.is_empty());

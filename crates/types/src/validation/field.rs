@@ -27,17 +27,22 @@ impl Path {
 
     /// A field of what this path leads to.
     pub fn child(&self, name: &str) -> Self {
-        Self(format!("{}.{name}", self.0))
+        self.followed_by([".", name, ""])
     }
 
     /// An item of the list that this path leads to.
     pub fn index(&self, index: usize) -> Self {
-        Self(format!("{}[{index}]", self.0))
+        self.key(itoa::Buffer::new().format(index))
     }
 
     /// An entry of the map that this path leads to.
     pub fn key(&self, key: &str) -> Self {
-        Self(format!("{}[{key}]", self.0))
+        self.followed_by(["[", key, "]"])
+    }
+
+    /// Validation builds a path for every field, also where it finds no error, and `format!` would allocate twice.
+    fn followed_by(&self, [open, name, close]: [&str; 3]) -> Self {
+        Self([&self.0, open, name, close].concat())
     }
 
     /// As upstream prints it.

@@ -128,6 +128,11 @@ fn write_one(kind: Type, value: &Value, out: &mut Vec<u8>) {
 /// Appends `fieldsV1`, keys ordered as field management orders path elements.
 pub fn encode_fields(value: &Value, out: &mut Vec<u8>) {
     let Value::Object(members) = value else { return encode_untyped(value, out) };
+    // The keys of a struct or a map are in that order already.
+    if members.keys().all(|key| key == "." || key.starts_with("f:")) {
+        return write_map(members.iter(), out, encode_fields);
+    }
+
     let mut sorted: Vec<_> =
         members.iter().map(|(key, value)| (PathElement::parse(key), key, value)).collect();
     sorted.sort_by(|left, right| left.0.compare(&right.0).then_with(|| left.1.cmp(right.1)));

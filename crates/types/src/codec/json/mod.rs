@@ -45,14 +45,39 @@ pub fn retype(message: &'static Message, object: &Value) -> Result<Decoded, Deco
 
 /// `apiVersion` and `kind` of an object; absent ones are "".
 pub fn peek_type(bytes: &[u8]) -> Result<(String, String), DecodeError> {
-    let failed =
-        |why: String| DecodeError::new(format!("couldn't get version/kind; json parse error: {why}"));
-    let node = parse(bytes).map_err(|error| failed(error.0))?;
-    let members = match &node {
+    Document::parse(bytes)?.type_meta()
+}
+
+/// Parsed JSON, whose type can be checked before it is decoded.
+pub struct Document<'a>(Node<'a>);
+
+impl<'a> Document<'a> {
+    /// Parses an object. The error is that of [`peek_type`].
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        parse(bytes).map(Self).map_err(|error| no_type(error.0))
+    }
+
+    /// `apiVersion` and `kind`; absent ones are "".
+    pub fn type_meta(&self) -> Result<(String, String), DecodeError> {
+        type_meta(&self.0)
+    }
+
+    /// Decodes it as an object of a built-in kind.
+    pub fn decode(self, message: &'static Message) -> Result<Decoded, DecodeError> {
+        typed::decode(message, self.0)
+    }
+}
+
+fn no_type(why: String) -> DecodeError {
+    DecodeError::new(format!("couldn't get version/kind; json parse error: {why}"))
+}
+
+fn type_meta(node: &Node<'_>) -> Result<(String, String), DecodeError> {
+    let members = match node {
         Node::Null => return Ok(Default::default()),
         Node::Object(members) => members,
         other => {
-            return Err(failed(format!(
+            return Err(no_type(format!(
                 "json: cannot unmarshal {} into Go value of type struct {{ APIVersion string \
                  \"json:\\\"apiVersion,omitempty\\\"\"; Kind string \"json:\\\"kind,omitempty\\\"\" }}",
                 other.kind()
@@ -71,7 +96,7 @@ pub fn peek_type(bytes: &[u8]) -> Result<(String, String), DecodeError> {
             Node::String(text) => *target = text.clone().into_owned(),
             other => {
                 let what = other.kind();
-                return Err(failed(format!(
+                return Err(no_type(format!(
                     "json: cannot unmarshal {what} into Go struct field .{key} of type string"
                 )));
             }

@@ -141,7 +141,7 @@ impl Strict {
 
     pub(super) fn enter_index(&mut self, index: usize) -> usize {
         let mark = self.path.len();
-        self.path.push_str(&format!("[{index}]"));
+        self.path.extend(["[", itoa::Buffer::new().format(index), "]"]);
         mark
     }
 

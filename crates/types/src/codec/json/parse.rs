@@ -167,6 +167,9 @@ impl<'a> Parser<'a> {
         let start = self.at;
         let mut escaped = false;
         loop {
+            let rest = &self.bytes[self.at..];
+            self.at +=
+                rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..0x20)).unwrap_or(rest.len());
             match self.peek() {
                 None => return Err(unexpected_end()),
                 Some(b'"') => break,
@@ -175,8 +178,7 @@ impl<'a> Parser<'a> {
                     self.at += 1;
                     self.escape()?;
                 }
-                Some(byte) if byte < 0x20 => return Err(invalid(byte, "in string literal")),
-                Some(_) => self.at += 1,
+                Some(byte) => return Err(invalid(byte, "in string literal")),
             }
         }
         let raw = &self.bytes[start..self.at];

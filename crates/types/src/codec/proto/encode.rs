@@ -128,9 +128,7 @@ fn write_time(value: &Value, micros: bool, out: &mut Vec<u8>) {
 
 fn write_raw(value: &Value, out: &mut Vec<u8>, write: fn(&Value, &mut Vec<u8>)) {
     if !value.is_null() {
-        let mut text = Vec::new();
-        write(value, &mut text);
-        put_bytes(out, 1, &text);
+        put_nested(out, 1, |out| write(value, out));
     }
 }
 

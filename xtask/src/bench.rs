@@ -47,6 +47,12 @@ pub(crate) fn clients() -> anyhow::Result<()> {
     measure_process("clients", &[])
 }
 
+/// ExternalSecrets beside kube-apiserver and beside Secrets, against their targets.
+pub(crate) fn custom(objects: NonZeroU32) -> anyhow::Result<()> {
+    install(&["etcd", "kube-apiserver", "kubectl", "load"])?;
+    measure_process("custom", &[objects])
+}
+
 /// Writes under many policies beside kube-apiserver, and hostile rules on each path that evaluates CEL.
 pub(crate) fn admission() -> anyhow::Result<()> {
     install(&["etcd", "kube-apiserver", "kubectl", "load"])?;

@@ -268,6 +268,12 @@ pub(crate) enum Bench {
     },
     /// Measure 1,000 watchers, server-side apply and memory per watch
     Clients,
+    /// Compare reads and writes of custom resources with kube-apiserver and with Secrets
+    Custom {
+        /// The number of ExternalSecrets; Coffer is also measured with ten times as many
+        #[arg(default_value = "10000")]
+        objects: NonZeroU32,
+    },
     /// Compare a tenant's reads under many bindings and a cached webhook
     Authorization {
         /// The number of bindings
@@ -405,6 +411,7 @@ impl Bench {
             Self::Sync { sizes } => bench::sync(&sizes),
             Self::Node { pods } => node::bench(pods),
             Self::Clients => bench::clients(),
+            Self::Custom { objects } => bench::custom(objects),
             Self::Authorization { bindings } => bench::authorization(bindings),
             Self::Transform => bench::transform(),
             Self::Template => templates::bench(),

@@ -83,7 +83,7 @@ impl Target {
 }
 
 /// A server that is measured.
-trait Server {
+pub(crate) trait Server {
     fn kubeconfig(&self) -> &Path;
     fn id(&self) -> u32;
     fn end(&mut self);
@@ -126,8 +126,11 @@ impl Server for Coffer {
     }
 }
 
-/// Measures every row on both servers, and prints the table.
-pub(crate) fn compare(rows: &[Row]) {
+/// Starts kube-apiserver and then coffer, and returns what `theirs` and `ours` have measured on them.
+pub(crate) fn on_both<T, U>(
+    theirs: impl FnOnce(&mut dyn Server) -> T,
+    ours: impl FnOnce(&mut dyn Server) -> U,
+) -> (T, U) {
     let directory = tempfile::tempdir().expect("a directory");
     let encryption = directory.path().join("encryption.yaml");
     std::fs::write(&encryption, ENCRYPTION).expect("written");
@@ -138,10 +141,18 @@ pub(crate) fn compare(rows: &[Row]) {
     };
     print_machine();
     let etcd = Etcd::start();
-    let theirs = measure("kube-apiserver", &mut KubeApiserver::start(&etcd, &options("/peer")), rows);
+    eprintln!("measuring kube-apiserver");
+    let theirs = theirs(&mut KubeApiserver::start(&etcd, &options("/peer")));
     let pki = Pki::create(&directory.path().join("pki"));
-    let ours = measure("coffer", &mut Coffer::apiserver(coffer, &etcd, &pki, &options("/ours")), rows);
+    eprintln!("measuring coffer");
+    let ours = ours(&mut Coffer::apiserver(coffer, &etcd, &pki, &options("/ours")));
     print_machine();
+    (theirs, ours)
+}
+
+/// Measures every row on both servers, and prints the table.
+pub(crate) fn compare(rows: &[Row]) {
+    let (theirs, ours) = on_both(|server| measure(server, rows), |server| measure(server, rows));
     println!(
         "{:<48}{:>16}{:>12}{:>8}  {:<9}",
         "per CPU second, CPU ms, MiB or s", "kube-apiserver", "coffer", "ratio", "target"
@@ -182,8 +193,7 @@ pub(crate) fn print_machine() {
 }
 
 /// Every figure of one server, in the order of the rows.
-fn measure(name: &str, server: &mut dyn Server, rows: &[Row]) -> Vec<f64> {
-    eprintln!("measuring {name}");
+fn measure(server: &mut dyn Server, rows: &[Row]) -> Vec<f64> {
     rows.iter()
         .map(|row| {
             let figure = match &row.figure {
@@ -207,15 +217,17 @@ fn measure(name: &str, server: &mut dyn Server, rows: &[Row]) -> Vec<f64> {
         .collect()
 }
 
-fn rate(answer: &Value) -> f64 {
+/// Operations per CPU second of the server.
+pub(crate) fn rate(answer: &Value) -> f64 {
     number(answer, "ops_per_cpu_s_server")
 }
 
-fn number(answer: &Value, name: &str) -> f64 {
+pub(crate) fn number(answer: &Value, name: &str) -> f64 {
     answer[name].as_f64().unwrap_or(f64::NAN)
 }
 
-fn load(server: &dyn Server, arguments: &[&str]) -> Value {
+/// Runs the load generator, and returns its report.
+pub(crate) fn load(server: &dyn Server, arguments: &[&str]) -> Value {
     let output = generator(server)
         .args(["-pids", &format!("server={}", server.id())])
         .args(arguments)

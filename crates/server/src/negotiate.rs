@@ -1,5 +1,7 @@
 //! Content negotiation: which media type and which shape an answer has, and how a body is read.
 
+use std::borrow::Cow;
+
 use coffer_types::Status;
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -132,6 +134,13 @@ pub(crate) fn accept_stream(headers: &HeaderMap, offers: Offers) -> Result<Accep
 }
 
 fn choose(header: &str, offered: &[Media], offers: Offers) -> Option<Accepted> {
+    // Without parameters no clause outranks a first one that names a media type, which is what clients send.
+    if let Some(media) = offered.iter().copied().find(|media| is_first(header, *media))
+        && (media != Media::Protobuf || offers != Offers::Custom)
+    {
+        return Some(Accepted { media, ..Accepted::default() });
+    }
+
     for clause in clauses(header) {
         for media in offered.iter().copied() {
             let (kind, subtype) = media.name().split_once('/').unwrap_or_default();
@@ -146,6 +155,12 @@ fn choose(header: &str, offered: &[Media], offers: Offers) -> Option<Accepted> {
         }
     }
     None
+}
+
+/// Whether a header begins with exactly this media type, and has no parameters.
+fn is_first(header: &str, media: Media) -> bool {
+    let rest = header.strip_prefix(media.name());
+    rest.is_some_and(|rest| rest.is_empty() || (rest.starts_with(',') && !rest.contains(';')))
 }
 
 /// Whether the router lets the header through at all: one clause must name a served media type or `*/*`.
@@ -191,8 +206,10 @@ fn not_acceptable() -> Status {
     )
 }
 
-fn joined(headers: &HeaderMap) -> String {
-    headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect::<Vec<_>>().join(",")
+fn joined(headers: &HeaderMap) -> Cow<'_, str> {
+    let mut values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let first = Cow::Borrowed(values.next().unwrap_or_default());
+    values.fold(first, |joined, value| Cow::Owned(format!("{joined},{value}")))
 }
 
 /// The clauses, best first: by quality, then concrete types before wildcards, then as written.

@@ -190,7 +190,8 @@ impl Strategy for BuiltIn {
             Self::ServiceAccount => meta::validate(object, rules),
             Self::Review => return FieldErrors::new(),
         };
-        if errors.is_empty() {
+        // What holds by the rules of Secrets holds by the generic ones.
+        if errors.is_empty() && *self != Self::Secret {
             errors = meta::validate(object, rules.generic());
         }
         field::without_repetitions(errors)

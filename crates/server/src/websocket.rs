@@ -16,6 +16,7 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt as _;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -134,7 +135,8 @@ async fn serve(
         .read_buffer_size(READ_BUFFER)
         .max_frame_size(Some(MAX_INCOMING))
         .max_message_size(Some(MAX_INCOMING));
-    let socket = WebSocketStream::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
+    let mut connection = TokioIo::new(connection);
+    let socket = WebSocketStream::from_raw_socket(&mut connection, Role::Server, Some(config)).await;
     let (mut outgoing, mut incoming) = socket.split();
 
     {
@@ -146,7 +148,7 @@ async fn serve(
         }
     }
 
-    let close = async {
+    let close = async move {
         let frame = CloseFrame { code: CloseCode::Normal, reason: "".into() };
         if outgoing.send(Message::Close(Some(frame))).await.is_ok() {
             discard(&mut incoming).await;
@@ -154,6 +156,12 @@ async fn serve(
     };
     tokio::select! {
         () = close => {}
+        () = clock.sleep(CLOSE_TIMEOUT) => return,
+    }
+
+    // The library writes its reply to a client's close without flushing it.
+    tokio::select! {
+        _ = connection.shutdown() => {}
         () = clock.sleep(CLOSE_TIMEOUT) => {}
     }
 }

@@ -3,6 +3,7 @@
 //! As [`crate::requests`]: the same requests in the same order, and the same answers but for
 //! [`DIFFERENCES`], where ours are in `differences/custom.json`.
 
+mod changes;
 mod conversion;
 mod external_secrets;
 mod rules;

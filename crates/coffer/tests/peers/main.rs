@@ -20,6 +20,7 @@ mod console;
 mod custom_resources;
 mod differential;
 mod dr;
+mod edge_cases;
 mod eso_chart;
 mod expiry;
 mod hand_back;
@@ -57,6 +58,7 @@ mod trip;
 mod upstream;
 mod webhook;
 mod webhooks;
+mod websocket;
 
 use std::process::Command;
 

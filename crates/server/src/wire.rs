@@ -318,14 +318,6 @@ impl Wire {
             Self::Custom(wire) => wire.converter.is_some() || wire.is_stored,
         }
     }
-
-    /// The name under which what is stored tells a field, if that is not the field's own.
-    pub(crate) fn stored_field(&self, field: &str) -> Option<Arc<str>> {
-        match self {
-            Self::BuiltIn(_) => None,
-            Self::Custom(wire) => wire.stored_field(field),
-        }
-    }
 }
 
 impl BuiltInWire {

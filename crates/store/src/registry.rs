@@ -50,8 +50,6 @@ pub struct Attributes {
     pub labels: Vec<(String, String)>,
     /// Selectable fields, such as `type`; name and namespace are the object's own.
     pub fields: Vec<(&'static str, String)>,
-    /// Selectable fields of a custom resource, under the names that its codec gives them.
-    pub custom: Box<[(Arc<str>, String)]>,
     /// Whether the object is in an encoding or version that cannot be sent on as it is.
     pub needs_decoding: bool,
 }

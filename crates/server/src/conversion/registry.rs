@@ -133,7 +133,6 @@ impl View {
         let attributes = Attributes {
             labels: labels.map(|(key, value)| (key.clone(), text(value))).collect(),
             fields: Vec::new(),
-            custom: self.wire.selected(object).collect(),
             needs_decoding: false,
         };
         Stored {

@@ -10,13 +10,14 @@ use coffer_types::Status;
 use super::options::ListOptions;
 use crate::resources::Resource;
 use crate::route::path_segment_error;
+use crate::wire::{CustomWire, Wire};
 
 /// Parsed selectors.
 pub(super) struct Selection {
     labels: LabelSelector,
     fields: FieldSelector,
-    /// The names under which what is stored tells the fields, where they are not the fields' own.
-    stored: Vec<Option<Arc<str>>>,
+    /// The version of a custom resource, which has selectable fields of its own.
+    custom: Option<Arc<CustomWire>>,
 }
 
 impl Selection {
@@ -27,8 +28,11 @@ impl Selection {
         let fields = FieldSelector::parse(&options.field_selector)
             .and_then(|fields| resource.wire.check_fields(fields))
             .map_err(|error| Status::bad_request(error.to_string()))?;
-        let stored = fields.terms().iter().map(|term| resource.wire.stored_field(&term.field)).collect();
-        Ok(Self { labels, fields, stored })
+        let custom = match &resource.wire {
+            Wire::Custom(wire) => Some(Arc::clone(wire)),
+            Wire::BuiltIn(_) => None,
+        };
+        Ok(Self { labels, fields, custom })
     }
 
     /// The one name that is wanted, if any.
@@ -57,18 +61,12 @@ impl Predicate for Selection {
         let label = |key: &str| {
             attributes.labels.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
         };
-        let field = |key: &str, stored: &Option<Arc<str>>| {
-            let found = match stored {
-                None => object.field(key),
-                Some(key) => {
-                    attributes.custom.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
-                }
-            };
-            found.unwrap_or_default()
+        let field = |key: &str| {
+            let custom = || self.custom.as_ref()?.selectable_value(object, key);
+            object.field(key).or_else(custom).unwrap_or_default()
         };
-        let mut terms = self.fields.terms().iter().zip(&self.stored);
         self.labels.matches_with(label)
-            && terms.all(|(term, stored)| (field(&term.field, stored) == term.value) == term.equal)
+            && self.fields.terms().iter().all(|term| (field(&term.field) == term.value) == term.equal)
     }
 }
 
@@ -81,11 +79,7 @@ mod tests {
 
     fn selection(labels: &str, fields: &str) -> Selection {
         let fields = FieldSelector::parse(fields).expect("fields");
-        Selection {
-            labels: LabelSelector::parse(labels).expect("labels"),
-            stored: vec![None; fields.terms().len()],
-            fields,
-        }
+        Selection { labels: LabelSelector::parse(labels).expect("labels"), custom: None, fields }
     }
 
     // TestSelectionPredicate, and TestSelectionPredicateEmpty without what a feature gate adds.
@@ -106,7 +100,6 @@ mod tests {
                 needs_decoding: false,
                 labels: its_labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
                 fields: its_fields.iter().map(|(k, v)| (*k, (*v).to_owned())).collect(),
-                custom: Box::default(),
             };
             let stored = Stored {
                 namespace: "ns".to_owned(),

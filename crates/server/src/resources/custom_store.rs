@@ -53,9 +53,7 @@ impl CustomStore {
         let stored = definition::versions(definition).iter().position(is_stored);
         let stored = &wires[stored.ok_or("no version is stored")?];
 
-        // Objects that a webhook converts are selected by the result of the conversion.
-        let selecting = wires.iter().filter(|wire| wire.converter.is_none() && wire.selects());
-        let codec = CustomCodec { stored: Arc::clone(stored), selecting: selecting.cloned().collect() };
+        let codec = CustomCodec { stored: Arc::clone(stored) };
         let config = ResourceConfig {
             group: group.to_owned(),
             resource: plural.to_owned(),

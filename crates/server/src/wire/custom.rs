@@ -36,8 +36,8 @@ pub(crate) struct CustomWire {
     pub(crate) schemas: Arc<Schemas>,
     /// The key of the served version in `schemas`.
     api_version: String,
-    /// Fields by which objects are selected besides name and namespace, each with its name in what is stored.
-    selectable: Vec<(SelectableField, Arc<str>)>,
+    /// Fields by which objects are selected besides name and namespace.
+    selectable: Vec<SelectableField>,
     /// What converts objects on their way to and from the store, so that what is read here is converted
     /// already.
     pub(crate) converter: Option<Arc<Converter>>,
@@ -53,10 +53,6 @@ impl CustomWire {
         converter: Option<Arc<Converter>>,
     ) -> Self {
         let name = version.str_at(&["name"]);
-        let selectable = SelectableField::of_version(version).into_iter().map(|field| {
-            let key = format!("{name} {}", field.name);
-            (field, Arc::from(key))
-        });
         Self {
             group: group.to_owned(),
             version: name.to_owned(),
@@ -65,7 +61,7 @@ impl CustomWire {
             is_stored: version.get("storage").and_then(Value::as_bool) == Some(true),
             index,
             api_version: coffer_types::meta::api_version(group, name),
-            selectable: selectable.collect(),
+            selectable: SelectableField::of_version(version),
             converter,
             schemas,
         }
@@ -73,19 +69,20 @@ impl CustomWire {
 
     /// Every field by which objects are selected.
     pub(crate) fn fields(&self) -> Vec<&str> {
-        let own = self.selectable.iter().map(|(field, _)| field.name.as_str());
+        let own = self.selectable.iter().map(|field| field.name.as_str());
         let namespace = self.namespaced.then_some("metadata.namespace");
         std::iter::once("metadata.name").chain(namespace).chain(own).collect()
     }
 
-    /// The name of a field in what is stored, if it is not the field's own.
-    pub(crate) fn stored_field(&self, field: &str) -> Option<Arc<str>> {
-        self.selectable.iter().find(|(own, _)| own.name == field).map(|(_, key)| Arc::clone(key))
-    }
-
-    /// Whether objects are selected by fields of their own.
-    pub(crate) fn selects(&self) -> bool {
-        !self.selectable.is_empty()
+    /// The value of one of the version's selectable fields. An object that cannot be read has none.
+    pub(crate) fn selectable_value<'s>(&self, stored: &'s Stored, field: &str) -> Option<&'s str> {
+        let position = self.selectable.iter().position(|own| own.name == field)?;
+        let prepared = self.prepared(stored)?;
+        let values = prepared.selectable(|| {
+            let object = super::decode_custom(prepared.json()).unwrap_or_default();
+            self.selectable.iter().map(|field| field.value(&object)).collect()
+        });
+        values.get(position).map(String::as_str)
     }
 
     pub(crate) fn api_version(&self) -> &str {
@@ -276,11 +273,6 @@ impl CustomWire {
         object
     }
 
-    pub(crate) fn selected(&self, object: &Value) -> impl Iterator<Item = (Arc<str>, String)> {
-        let object = self.served(object.clone());
-        self.selectable.iter().map(move |(field, key)| (Arc::clone(key), field.value(&object)))
-    }
-
     /// What the rules of the schema say against an object of which `found` is wrong otherwise.
     pub(crate) fn validate_rules(&self, object: &Value, old: Option<&Value>, found: &FieldErrors) -> Said {
         let Some(schema) = self.schema() else { return Said::default() };
@@ -311,12 +303,10 @@ impl CustomWire {
     }
 }
 
-/// How the objects of a CRD are stored, and what selectors see of them.
+/// How the objects of a CRD are stored.
 pub(crate) struct CustomCodec {
     /// The version that is written.
     pub(crate) stored: Arc<CustomWire>,
-    /// The versions whose objects are selected by fields of their own.
-    pub(crate) selecting: Vec<Arc<CustomWire>>,
 }
 
 impl CustomCodec {
@@ -338,16 +328,6 @@ impl CustomCodec {
         json::encode_untyped(&object, &mut out);
         out.push(b'\n');
         Ok(out)
-    }
-
-    /// The fields by which a stored object is selected, besides name and namespace.
-    pub(super) fn selected(&self, stored: &[u8]) -> Box<[(Arc<str>, String)]> {
-        if self.selecting.is_empty() {
-            return Box::default();
-        }
-        // What cannot be read has no fields; whoever reads it is told why.
-        let Ok(object) = self.decode(stored) else { return Box::default() };
-        self.selecting.iter().flat_map(|wire| wire.selected(&object)).collect()
     }
 }
 

@@ -142,11 +142,7 @@ impl ObjectCodec for StorageCodec {
         let mut fields: Vec<(&'static str, String)> =
             more.iter().zip(found.fields).map(|((name, path), text)| (*name, or_false(path, text))).collect();
         source_of_event(&mut fields);
-        let custom = match self {
-            Self::BuiltIn(..) => Box::default(),
-            Self::Custom(codec) => codec.selected(stored),
-        };
-        Ok(Attributes { labels: found.labels, fields, custom, needs_decoding: usual.is_some() })
+        Ok(Attributes { labels: found.labels, fields, needs_decoding: usual.is_some() })
     }
 }
 

@@ -40,8 +40,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::files::Files;
-use crate::manager::ObjectManager;
 use crate::manager::table::Key;
+use crate::manager::{Immutable, ObjectManager};
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::volume::mounter::Mounter;
@@ -126,8 +126,12 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
     };
     let started = config.started.take();
     let strategy = settings.file.config_map_and_secret_change_detection_strategy;
-    let (manager, changed) =
-        ObjectManager::with_strategy(config.client.clone(), config.clock.clone(), strategy);
+    let (manager, changed) = ObjectManager::with_strategy(
+        config.client.clone(),
+        config.clock.clone(),
+        strategy,
+        Immutable::StopWatching,
+    );
     manager.outages().export(&config.metrics);
     let metrics = Metrics::new(&config.metrics);
     let api = coffer_runtime::api::Api::new(config.client.clone());

@@ -82,8 +82,18 @@ impl fmt::Display for Waiting {
 #[derive(Clone)]
 pub struct ObjectManager(Arc<Inner>);
 
+/// What happens to the watch of an immutable object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Immutable {
+    /// It ends, as in the kubelet, which spares the API server a watch from each node.
+    StopWatching,
+    /// It continues, so that an object that is deleted and created again arrives at once.
+    KeepWatching,
+}
+
 struct Inner {
     strategy: Strategy,
+    immutable: Immutable,
     client: kube::Client,
     clock: Arc<dyn Clock>,
     outages: Outages,
@@ -124,20 +134,19 @@ struct Entry {
 impl ObjectManager {
     /// A manager, and the stream of objects that changed.
     pub fn new(client: kube::Client, clock: Arc<dyn Clock>) -> (Self, mpsc::UnboundedReceiver<Key>) {
-        Self::with_strategy(client, clock, Strategy::Watch)
+        Self::with_strategy(client, clock, Strategy::Watch, Immutable::StopWatching)
     }
 
     pub(crate) fn with_strategy(
         client: kube::Client,
         clock: Arc<dyn Clock>,
         strategy: Strategy,
+        immutable: Immutable,
     ) -> (Self, mpsc::UnboundedReceiver<Key>) {
         let (changed, receiver) = mpsc::unbounded_channel();
         let outages = Outages::grouped("watch", clock.clone());
-        (
-            Self(Arc::new(Inner { strategy, client, clock, outages, changed, state: Mutex::default() })),
-            receiver,
-        )
+        let inner = Inner { strategy, immutable, client, clock, outages, changed, state: Mutex::default() };
+        (Self(Arc::new(inner)), receiver)
     }
 
     /// Notes what a pod refers to. New references are added before dropped ones are taken away, so that
@@ -322,7 +331,8 @@ impl ObjectManager {
             (None, None) => entry.object.synced,
             _ => false,
         };
-        let immutable = value.as_ref().is_some_and(|value| value.immutable);
+        let may_stop_watch = self.0.immutable == Immutable::StopWatching;
+        let immutable = may_stop_watch && value.as_ref().is_some_and(|value| value.immutable);
         entry.value = value;
         entry.failure = None;
         self.apply(state, key, Event::Observed { changed: !same, immutable });

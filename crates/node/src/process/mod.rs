@@ -14,7 +14,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use crate::data_object::DataObject;
 use crate::env::limits;
 use crate::manager::table::Key;
-use crate::manager::{ObjectManager, Strategy};
+use crate::manager::{Immutable, ObjectManager, Strategy};
 use crate::volume::payload::{FileProjection, Payload};
 pub use directory::Directory;
 
@@ -73,7 +73,8 @@ impl Subscription {
         request: Request,
     ) -> Result<Self, ApiError> {
         let strategy = if request.watch { Strategy::Watch } else { Strategy::Get };
-        let (manager, changed) = ObjectManager::with_strategy(client, clock.clone(), strategy);
+        let (manager, changed) =
+            ObjectManager::with_strategy(client, clock.clone(), strategy, Immutable::KeepWatching);
         let of_variables = request.env.values().map(|(object, _)| object);
         let keys: BTreeSet<Key> =
             request.env_from.iter().chain(of_variables).chain(&request.mounts).cloned().collect();

@@ -3,6 +3,7 @@
 mod api;
 mod delivery;
 mod passes;
+mod process;
 mod registration;
 mod rows;
 mod told;

@@ -2,6 +2,20 @@
 
 use std::net::{IpAddr, UdpSocket};
 
+use serde_json::json;
+
+const DEFAULT_MAX_PODS: u32 = 110;
+
+/// The `capacity` of the Node's status.
+pub(crate) fn capacity(max_pods: Option<u32>) -> serde_json::Value {
+    json!({
+        "cpu": cpus().to_string(),
+        "memory": format!("{}Ki", memory() / 1024),
+        "ephemeral-storage": format!("{}Ki", storage() / 1024),
+        "pods": max_pods.unwrap_or(DEFAULT_MAX_PODS).to_string(),
+    })
+}
+
 pub(crate) fn cpus() -> i64 {
     std::thread::available_parallelism().map_or(1, |count| count.get() as i64)
 }

@@ -74,12 +74,7 @@ pub(super) fn mine(config: &NodeConfig) -> String {
 async fn status(agent: &Agent) -> serde_json::Value {
     let mut status = match &agent.settings.runtime {
         Some(runtime) => runtime.node_status(agent).await,
-        None => json!({"conditions": [{
-            "type": "Ready",
-            "status": "True",
-            "reason": "SecretsOnly",
-            "message": "materialises Secrets; runs no containers",
-        }]}),
+        None => status_without_runtime(agent),
     };
     if let Some(conditions) = status["conditions"].as_array_mut() {
         let message = "this node has no eviction thresholds";
@@ -88,6 +83,24 @@ async fn status(agent: &Agent) -> serde_json::Value {
         ));
     }
     status
+}
+
+fn status_without_runtime(agent: &Agent) -> serde_json::Value {
+    let capacity = machine::capacity(agent.settings.file.max_pods);
+    // kube-scheduler would otherwise place pods here, whose containers never start.
+    let mut allocatable = capacity.clone();
+    allocatable["pods"] = json!("0");
+
+    json!({
+        "conditions": [{
+            "type": "Ready",
+            "status": "True",
+            "reason": "SecretsOnly",
+            "message": "materialises Secrets; runs no containers",
+        }],
+        "capacity": capacity,
+        "allocatable": allocatable,
+    })
 }
 
 /// The stored condition that has the type and the status of `wanted`.

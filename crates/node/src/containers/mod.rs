@@ -44,7 +44,6 @@ const NODE_LABEL: &str = "node.coffer.dev/instance";
 const POLL: Duration = Duration::from_secs(1);
 /// The time limit of health checks, well below a heartbeat.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
-const DEFAULT_MAX_PODS: u32 = 110;
 
 /// A container runtime, with everything else that a node needs to run pods on it.
 pub struct Runtime {
@@ -158,12 +157,7 @@ impl Runtime {
                 Ok(()) => ("True", "KubeletReady", format!("runs containers on {}", self.version())),
             },
         };
-        let capacity = json!({
-            "cpu": machine::cpus().to_string(),
-            "memory": format!("{}Ki", machine::memory() / 1024),
-            "ephemeral-storage": format!("{}Ki", machine::storage() / 1024),
-            "pods": agent.settings.file.max_pods.unwrap_or(DEFAULT_MAX_PODS).to_string(),
-        });
+        let capacity = machine::capacity(agent.settings.file.max_pods);
         json!({
             "conditions": [{"type": "Ready", "status": status, "reason": reason, "message": message}],
             "capacity": capacity,

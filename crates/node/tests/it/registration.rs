@@ -1,4 +1,4 @@
-//! The Node object: its taints and its conditions.
+//! The Node object: its taints, its capacity and its conditions.
 
 use serde_json::{Value, json};
 
@@ -22,6 +22,24 @@ fn a_node_is_created_with_its_taints_and_an_existing_one_is_left_alone() {
             assert_eq!(object["spec"]["taints"], expected);
             object["spec"]["taints"] = json!([]);
             world.api.put("nodes", object);
+        }
+    });
+}
+
+#[test]
+fn a_node_without_a_runtime_reports_its_capacity_but_offers_the_scheduler_no_pod() {
+    in_order(async {
+        let world = World::new();
+        let mut node = world.start();
+        node.place().await;
+        node.end().await;
+
+        let status = &node_object(&world)["status"];
+        let cpus = std::thread::available_parallelism().expect("known").to_string();
+        for (field, pods) in [("capacity", "110"), ("allocatable", "0")] {
+            assert_eq!(status[field]["cpu"], cpus);
+            assert_eq!(status[field]["pods"], pods);
+            assert!(status[field]["memory"].as_str().is_some_and(|memory| memory.ends_with("Ki")));
         }
     });
 }

@@ -11,6 +11,8 @@ mod exit;
 mod listen;
 mod logging;
 mod manifests;
+#[cfg(target_os = "linux")]
+mod open_files;
 mod print;
 mod server_settings;
 mod signals;
@@ -45,6 +47,8 @@ fn run() -> ExitCode {
     let is_quiet = matches!(cli.command, cli::Command::Demo(_)) && cli.global.verbose == 0;
     let level = if is_quiet { Some("error") } else { cli.command.log_level() };
     logging::start(cli.global.verbose, level, cli.command.log_json());
+    #[cfg(target_os = "linux")]
+    open_files::raise_limit(&cli.command);
     // The one provider of TLS and crypto in this process; a second call would only fail.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();

@@ -20,10 +20,10 @@ use coffer_types::random::Random;
 use coffer_types::time::{Clock, Timestamp};
 use tokio_util::sync::CancellationToken;
 
-use crate::certificate;
 use crate::encryption::{Configured, EncryptionSettings, require_plugins};
 use crate::error::{Error, ErrorKind};
 use crate::store::{self, EtcdSettings};
+use crate::{certificate, ec_key};
 
 /// Resources that a generated configuration encrypts. Fake stores and generators contain their values,
 /// and a GeneratorState can identify a live credential.
@@ -35,6 +35,21 @@ const ENCRYPTED: [&str; 6] = [
     "clustergenerators.generators.external-secrets.io",
     "generatorstates.generators.external-secrets.io",
 ];
+
+/// Lists the directory's own files instead of `*`, because the directory may also hold those of a project.
+const GITIGNORE: &str = "\
+# Written by coffer up. These files hold keys and Secrets.
+/.gitignore
+/.*.new
+/.coffer-*
+/encryption.yaml
+/encryption-*
+/kubeconfig
+/lock
+/node/
+/pki/
+/store/
+";
 
 /// How often a running server checks whether its certificates need renewal.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
@@ -51,7 +66,7 @@ impl DataDir {
     /// The name of the admin's kubeconfig in the directory.
     pub const KUBECONFIG: &str = "kubeconfig";
 
-    /// Creates the directory unless it exists, and locks it.
+    /// Creates the directory unless it exists, locks it, and hides its files from Git.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(|error| {
@@ -64,6 +79,7 @@ impl DataDir {
         // Absolute, so that the kubeconfig's path works from everywhere.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let lock = Lock::take(&path).map_err(|error| Error::from_source(ErrorKind::NotOpened, error))?;
+        hide_from_git(&path)?;
         Ok(Self { path, _lock: Arc::new(lock) })
     }
 
@@ -234,16 +250,33 @@ impl DataDir {
                 .get(name)
                 .ok_or_else(|| Error::new(ErrorKind::Generation, format!("pki/{name} was not created")))
         };
+        let key = file("admin.key")?;
         let text = pki::kubeconfig(
             &format!("https://{address}"),
             file("ca.crt")?.expose(),
             file("admin.crt")?.expose(),
-            file("admin.key")?,
+            ec_key::to_sec1(key).as_ref().unwrap_or(key),
         );
         let path = self.kubeconfig();
         write_private(&path, text.expose())?;
         Ok(path)
     }
+}
+
+/// Writes the directory's `.gitignore`. An existing one may be a project's, and is left alone.
+fn hide_from_git(directory: &Path) -> Result<(), Error> {
+    let path = directory.join(".gitignore");
+    if !path.exists() {
+        return write_private(&path, GITIGNORE.as_bytes());
+    }
+
+    let patterns = std::fs::read_to_string(&path).unwrap_or_default();
+    let hides_keys = patterns.lines().any(|pattern| pattern == "*" || pattern.ends_with("encryption.yaml"));
+    if !hides_keys {
+        let file = path.display();
+        tracing::warn!(%file, "Git may add keys: ignore encryption.yaml, encryption-*, kubeconfig, node, pki and store");
+    }
+    Ok(())
 }
 
 fn make_private(path: &Path) -> Result<(), Error> {

@@ -39,6 +39,7 @@
 mod bootstrap;
 pub mod certificate;
 mod data_dir;
+mod ec_key;
 pub mod encryption;
 mod error;
 mod identity;

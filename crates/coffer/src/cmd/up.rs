@@ -16,6 +16,7 @@ use coffer_server::ports::UserInfo;
 use coffer_server::security::SecurityConfig;
 use coffer_store::clusters::Clusters;
 use coffer_store::kv::Kv;
+use coffer_trace::text::quote;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use tokio::task::JoinSet;
@@ -69,7 +70,7 @@ async fn announce(
     address: SocketAddr,
 ) -> Result<(), Failure> {
     components.wait_for_start(&SystemClock::new()).await;
-    put(&format!("export KUBECONFIG={}\n", kubeconfig.display()))?;
+    put(&format!("export KUBECONFIG={}\n", quote(&kubeconfig.to_string_lossy())))?;
     say(&format!(
         "coffer: https://{address} is up. Type the line above in another terminal, then: kubectl get namespaces"
     ));

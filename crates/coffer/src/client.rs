@@ -13,6 +13,9 @@ use kube::Client;
 use crate::cli::Global;
 use crate::exit::Failure;
 
+/// The kubeconfig that `coffer up` writes by default.
+pub(crate) const LOCAL_KUBECONFIG: &str = "coffer-data/kubeconfig";
+
 /// A server that a kubeconfig names.
 #[derive(Clone)]
 pub(crate) struct Server {
@@ -40,14 +43,23 @@ pub(crate) async fn connect(global: &Global) -> Result<Server, Failure> {
 
 /// From `--kubeconfig` and `--context`, else as kubectl and in-cluster clients find it.
 pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
-    let sources = Sources {
+    let config = sources(global).load().map_err(|error| unusable(&error))?;
+    with_flags(config, global)
+}
+
+/// The flags and variables that select a cluster.
+pub(crate) fn sources(global: &Global) -> Sources {
+    Sources {
         kubeconfig: global.kubeconfig.clone(),
         context: global.context.clone(),
         variables: crate::environment::variables(),
         service_account_dir: SERVICE_ACCOUNT_DIR.into(),
         interactive: std::io::stdin().is_terminal(),
-    };
-    let mut config = sources.load().map_err(|error| unusable(&error))?;
+    }
+}
+
+/// Applies the flags for the namespace, the timeout and impersonation.
+pub(crate) fn with_flags(mut config: Config, global: &Global) -> Result<Config, Failure> {
     if let Some(namespace) = global.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
         config.namespace.clone_from(namespace);
     }
@@ -61,15 +73,15 @@ pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
     }
 }
 
-fn unusable(error: &ConfigError) -> Failure {
-    const LOCAL: &str = "coffer-data/kubeconfig";
+/// Reports that no cluster could be selected.
+pub(crate) fn unusable(error: &ConfigError) -> Failure {
     const NO_CONTEXT: [&str; 2] = ["it has no context", "it has no current context"];
     let failure = Failure::unreachable(error);
     if matches!(error, ConfigError::Invalid { reason, .. } if NO_CONTEXT.iter().any(|it| reason.starts_with(it)))
     {
         failure.next("select one with --context; to list them, run: kubectl config get-contexts")
-    } else if Path::new(LOCAL).exists() {
-        failure.next(format!("to use the server of coffer up, add: --kubeconfig {LOCAL}"))
+    } else if Path::new(LOCAL_KUBECONFIG).exists() {
+        failure.next(format!("to use the server of coffer up, add: --kubeconfig {LOCAL_KUBECONFIG}"))
     } else {
         failure.next("select a file with --kubeconfig, or start a server with: coffer up")
     }

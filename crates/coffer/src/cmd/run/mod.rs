@@ -1,6 +1,7 @@
 //! `coffer run`: Secrets for a plain process.
 
 mod child;
+mod local_server;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
@@ -51,7 +52,7 @@ struct Runner<'a> {
 impl<'a> Runner<'a> {
     async fn start(global: &Global, flags: &'a Run) -> Result<Self, Failure> {
         check_names(flags)?;
-        let Server { client, url } = client::connect(global).await?;
+        let Server { client, url } = Server::of(local_server::configuration(global)?).await?;
         let key = |object: &Input| Key {
             kind: if object.kind == InputKind::Secret { Kind::Secret } else { Kind::ConfigMap },
             namespace: client.default_namespace().to_owned(),

@@ -6,6 +6,7 @@
 //! test run, without libFuzzer.
 
 mod cel;
+mod dotenv;
 mod objects;
 mod queries;
 mod stored;
@@ -27,6 +28,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "snapshot", run: stored::snapshot },
     Target { name: "etcd_keys", run: stored::etcd_keys },
     Target { name: "encryption_configuration", run: stored::encryption_configuration },
+    Target { name: "dotenv", run: dotenv::file },
     Target { name: "stored_object", run: objects::stored_object },
     Target { name: "protobuf", run: objects::protobuf },
     Target { name: "json", run: objects::json },

@@ -14,6 +14,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("crypto", &["types"]),
     ("lang", &["types"]),
+    ("dotenv", &["types"]),
     ("template", &["types", "lang"]),
     ("http", &["types"]),
     ("config", &["types", "crypto", "lang"]),
@@ -50,6 +51,7 @@ const LIBRARIES: &[&str] = &[
     "types",
     "crypto",
     "lang",
+    "dotenv",
     "template",
     "http",
     "config",
@@ -74,7 +76,7 @@ const LIBRARIES: &[&str] = &[
 ];
 
 /// Crates without an async runtime, files, clock, network or logging.
-const PURE: &[&str] = &["types", "crypto", "lang", "template", "model"];
+const PURE: &[&str] = &["types", "crypto", "lang", "dotenv", "template", "model"];
 
 /// Dependencies that would bring those in.
 const IMPURE: &[&str] = &[

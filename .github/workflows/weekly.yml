@@ -101,6 +101,8 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install --yes --no-install-recommends iproute2 iptables python3-venv zstd
+      - if: matrix.suite == 'clients'
+        run: apt-get install --yes --no-install-recommends default-jdk-headless maven
       - if: matrix.suite == 'packages'
         run: |
           apt-get install --yes --no-install-recommends gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user gcc-mingw-w64-x86-64 nasm

@@ -70,10 +70,11 @@ pub(crate) fn vault() -> anyhow::Result<()> {
     Suite::new("providers/conformance", &[])?.run_offline()
 }
 
-/// Programs that are built on client-go and controller-runtime, through so many changes each.
+/// Programs that are built on client-go and controller-runtime, through so many changes each, and one on fabric8.
 pub(crate) fn clients(changes: u32) -> anyhow::Result<()> {
     install(&["clients", "etcd", "kube-apiserver", "kubectl"])?;
-    Suite::new("coffer/peers", &["clients::"])?.serial().env("COFFER_CLIENT_CHANGES", changes).run()
+    Suite::new("coffer/peers", &["clients::"])?.serial().env("COFFER_CLIENT_CHANGES", changes).run()?;
+    crate::fabric8::conformance()
 }
 
 /// The External Secrets Operator, unmodified, on coffer.

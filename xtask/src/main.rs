@@ -15,6 +15,7 @@ mod cycles;
 mod deny;
 mod dist;
 mod envtest;
+mod fabric8;
 mod files;
 mod fuzz;
 mod generate;

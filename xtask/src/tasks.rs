@@ -174,7 +174,7 @@ pub(crate) enum Conformance {
     /// Simulate key rotation, migrate 10,000 Secrets, and rotate the keys of kube-apiserver (1.37 and 1.30); needs
     /// micromamba
     Keys(keys::Choice<keys::RotationPart>),
-    /// Run client-go and controller-runtime programs
+    /// Run client-go, controller-runtime and fabric8 programs; needs Maven and a JDK
     Clients {
         /// How many changes each program sees
         #[arg(long, default_value_t = 20_000)]

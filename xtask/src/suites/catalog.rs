@@ -54,7 +54,7 @@ pub(super) const SUITES: &[Suite] = &[
     },
     Suite {
         arguments: "clients",
-        method: "client-go 0.37 and controller-runtime 0.25; 20,000 changes, with cut connections",
+        method: "client-go 0.37 and controller-runtime 0.25; 20,000 changes, with cut connections; fabric8 8.0",
         package: Some("coffer"),
         paths: &["peers", "crates/coffer/tests"],
     },

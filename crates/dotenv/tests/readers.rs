@@ -81,7 +81,10 @@ fn a_file_is_rejected_only_if_the_readers_disagree_and_then_with_its_line() {
         let Err(problems) = parse(case.text.as_bytes()) else { continue };
 
         let fits_in_secret = case.node.keys().all(|name| name.is_ascii());
-        assert!(!case.readers_agree() || !fits_in_secret, "{case:?}: {problems:?}");
+        // After an unclosed backtick, Node.js keeps trailing blanks, unless they happen to end the file.
+        let agrees_by_position = problems[0].finding == Problem::Backtick
+            && problems[0].line == case.text.trim_end().lines().count();
+        assert!(!case.readers_agree() || !fits_in_secret || agrees_by_position, "{case:?}: {problems:?}");
         assert_eq!(problems[0].line, case.suspect_line(), "{case:?}: {problems:?}");
         rejected += 1;
     }

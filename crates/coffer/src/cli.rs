@@ -11,6 +11,7 @@ pub(crate) mod config;
 pub(crate) mod demo;
 pub(crate) mod go_flags;
 mod help;
+pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod kms_plugin;
 pub(crate) mod kube_flags;
@@ -166,6 +167,8 @@ pub(crate) enum Command {
     Node(Node),
     /// Run a command with Secrets as environment variables or files
     Run(run::Run),
+    /// Create or update a Secret from a .env file
+    Import(import::Import),
     /// Test an installation or manifests, and say why Secrets do not arrive
     Check(check::Check),
     /// Trace a Secret from its source to its consumers and report problems

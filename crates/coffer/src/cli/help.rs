@@ -8,7 +8,7 @@ const JOBS: &[(&str, &[&str])] = &[
     ("Store and template", &["store", "template", "providers"]),
     ("Controller", &["operator", "restarter", "monitor", "webhook", "certcontroller"]),
     ("Encryption and recovery", &["audit", "inspect", "keys", "kms-plugin", "sync"]),
-    ("Application", &["run", "watch"]),
+    ("Application", &["import", "run", "watch"]),
     ("Server", &["up", "apiserver", "node", "snapshot", "defrag", "config"]),
     ("Other", &["version", "completion", "man"]),
 ];

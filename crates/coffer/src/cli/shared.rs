@@ -32,6 +32,7 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["check"], &["namespace", "kubeconfig", "context", "output", "color", "verbose"]),
     (&["node"], &["kubeconfig", "context", "verbose"]),
     (&["run"], &["namespace", "kubeconfig", "context", "verbose"]),
+    (&["import"], &["namespace", "kubeconfig", "context", "verbose"]),
     (&["template"], &["output"]),
     (&["keys", "derive"], &["output"]),
     (&["keys", "run"], &["kubeconfig", "context", "verbose"]),
@@ -75,6 +76,11 @@ const EVERYWHERE: &[&[&str]] =
 /// What a flag means to one command, where that is something else than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["check"], "namespace", "Check only this namespace; with -f, that of the manifests without one"),
+    (
+        &["run"],
+        "kubeconfig",
+        "Path to the kubeconfig; defaults to $KUBECONFIG, ~/.kube/config or coffer-data/kubeconfig",
+    ),
     (&["operator"], "namespace", "Watch only this namespace; defaults to all namespaces"),
     (&["operator", "plan"], "namespace", "Report only this namespace; defaults to all namespaces"),
     (&["operator", "hand-back"], "namespace", "Prepare only this namespace; defaults to all namespaces"),

@@ -10,6 +10,7 @@ mod config;
 #[cfg(target_os = "linux")]
 mod demo;
 mod generate;
+mod import;
 mod inspect;
 mod keys;
 #[cfg(target_os = "linux")]
@@ -58,6 +59,7 @@ pub(crate) async fn run(cli: Cli) -> Result<Exit, Failure> {
         Command::Node(flags) => node::run(&cli.global, &flags).await,
         #[cfg(target_os = "linux")]
         Command::Run(flags) => run::run(&cli.global, &flags).await,
+        Command::Import(flags) => import::run(&cli.global, &flags).await,
         Command::Check(flags) => check::run(&cli.global, &flags).await,
         Command::Trace(flags) => trace::run(&cli.global, &flags).await,
         Command::Restart(flags) => restart::run(&cli.global, &flags).await,

@@ -1,0 +1,167 @@
+//! `coffer import`: a Secret from a `.env` file.
+
+mod plan;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coffer_model::secret::{Secret, SecretMap};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_trace::text::{count, printable};
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use self::plan::{Action, FIELD_MANAGER, Plan};
+use crate::cli::Global;
+use crate::cli::import::Import;
+use crate::client::{self, Server};
+use crate::exit::{Exit, Failure};
+use crate::manifests::input::Input;
+use crate::{put, say};
+
+/// The largest file, in bytes. A Secret holds 1 MiB, which is twice as much in UTF-16.
+const MAX_FILE: u64 = 2 << 20;
+/// A file in another format has a problem in each line, so only the first ones are printed.
+const MAX_PROBLEMS: usize = 20;
+
+pub(crate) async fn run(global: &Global, flags: &Import) -> Result<Exit, Failure> {
+    let values = read(&flags.file)?;
+
+    let Server { client, url } = client::connect(global).await?;
+    let key = ObjectKey::new(client.default_namespace(), &flags.name);
+    let api = Api::new(client);
+    let stored: Option<Secret> = api.get(&SECRETS, &key).await.map_err(|error| failure(&url, &error))?;
+    let is_new = stored.is_none();
+    let secret = stored.unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
+
+    let plan = plan::plan(&values, &secret, flags.prune);
+    let has_changes = plan.keys().any(Action::writes);
+    if has_changes {
+        check_may_write(&secret, &plan, flags)?;
+    }
+    if has_changes && !flags.dry_run {
+        let written = if is_new {
+            create(&api, &key, secret, values).await
+        } else {
+            update(&api, &key, &secret, &values, &plan).await
+        };
+        written.map_err(|error| failure(&url, &error))?;
+    }
+
+    let outcome = match (is_new, has_changes) {
+        (true, _) => "created",
+        (false, true) => "updated",
+        (false, false) => "unchanged",
+    };
+    let note = if flags.dry_run { " (dry run)" } else { "" };
+    let heading = printable(&format!("secret/{} {outcome} in namespace {}{note}", key.name, key.namespace));
+    put(&format!("{heading}\n{}", describe(&plan)))?;
+    Ok(Exit::Done)
+}
+
+/// Parses the file, and prints its warnings.
+fn read(path: &Path) -> Result<SecretMap, Failure> {
+    let input = Input::read_at_most(path, MAX_FILE)?;
+    let name = printable(&input.name);
+
+    let file = coffer_dotenv::parse(input.content.expose()).map_err(|problems| {
+        let mut lines = Vec::from_iter(problems.iter().take(MAX_PROBLEMS).map(ToString::to_string));
+        if MAX_PROBLEMS < problems.len() {
+            lines.push(format!("and {} more", problems.len() - MAX_PROBLEMS));
+        }
+        Failure::problem(format!("cannot import {name}; nothing was written")).next(lines.join("\n  "))
+    })?;
+    // A command that fails at the start of a pipe leaves no input, and --prune would then remove every key.
+    if file.values.is_empty() {
+        return Err(Failure::problem(format!("{name} has no variables; nothing was written"))
+            .next("select another file with -f"));
+    }
+
+    for warning in &file.warnings {
+        say(&format!("coffer: warning: {name}, {warning}"));
+    }
+    Ok(file.values)
+}
+
+/// Fails if the Secret cannot change, or if the change would displace the work of another tool unasked.
+fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), Failure> {
+    let held = |reason: String| {
+        Failure::problem(printable(&format!("secret/{} {reason}; nothing was written", flags.name)))
+    };
+    if secret.immutable == Some(true) {
+        return Err(held("is immutable".to_owned()).next("delete it first, or import under another name"));
+    }
+    if flags.overwrite {
+        return Ok(());
+    }
+
+    if let Some(controller) = plan::controller(secret) {
+        return Err(held(format!("is managed by {controller}, which may undo the import"))
+            .next("change the values at their source, or add --overwrite"));
+    }
+
+    let conflicts = Vec::from_iter(plan.iter().filter_map(|(action, names)| match action {
+        Action::Overwrite(tool) => Some(format!("{} (from {tool})", names.join(", "))),
+        _ => None,
+    }));
+    if conflicts.is_empty() {
+        return Ok(());
+    }
+    Err(held(format!("differs from the file in {}", conflicts.join(" and ")))
+        .next("to replace those values, which keeps no copy of them, add --overwrite"))
+}
+
+async fn create(api: &Api, key: &ObjectKey, mut secret: Secret, values: SecretMap) -> Result<(), ApiError> {
+    secret.data = values;
+    api.create::<IgnoredAny>(&SECRETS, key, "", &secret, FIELD_MANAGER).await.map(drop)
+}
+
+/// Patches the keys that change, and only in the version of the Secret that the plan is based on.
+async fn update(
+    api: &Api,
+    key: &ObjectKey,
+    secret: &Secret,
+    values: &SecretMap,
+    plan: &Plan,
+) -> Result<(), ApiError> {
+    let names = plan.iter().filter(|(action, _)| action.writes()).flat_map(|(_, names)| names);
+    // A key that the file lacks becomes null, which removes it.
+    let encoded = |name: &String| values.get(name).map(|value| STANDARD.encode(value.expose()));
+    let data = BTreeMap::from_iter(names.map(|name| (name, encoded(name))));
+
+    let patch = json!({"metadata": {"resourceVersion": secret.resource_version()}, "data": data});
+    api.merge_patch::<IgnoredAny>(&SECRETS, key, "", &patch, FIELD_MANAGER).await.map(drop)
+}
+
+fn failure(url: &str, error: &ApiError) -> Failure {
+    let rejected = || Failure::problem(printable(&format!("{url} rejected the Secret: {error}")));
+    match error.code {
+        403 => client::failed(url, error).next(client::CHECK_PERMISSIONS),
+        404 => rejected().next("create the namespace, or select another with -n"),
+        409 => Failure::problem("somebody else changed the Secret at the same time; nothing was written")
+            .next("run the command again"),
+        400 | 413 | 422 => rejected(),
+        _ => client::failed(url, error),
+    }
+}
+
+/// A line for each group of keys. Unchanged keys are only counted.
+fn describe(plan: &Plan) -> String {
+    let mut text = String::new();
+    for (action, names) in plan {
+        let list = names.join(", ");
+        let line = match action {
+            Action::Add => format!("added: {list}"),
+            Action::Change => format!("changed: {list}"),
+            Action::Overwrite(tool) => format!("overwritten, from {tool}: {list}"),
+            Action::Remove => format!("removed: {list}"),
+            Action::KeepStale => format!("kept, but no longer in the file (--prune removes them): {list}"),
+            Action::KeepForeign(tool) => format!("kept, from {tool}: {list}"),
+            Action::Unchanged => format!("unchanged: {}", count(names.len(), "key")),
+        };
+        text += &format!("  {}\n", printable(&line));
+    }
+    text
+}

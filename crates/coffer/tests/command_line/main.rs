@@ -21,6 +21,7 @@ mod readme;
 mod run;
 mod running;
 mod signals;
+mod store_pages;
 mod template;
 mod transcripts;
 mod up;

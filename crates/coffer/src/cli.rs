@@ -9,6 +9,7 @@ pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod config;
 pub(crate) mod demo;
+mod examples;
 pub(crate) mod go_flags;
 mod help;
 pub(crate) mod import;

@@ -9,7 +9,6 @@ use clap::{Args, ValueEnum};
     after_help = "Changes nothing. The manifests go to standard output, and contain no secret value.\n\
     What to do before applying them goes to standard error. The engine, host, port, database\n\
     and user default to what the Secret and the variables of its consumers show.\n\n\
-    Example: coffer setup secret/db --engine postgresql --admin-secret db-admin > rotation.yaml\n\n\
     Exit codes: 0 the manifests are printed, 1 a workload has to change first, or a key cannot be\n\
     rotated, 2 a flag is missing, 4 the workloads could not be checked."
 )]

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::{Cli, help, tips};
+use super::{Cli, examples, help, tips};
 
 /// Commands and the flags of [`super::Global`] that act on them. A command without a row has none.
 const ACTING: &[(&[&str], &[&str])] = &[
@@ -125,6 +125,7 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
     names.iter().fold(command, |command, name| {
         let path: Vec<&str> = path.iter().copied().chain([name.as_str()]).collect();
         command.mut_subcommand(name, |subcommand| {
+            let subcommand = examples::append(&path, subcommand);
             let mut subcommand = subcommand.mut_args(|flag| help::by_subject(path[0], flag));
             if EVERYWHERE.contains(&path.as_slice()) {
                 let all =

@@ -30,6 +30,22 @@ fn every_command_is_listed_once_and_the_everyday_ones_first() {
     assert_eq!(listed, all);
 }
 
+/// `cli/examples.rs` tests that they parse.
+#[test]
+fn the_help_of_each_everyday_command_ends_with_examples() {
+    let root = of("coffer");
+    let everyday = root.split("\n\n").find(|it| it.starts_with("Everyday")).expect("the section");
+    assert!(commands(everyday).contains(&"trace"));
+
+    for name in commands(everyday) {
+        for flag in ["-h", "--help"] {
+            let help = run(coffer(&std::env::temp_dir()).args([name, flag])).stdout;
+            let last = help.rsplit("\n\n").next().unwrap_or_default();
+            assert!(last.starts_with("Examples:\n") && last.contains(&format!("coffer {name}")), "{help}");
+        }
+    }
+}
+
 #[test]
 fn a_flag_is_listed_under_its_subject() {
     for (command, flag, expected) in [

@@ -2,6 +2,9 @@
 #![allow(missing_docs, reason = "tests")]
 
 mod check_files;
+// The reference includes the flags of every feature.
+#[cfg(feature = "pkcs11")]
+mod command_reference;
 mod config;
 mod deep_rules;
 mod deterministic_keys;

@@ -163,22 +163,3 @@ fn the_table_of_names_has_exactly_those_of_the_source() {
     }));
     assert!(listed == used, "add {:?} to the table, and remove {:?}", &used - &listed, &listed - &used);
 }
-
-/// The reference includes the flags of every feature.
-#[cfg(feature = "pkcs11")]
-#[test]
-fn the_command_reference_is_current() {
-    fn describe(command: &str, page: &mut String) {
-        let help = super::help::of(command);
-        page.push_str(&format!("\n## {command}\n\n```text\n{help}```\n"));
-        for name in super::help::commands(&help) {
-            describe(&format!("{command} {name}"), page);
-        }
-    }
-    let mut page =
-        "# Commands\n\nGenerated from each command's help; `--help` and `coffer man COMMAND` add details.\n\
-        The `--pkcs11-*` flags need a build with `--features pkcs11`.\n"
-            .to_owned();
-    describe("coffer", &mut page);
-    coffer_sim::pages::assert_current("docs/reference/cli.md", &page);
-}

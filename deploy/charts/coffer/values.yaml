@@ -537,6 +537,8 @@ prometheusRule:
   enabled: false
   namespace: ""
   additionalLabels: {}
+  # The address of the manual's list of alerts. Each alert's runbook_url is this with its anchor; "" adds none.
+  runbookUrl: docs/reference/alerts.md
 
 # files/dashboard.json, in a ConfigMap for Grafana's sidecar.
 grafanaDashboard:

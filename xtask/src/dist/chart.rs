@@ -1,4 +1,4 @@
-//! The Helm chart as it is published: without links, and with the published image as its default.
+//! The Helm chart as it is published: without links, and with the published image and manual as its defaults.
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,8 @@ use crate::peers::root;
 /// A default for `image.digest` would instead override a user's tag, and outlast `helm upgrade --reuse-values`.
 const PINNED_IMAGE: &str = "coffer.dev/image";
 const DEFAULT_IMAGE: &str = "\nimage:\n  repository: coffer\n";
+/// The default of `prometheusRule.runbookUrl` in a checkout, which has no address.
+const ALERTS_PAGE: &str = "docs/reference/alerts.md";
 
 fn source() -> PathBuf {
     root().join("deploy/charts/coffer")
@@ -34,6 +36,7 @@ pub(super) fn files(repository: &str, digest: &str) -> anyhow::Result<Tree> {
     add_directory(&mut files, &source(), "")?;
 
     let values = String::from_utf8(read(source().join("values.yaml"))?)?;
+    let values = with_runbook_url(&values, repository);
     let (before, after) = values
         .split_once(DEFAULT_IMAGE)
         .with_context(|| format!("the chart's values.yaml must have {DEFAULT_IMAGE:?}"))?;
@@ -47,6 +50,17 @@ pub(super) fn files(repository: &str, digest: &str) -> anyhow::Result<Tree> {
     let annotations = json!({PINNED_IMAGE: format!("{repository}:{VERSION}@{digest}")});
     files.file("Chart.yaml", format!("{metadata}\nannotations: {annotations}\n"));
     Ok(files)
+}
+
+/// Links the alerts to the manual at this version's tag. Only an image on ghcr.io names its repository on GitHub.
+fn with_runbook_url(values: &str, repository: &str) -> String {
+    let path = repository.strip_prefix("ghcr.io/").unwrap_or_default();
+    let [owner, name, ..] = Vec::from_iter(path.split('/'))[..] else {
+        return values.to_owned();
+    };
+
+    let url = format!("https://github.com/{owner}/{name}/blob/v{VERSION}/{ALERTS_PAGE}");
+    values.replace(&format!("runbookUrl: {ALERTS_PAGE}\n"), &format!("runbookUrl: {url}\n"))
 }
 
 /// Follows links, because the chart shares its CRDs and roles with the other folders of `deploy`.
@@ -80,5 +94,20 @@ mod tests {
         assert!(text("values.yaml").contains("\nimage:\n  repository: \"registry.example.com/coffer\"\n"));
         assert_eq!(text("files/defaults.yaml"), text("values.yaml"));
         assert!(text("Chart.yaml").contains(&format!("registry.example.com/coffer:{VERSION}@sha256:00")));
+    }
+
+    #[test]
+    fn the_alerts_of_a_chart_on_ghcr_link_to_the_manual_of_its_tag() {
+        let on_github = format!("https://github.com/acme/coffer/blob/v{VERSION}/docs/reference/alerts.md");
+        for (repository, expected) in
+            [("ghcr.io/acme/coffer", on_github.as_str()), ("registry.example.com/acme/coffer", ALERTS_PAGE)]
+        {
+            let directory = tempfile::tempdir().unwrap();
+            let chart = files(repository, "sha256:00").unwrap();
+            chart.unpack(directory.path(), jiff::Timestamp::UNIX_EPOCH).unwrap();
+
+            let values = std::fs::read_to_string(directory.path().join("values.yaml")).unwrap();
+            assert!(values.contains(&format!("  runbookUrl: {expected}\n")), "{repository}");
+        }
     }
 }

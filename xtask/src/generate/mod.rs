@@ -21,6 +21,7 @@ const PAGES: Generators = Generators {
         "pages_match_the_specs",
         "the_command_reference_is_current",
         "the_json_schemas_are_current",
+        "the_list_of_alerts_is_current",
         "the_metrics_reference_is_current",
         "the_page_of_names_is_current",
         "the_reference_of_flags_is_current",

@@ -6,6 +6,7 @@ mod monitoring;
 mod newer;
 mod pair;
 mod restarter;
+mod runbooks;
 mod schemas;
 mod swap;
 mod wrapper;

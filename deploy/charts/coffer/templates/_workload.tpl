@@ -129,6 +129,9 @@ spec:
 {{- $groups := list -}}
 {{- range (regexReplaceAllLiteral `job="[^"]*"` (.root.Files.Get "files/alerts.yaml") (print "job=" (quote $job)) | fromYaml).groups -}}
 {{- if has .name $names }}{{ $groups = append $groups . }}{{ end -}}
+{{- if $rule.runbookUrl -}}
+{{- range .rules }}{{ $_ := set .annotations "runbook_url" (print $rule.runbookUrl "#" (lower .alert)) }}{{ end -}}
+{{- end -}}
 {{- end -}}
 {{- /* The certcontroller has no alert for its absence, so it need not be scraped. */ -}}
 {{- if and $groups (or $monitored $metrics.service.enabled (ne (toString .suffix) "-cert-controller")) }}

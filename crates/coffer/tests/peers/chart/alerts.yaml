@@ -263,4 +263,9 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, activity: watch, cause: throttled}
-            exp_annotations: {summary: The operator's watch has been failing for five minutes (throttled). Its log has the error.}
+            exp_annotations:
+              summary: The operator's watch has been failing for five minutes (throttled). Its log has the error.
+              description: |-
+                Read the error in the operator's log, and repair what it names, such as the network, a certificate or a permission.
+                The operator retries by itself, so it needs no restart.
+                For each activity and cause, see docs/outages.md#what-a-failure-looks-like.

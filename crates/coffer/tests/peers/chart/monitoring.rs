@@ -35,8 +35,7 @@ fn expressions() -> Vec<(String, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().replace("$__rate_interval", "5m");
     let alerts = documents(&file("alerts.yaml")).remove(0);
     let rules = items(&alerts["groups"]).iter().flat_map(|group| items(&group["rules"]));
-    let mut all: Vec<_> =
-        rules.map(|rule| (text(&rule["expr"]), text(&rule["annotations"]["summary"]))).collect();
+    let mut all: Vec<_> = rules.map(|rule| (text(&rule["expr"]), rule["annotations"].to_string())).collect();
     let dashboard: Value = serde_json::from_str(&file("dashboard.json")).expect("JSON");
     let targets = items(&dashboard["panels"]).iter().flat_map(|panel| items(&panel["targets"]));
     all.extend(targets.map(|target| (text(&target["expr"]), text(&target["legendFormat"]))));

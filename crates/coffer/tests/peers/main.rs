@@ -22,6 +22,7 @@ mod differential;
 mod dr;
 mod edge_cases;
 mod eso_chart;
+mod everyday_examples;
 mod expiry;
 mod hand_back;
 mod helm;

@@ -31,6 +31,9 @@ pub enum SpecError {
     /// A template has this unknown `mergePolicy`, which the CRDs of a newer ESO may allow.
     #[error("unknown mergePolicy {0:?}")]
     MergePolicy(String),
+    /// `syncWindows` has more windows than this limit.
+    #[error("syncWindows has more than {0} windows; combine them with lists and ranges in their schedules")]
+    TooManyWindows(usize),
 }
 
 impl From<SpecError> for String {

@@ -5,6 +5,8 @@ use std::time::Duration;
 use coffer_types::go::duration;
 use coffer_types::time::Timestamp;
 use croner::parser::{CronParser, Seconds, Year};
+use croner::time::days_in_month;
+use croner::{CronPattern, Weekday};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -12,6 +14,10 @@ use super::SpecError;
 
 /// The wait when no window will ever open.
 const RECHECK: Duration = Duration::from_secs(3600);
+/// Each refresh evaluates all windows. This many allow for several on each day of a year.
+const MAX_WINDOWS: usize = 1000;
+/// A leap year and a common year, which between them have every length of every month.
+const SAMPLE_YEARS: [i32; 2] = [2000, 2001];
 
 /// Restricts periodic refreshes to certain times.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
@@ -41,8 +47,11 @@ struct Window {
 }
 
 impl SyncWindows {
-    /// Rejects an invalid duration.
+    /// Rejects an invalid duration, and too many windows.
     pub fn check(&self) -> Result<(), SpecError> {
+        if MAX_WINDOWS < self.windows.len() {
+            return Err(SpecError::TooManyWindows(MAX_WINDOWS));
+        }
         let checked = self.windows.iter().try_for_each(|window| duration::parse(&window.duration).map(drop));
         checked.map_err(SpecError::WindowDuration)
     }
@@ -86,9 +95,24 @@ pub fn next_start(schedule: &str, after: i64) -> Option<i64> {
     }
     let schedule = if schedule == "@midnight" { "@daily" } else { schedule };
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-    let cron = parser.sloppy_ranges(true).build().parse(schedule).ok()?;
+    let cron = parser.sloppy_ranges(true).build().parse(schedule).ok().filter(|it| has_date(&it.pattern))?;
     let after = chrono::DateTime::from_timestamp(after, 0)?;
     Some(cron.find_next_occurrence(&after, false).ok()?.timestamp())
+}
+
+/// Whether any date matches `pattern`. Without one, croner would search every year up to 5000.
+///
+/// Each date falls on each weekday at least every 40 years, which bounds the search for a pattern that has a date.
+fn has_date(pattern: &CronPattern) -> bool {
+    let matches_some_day = |year: i32, month: u32| {
+        let mut weekdays = (0..7).map(Weekday::from_days_from_sunday);
+        weekdays.any(|weekday| {
+            (1..=days_in_month(year, month))
+                .any(|day| pattern.day_match(year, month, day, weekday).unwrap_or(false))
+        })
+    };
+    let mut months = (1..=12).filter(|month| pattern.month_match(*month).unwrap_or(false));
+    months.any(|month| SAMPLE_YEARS.into_iter().any(|year| matches_some_day(year, month)))
 }
 
 fn seconds(text: &str) -> Option<i64> {
@@ -98,6 +122,27 @@ fn seconds(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_schedule_with_a_date_is_searched() {
+        let cases = [
+            ("0 0 31 2 *", None),
+            ("0 0 30 2 *", None),
+            ("0 0 31 4,6,9,11 *", None),
+            ("0 0 31 * +1#1", None),
+            ("0 0 31 2,3 *", Some("2026-03-31")),
+            ("0 0 29 2 *", Some("2028-02-29")),
+            ("0 0 L 2 *", Some("2026-02-28")),
+            ("0 0 31 2 mon", Some("2026-02-02")),
+            ("0 0 * 2 1#5", Some("2044-02-29")),
+        ];
+        let second = |date: &str| format!("{date}T00:00:00Z").parse::<Timestamp>().unwrap().as_second();
+        for (schedule, expected) in cases {
+            let cron = CronParser::new().parse(schedule).unwrap();
+            assert_eq!(has_date(&cron.pattern), expected.is_some(), "{schedule}");
+            assert_eq!(next_start(schedule, second("2026-01-02")), expected.map(second), "{schedule}");
+        }
+    }
 
     #[test]
     fn a_window_includes_both_of_its_ends() {

@@ -15,7 +15,8 @@ use crate::pool::Pool;
 use crate::resolve::{ForReqwest, NameResolver, SystemResolver};
 use crate::tls::{Trust, client_config};
 use crate::{
-    Answer, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError, request_url,
+    Answer, BodyGate, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError,
+    request_url,
 };
 
 /// The time limit of opening a connection, including the proxy and TLS handshakes.
@@ -178,6 +179,7 @@ impl Https {
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
+        let gate = head.extensions.remove::<BodyGate>();
         let connections = self.pool.connections(&url, self.created, self.clock.monotonic())?;
         let response =
             connections.client.request(head.method, url).headers(head.headers).body(body).send().await;
@@ -188,14 +190,28 @@ impl Https {
             Some(_) => TransportError::from(error).through_proxy(),
             None => error.into(),
         })?;
+        self.read(response, gate).await
+    }
+
+    async fn read(
+        &self,
+        response: reqwest::Response,
+        gate: Option<BodyGate>,
+    ) -> Result<Answer, TransportError> {
+        let fits = |size: usize| size <= self.body_limit && gate.as_ref().is_none_or(|it| it.admits(size));
+        let announced = usize::try_from(response.content_length().unwrap_or(0)).unwrap_or(usize::MAX);
+        if !fits(announced) {
+            return Err(HttpsError::TooLarge.into());
+        }
+
         let (mut head, mut frames) = http::Response::<reqwest::Body>::from(response).into_parts();
-        let mut body = Vec::new();
+        let mut body = Vec::with_capacity(announced);
         while let Some(frame) = frames.frame().await.transpose()? {
             for (name, value) in frame.trailers_ref().filter(|_| self.keep_trailers).into_iter().flatten() {
                 head.headers.try_append(name, value.clone()).map_err(|_| HttpsError::TooLarge)?;
             }
             let Some(chunk) = frame.data_ref() else { continue };
-            if self.body_limit < body.len() + chunk.len() {
+            if !fits(body.len() + chunk.len()) {
                 return Err(HttpsError::TooLarge.into());
             }
             body.extend_from_slice(chunk);

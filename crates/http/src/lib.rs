@@ -20,6 +20,7 @@
 mod client;
 pub mod dial;
 mod error;
+mod gate;
 mod lifetime;
 mod local;
 mod pool;
@@ -38,6 +39,7 @@ use http::{HeaderMap, Request};
 
 pub use client::{Https, SystemNetwork, client_builder};
 pub use error::{CertificateFailure, ErrorKind, TlsFailure, TransportError};
+pub use gate::BodyGate;
 pub use lifetime::Lifetime;
 pub use local::{is_local, remote_only};
 pub use proxy::Proxies;

@@ -31,6 +31,7 @@ mod go_json;
 pub mod https;
 pub mod json;
 pub mod login;
+pub mod pattern;
 pub mod property;
 pub mod references;
 pub mod registry;

@@ -84,10 +84,11 @@ impl Resolver {
     pub fn new(config: Config, lookup: Arc<dyn Lookup>) -> Self {
         let reads = Arc::new(Reads::new(config.clock.clone()));
         let credentials = Credentials::new(config.api.clone(), lookup.clone(), config.pod_token);
+        let pool = Arc::new(Pool::new(config.clock.clone()));
         Self {
-            connections: Connections::new(&config, Arc::new(credentials), reads.clone()),
+            connections: Connections::new(&config, Arc::new(credentials), reads.clone(), pool.clone()),
             engine: config.engine,
-            pool: Arc::new(Pool::new(config.clock)),
+            pool,
             api: config.api,
             lookup,
             reads,

@@ -9,6 +9,8 @@ pub const OUTPUT: usize = 4 << 20;
 pub const MEMORY: usize = 64 << 20;
 /// Bytes of fetched and rendered values: eight full Secrets, so that a template can select from more than it writes.
 pub const DATA: usize = 8 << 20;
+/// Bytes of all responses of stores, in which each request and each decoded value count too.
+pub const TRAFFIC: usize = 512 << 20;
 /// Bytes of all values of one target. The API server accepts no larger request.
 pub const TARGET: usize = 3 << 20;
 /// Steps: one per action, operand, loop iteration, visited element, 16 bytes of string argument or 64 allocated

@@ -36,6 +36,9 @@ pub enum Limit {
         "timed out waiting for memory that other large objects hold; look for one whose store does not respond"
     )]
     Wait,
+    /// [`limits::TRAFFIC`].
+    #[error("exceeded the limit of {} MiB of requests and responses", limits::TRAFFIC >> 20)]
+    Traffic,
 }
 
 impl From<Limit> for String {

@@ -5,14 +5,18 @@
 //! future cancels it.
 //!
 //! The budget belongs to the task, so that providers and generators draw on it without a change to their traits.
+//! The HTTP client counts every response, and a search counts what it collects.
 
+mod collectors;
+mod responses;
 mod thread;
+mod tree;
 
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
 use std::task::Poll;
 use std::time::Duration;
@@ -23,12 +27,14 @@ use coffer_types::time::Clock;
 use futures::future::{Either, select};
 use tokio::sync::{Mutex as Turn, OnceCell, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
+pub(crate) use self::collectors::{Found, Listing};
 use self::thread::Thread;
+pub use self::tree::pay_for_decoding;
 use crate::contract::{ProviderError, SecretMap};
 
 /// The steps that may occupy an async worker: about 30 ms, and less than any password hash or RSA key.
-const INLINE_STEPS: usize = 50_000;
-const INLINE_MEMORY: usize = 2 << 20;
+pub(crate) const INLINE_STEPS: usize = 50_000;
+pub(crate) const INLINE_MEMORY: usize = 2 << 20;
 /// The allowance of the thread for short work, on which a few hashes never wait for a template that takes seconds.
 const SHORT_STEPS: usize = 500_000;
 const SHORT_MEMORY: usize = 8 << 20;
@@ -119,18 +125,22 @@ struct Account {
     seat: Arc<Seat>,
     steps: AtomicUsize,
     data: AtomicUsize,
-    /// The part of `data` that counts against [`RESERVE`].
+    /// The bytes of [`RESERVE`] that it holds, for `data` or for its largest response.
     borrowed: AtomicUsize,
+    /// What its requests count for against [`limits::TRAFFIC`].
+    traffic: AtomicUsize,
+    /// Whether something has failed only because the reconcile has no [`Admission`].
+    lacks_room: AtomicBool,
     exceeded: OnceLock<Limit>,
     /// When all waits for an [`Admission`] end, set by the first.
     deadline: OnceLock<Duration>,
 }
 
 impl Account {
-    /// Whether `bytes` more can be held without an [`Admission`]. If so, it borrows what they need.
+    /// Whether a total of `bytes` can be held without an [`Admission`]. If so, it borrows what they need.
     fn cover(&self, bytes: usize) -> bool {
         let covered = SMALL_DATA + self.borrowed.load(Relaxed);
-        let needed = (self.data.load(Relaxed) + bytes).saturating_sub(covered);
+        let needed = bytes.saturating_sub(covered);
         if needed == 0 {
             return true;
         }
@@ -200,6 +210,8 @@ impl Budget {
             steps: 0.into(),
             data: 0.into(),
             borrowed: 0.into(),
+            traffic: 0.into(),
+            lacks_room: false.into(),
             exceeded: OnceLock::new(),
             deadline: OnceLock::new(),
         }))
@@ -238,6 +250,12 @@ impl Budget {
     /// Counts data that the reconcile holds. It may wait until other large reconciles end.
     pub async fn keep(&self, bytes: usize) -> Result<(), Limit> {
         self.run(move |meter| meter.keep(bytes)).await?
+    }
+
+    /// Counts steps of work that runs elsewhere.
+    pub(crate) fn spend(&self, steps: usize) -> Result<(), Limit> {
+        let spent = self.0.steps.fetch_add(steps, Relaxed) + steps;
+        if limits::STEPS < spent { Err(self.exceed(Limit::Steps)) } else { Ok(()) }
     }
 
     /// Until the result is dropped, data is counted only temporarily. The caller must drop that data by then.
@@ -283,7 +301,8 @@ impl Budget {
                 }
             };
             let kept = data - meter.data_left();
-            let no_room = || (!admitted && !self.0.cover(kept)).then_some(Limit::Data);
+            let no_room =
+                || (!admitted && !self.0.cover(self.0.data.load(Relaxed) + kept)).then_some(Limit::Data);
             let exceeded = meter.exceeded().or_else(no_room);
             match exceeded {
                 None => {
@@ -388,30 +407,6 @@ pub fn entry_size(key: &str, value: &SecretBytes) -> usize {
 /// The bytes that a map counts for.
 pub fn size(map: &SecretMap) -> usize {
     map.iter().map(|(key, value)| entry_size(key, value)).sum()
-}
-
-/// The results of a search, which fails as soon as they exceed what any reconcile may hold.
-///
-/// It does not draw on the current budget, because other reconciles share the search and its failure.
-#[derive(Default)]
-pub(crate) struct Found {
-    map: SecretMap,
-    size: usize,
-}
-
-impl Found {
-    pub(crate) fn insert(&mut self, key: String, value: SecretBytes) -> Result<(), ProviderError> {
-        self.size += entry_size(&key, &value);
-        if limits::DATA < self.size {
-            return Err(Budget::current().exceed(Limit::Data).into());
-        }
-        self.map.insert(key, value);
-        Ok(())
-    }
-
-    pub(crate) fn into_map(self) -> SecretMap {
-        self.map
-    }
 }
 
 impl From<Limit> for ProviderError {

@@ -21,6 +21,7 @@ use std::time::Duration;
 pub use advice::{HANDSHAKE_ADVICE, ignored_variables};
 use coffer_http::{Answer, ErrorKind, HttpsError, Transport, TransportError};
 pub use coffer_http::{Options, Tls};
+use coffer_template::Limit;
 pub use http::Method;
 pub use pause::Pauses;
 pub(crate) use rejections::Rejections;
@@ -29,12 +30,15 @@ use request::{Redirect, Repeat};
 pub use response::Response;
 pub(crate) use retry::MAX_TIMEOUT;
 
+use crate::budget::Budget;
 use crate::contract::{
-    Ambient, Cause, CauseObserver, Context, Environment, LOCAL_ADDRESS_ADVICE, ProviderError, Result, config,
+    Ambient, Author, Cause, CauseObserver, Context, Environment, ProviderError, Result, config,
 };
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
+/// How much larger than a write its response is expected to be at most. Many servers return what was written.
+const ECHO_MARGIN: usize = 16 << 10;
 
 /// The failures of a login's clients that a new login may end.
 #[derive(Default)]
@@ -53,6 +57,7 @@ pub struct HttpClient {
     pauses: Pauses,
     causes: CauseObserver,
     failures: Arc<Failures>,
+    author: Author,
     certificate_advice: Option<String>,
     is_success: fn(&Answer) -> bool,
     is_transient: fn(&Answer) -> bool,
@@ -79,6 +84,7 @@ impl HttpClient {
             pauses,
             causes,
             failures,
+            author: Author::default(),
             certificate_advice: None,
             is_success: |answer| answer.status < 300,
             is_transient: |_| false,
@@ -111,6 +117,12 @@ impl HttpClient {
         Self { certificate_advice: advice, ..self }
     }
 
+    /// Words its errors for a spec that `author` wrote.
+    #[must_use]
+    pub(crate) fn for_author(self, author: Author) -> Self {
+        Self { author, ..self }
+    }
+
     /// Reports `cause` and returns `error`.
     pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
         self.causes.caused_by(cause, error)
@@ -123,16 +135,41 @@ impl HttpClient {
 
     /// Sends `request` and returns the last response, whatever its status. A request that may have been executed
     /// is retried only if it is idempotent. `call` labels the call metric. It ends within ten minutes.
+    ///
+    /// The request and its response count against the current [`Budget`].
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
         let last_start = self.context.clock.monotonic().saturating_add(retry::START_WINDOW);
+        let budget = Budget::current();
+        let is_idempotent = matches!(request.repeat, Repeat::Always);
+        // Its response cannot be requested again, so the wait for room has to come first.
+        if !is_idempotent && budget.hold(request.body.len() + ECHO_MARGIN).is_err() {
+            Box::pin(budget.wait_for_room()).await?;
+        }
+
         let mut attempt = 0;
         loop {
-            let built = self.build(&request)?;
+            let mut built = self.build(&request)?;
+            built.extensions_mut().insert(budget.start_request()?);
             let server = self.pauses.of(server(built.uri()), self.context.clock.monotonic());
             let turn = server.turn(&self.context, last_start).await;
             let turn =
                 turn.map_err(|why| ProviderError::Retryable(format!("{}: {why}", request.describe())))?;
             let result = self.round_trip(&request, built, last_start).await;
+            let room = match &result {
+                Ok(answer) => budget.receive(answer.body.expose()),
+                Err(error) if error.kind() == ErrorKind::TooLarge && budget.lacks_room() => Err(Limit::Wait),
+                Err(_) => Ok(0),
+            };
+            let room = match room {
+                Ok(room) => room,
+                Err(Limit::Wait) if is_idempotent => {
+                    drop(result);
+                    Box::pin(budget.wait_for_room()).await?;
+                    continue;
+                }
+                Err(limit) => return Err(dropped(&request, limit)),
+            };
+
             let success = result.as_ref().is_ok_and(self.is_success);
             self.context.calls.observe(self.provider, call, success);
             if result.as_ref().is_ok_and(|answer| matches!(answer.status, 401 | 403)) {
@@ -179,7 +216,7 @@ impl HttpClient {
                 continue;
             }
             return match result {
-                Ok(answer) => Ok(Response::new(answer, request)),
+                Ok(answer) => Ok(Response::new(answer, request, room)),
                 Err(error) => Err(self.explain(&request, &error)),
             };
         }
@@ -189,7 +226,8 @@ impl HttpClient {
         let own = match error.kind() {
             ErrorKind::InvalidRequest | ErrorKind::InvalidProxy => return config(error.to_string()),
             ErrorKind::LocalAddress => {
-                return config(format!("{}: {error}; {LOCAL_ADDRESS_ADVICE}", request.describe()));
+                let advice = self.author.local_address_advice();
+                return config(format!("{}: {error}; {advice}", request.describe()));
             }
             ErrorKind::Certificate(_) => self.certificate_advice.clone(),
             _ => None,
@@ -224,6 +262,15 @@ impl HttpClient {
         }
         self.transport.exchange(built).await
     }
+}
+
+/// The error for a response that does not fit the budget.
+fn dropped(request: &Request, limit: Limit) -> ProviderError {
+    let error = match limit {
+        Limit::Wait => ProviderError::Retryable("other large objects hold the memory for it".to_owned()),
+        limit => limit.into(),
+    };
+    error.context(&format!("{}: the response was dropped", request.describe()))
 }
 
 /// The origin of a URL: its scheme, host and port.

@@ -153,10 +153,12 @@ impl Request {
     fn set_header(mut self, name: &str, value: &[u8], sensitive: bool) -> Self {
         if let (Ok(name), Ok(mut value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value)) {
             value.set_sensitive(sensitive);
-            self.headers.insert(name, value);
-        } else {
-            self.invalid_header = Some(name.to_owned());
+            // A map holds at most 32,768 headers.
+            if self.headers.try_insert(name, value).is_ok() {
+                return self;
+            }
         }
+        self.invalid_header = Some(name.to_owned());
         self
     }
 }

@@ -13,6 +13,8 @@ use crate::contract::{ProviderError, Result};
 const MESSAGE_LIMIT: usize = 512;
 /// Shorter values are not redacted, because they would match parts of ordinary words.
 const MIN_REDACTED_LENGTH: usize = 4;
+/// The most bytes that are searched for the values of one request. A message that needs more is left out.
+const REDACTION_LIMIT: usize = 64 << 20;
 
 /// A response with any status.
 pub struct Response {
@@ -23,11 +25,13 @@ pub struct Response {
     /// The body.
     pub body: SecretBytes,
     request: Request,
+    /// The bytes that it counts for while it is held, decoded or not.
+    pub(crate) room: usize,
 }
 
 impl Response {
-    pub(super) fn new(Answer { status, headers, body }: Answer, request: Request) -> Self {
-        Self { status, headers, body, request }
+    pub(super) fn new(Answer { status, headers, body }: Answer, request: Request, room: usize) -> Self {
+        Self { status, headers, body, request, room }
     }
 
     /// Whether the status is 2xx.
@@ -78,6 +82,9 @@ impl Response {
     pub fn redact(&self, message: &str) -> String {
         let mut values = sent_values(&self.request);
         values.retain(|value| value.len() >= MIN_REDACTED_LENGTH);
+        if REDACTION_LIMIT < values.len().saturating_mul(message.len()) {
+            return "[redacted]".to_owned();
+        }
         values.sort_by_key(|value| std::cmp::Reverse(value.len()));
         let redacted =
             values.iter().fold(message.to_owned(), |text, value| text.replace(value, "[redacted]"));

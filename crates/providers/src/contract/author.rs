@@ -32,9 +32,8 @@ const SETTINGS: [&str; 26] = [
     METADATA_DISABLED,
 ];
 
-/// Follows the error for an address that the author may not reach.
-pub(crate) const LOCAL_ADDRESS_ADVICE: &str = "an isolated namespace may not connect to it, nor may a SecretStore \
-    under --ambient-credentials=cluster-stores. Name another address, or use a ClusterSecretStore or ClusterGenerator";
+/// How an administrator ends the isolation of a namespace.
+const TRUST_ADVICE: &str = "An administrator can also add the namespace to the chart's trustedNamespaces";
 
 /// Who wrote the spec that a provider acts on. It acts with that author's authority.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -64,9 +63,20 @@ impl Author {
             }
             _ => format!(
                 "{field} uses the operator's identity, which an isolated namespace may not. Give it a login of \
-                 the namespace, or use a ClusterSecretStore or ClusterGenerator"
+                 the namespace, or use a ClusterSecretStore or ClusterGenerator. {TRUST_ADVICE}"
             ),
         })
+    }
+
+    /// Follows the error for an address that this author may not reach.
+    pub fn local_address_advice(self) -> String {
+        match self {
+            Self::Stranger => "a namespaced object reaches it only with --ambient-credentials=all".to_owned(),
+            _ => format!(
+                "an isolated namespace may not connect to it. Name another address, or use a ClusterSecretStore or \
+                 ClusterGenerator. {TRUST_ADVICE}"
+            ),
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Where the two cannot be compared, they match: a needless refresh costs one read.
 
 use super::Find;
-use crate::strategies::compile_name;
+use crate::pattern::may_match;
 
 /// The service that announced a change. An empty region, project or vault matches any store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,16 +65,12 @@ impl<'a> NameFilter<'a> {
 
     /// Whether the search may return one of `names`. With an invalid pattern, it returns none.
     pub fn admits_any(&self, names: &[&str]) -> bool {
-        if names.is_empty() {
-            return false;
-        }
         let path = self.path.unwrap_or_default().trim_start_matches('/');
-        let Ok(pattern) = self.pattern.map(compile_name).transpose() else { return false };
-        names.iter().any(|name| {
-            let Some(rest) = name.trim_start_matches('/').strip_prefix(path) else { return false };
-            let subject = if self.is_relative { rest.trim_start_matches('/') } else { *name };
-            pattern.as_ref().is_none_or(|pattern| pattern.is_match(subject))
-        })
+        let subjects = Vec::from_iter(names.iter().filter_map(|name| {
+            let rest = name.trim_start_matches('/').strip_prefix(path)?;
+            Some(if self.is_relative { rest.trim_start_matches('/') } else { *name })
+        }));
+        !subjects.is_empty() && self.pattern.is_none_or(|pattern| may_match(pattern, &subjects))
     }
 }
 

@@ -192,7 +192,7 @@ impl ProviderContext {
     /// Creates an HTTP client. `provider` is the label of its call metrics.
     pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
         let Inner { base, ambient, pauses, causes, failures, .. } = &*self.0;
-        HttpClient::new(
+        let client = HttpClient::new(
             provider,
             options,
             base.clone(),
@@ -200,7 +200,12 @@ impl ProviderContext {
             pauses.clone(),
             causes.clone(),
             failures.clone(),
-        )
+        );
+        Ok(client?.for_author(self.author()))
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        self.0.authority.author
     }
 
     /// The part of the network that the author may reach.

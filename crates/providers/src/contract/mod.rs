@@ -18,13 +18,13 @@ mod lenient;
 mod ownership;
 mod provider;
 mod reader;
+mod search;
 mod writer;
 
 pub use access::{Access, Calls, Context, RetrySettings, Scope, ServiceAccount};
 pub(crate) use ambient::METADATA_DISABLED;
 pub use ambient::{Ambient, Environment, METADATA_DISABLED_ERROR, ProcessEnvironment, StaticEnvironment};
 pub use author::Author;
-pub(crate) use author::LOCAL_ADDRESS_ADVICE;
 pub use backend::StoreBackend;
 pub(crate) use changes::agree;
 pub use changes::{EventSource, NameFilter, Read};
@@ -40,6 +40,7 @@ pub use generator::{
 pub use ownership::{Address, Destination, Found, Leftover, Receipt};
 pub use provider::{Capabilities, Clients, Maintenance, Provider};
 pub use reader::{
-    Document, Find, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version,
+    Document, Find, PropertyRoot, RemoteKey, RemoteRef, SecretMap, SecretsClient, Validation, fetched_version,
 };
+pub use search::{Criteria, Search};
 pub use writer::{Push, PushRef, SecretWriter, SourceSecret};

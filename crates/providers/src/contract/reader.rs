@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-use super::ProviderError;
+use super::{Criteria, ProviderError, Search};
 
 /// Values by key.
 pub type SecretMap = BTreeMap<String, SecretBytes>;
@@ -87,6 +87,18 @@ impl Document {
     }
 }
 
+/// Where a property starts in the JSON document of a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PropertyRoot {
+    /// A property may depend on any part of the document.
+    Unknown,
+    /// A property names a member of the document, or a path through its members.
+    Document,
+    /// A property starts in this member of the document.
+    Member(&'static str),
+}
+
 /// A connection to one store with one set of credentials.
 #[async_trait]
 pub trait SecretsClient: Send + Sync {
@@ -101,6 +113,12 @@ pub trait SecretsClient: Send + Sync {
     /// One value of what was read.
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError>;
 
+    /// Unless this is unknown, [`SecretsClient::value`] may get a document that has only the members on the path
+    /// of its property. Many properties then cost one pass over the whole document.
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Unknown
+    }
+
     /// All values of what was read.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError>;
 
@@ -111,6 +129,16 @@ pub trait SecretsClient: Send + Sync {
 
     /// All secrets that `find` describes.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError>;
+
+    /// Which criteria [`SecretsClient::get_all_secrets`] applies.
+    fn criteria(&self) -> Criteria {
+        Criteria::All
+    }
+
+    /// Like [`SecretsClient::get_all_secrets`], with what else the store knows about the result.
+    async fn search(&self, find: &Find) -> Result<Search, ProviderError> {
+        Ok(Search::new(self.get_all_secrets(find).await?, find, self.criteria()))
+    }
 
     /// Whether the store works with these credentials.
     async fn validate(&self) -> Result<Validation, ProviderError>;

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::settings::Copied;
 use super::slots::{self, MAX_CONNECTIONS};
 use super::{Credential, DEADLINE, Outcome};
-use crate::contract::{LOCAL_ADDRESS_ADVICE, ProviderContext, ProviderError, Result, config};
+use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::https::escape;
 
 /// The most bytes that PostgreSQL may send on a connection, and MySQL in a packet.
@@ -230,7 +230,9 @@ impl Database {
         }
         let addresses = context.network().addresses(&self.host, self.port).await;
         let addresses = addresses.map_err(|error| match error.kind() {
-            std::io::ErrorKind::PermissionDenied => config(format!("{error}; {LOCAL_ADDRESS_ADVICE}")),
+            std::io::ErrorKind::PermissionDenied => {
+                config(format!("{error}; {}", context.author().local_address_advice()))
+            }
             _ => failure(&error),
         })?;
         match (self.engine, addresses) {

@@ -5,6 +5,7 @@
 //! A path can multiply its input, so every step draws on one budget.
 
 mod modifiers;
+mod outline;
 mod path;
 mod pretty;
 mod query;
@@ -13,6 +14,7 @@ mod select;
 
 use std::cell::Cell;
 
+pub use self::outline::Outline;
 use crate::contract::ProviderError;
 
 /// The longest path, in bytes.
@@ -22,7 +24,7 @@ const MAX_DEPTH: usize = 128;
 /// The work of one lookup, in bytes read: enough for several passes over the largest response.
 const MAX_WORK: usize = 128 << 20;
 /// The work that one step of a reconcile's budget pays for.
-const WORK_PER_STEP: usize = 32;
+pub(crate) const WORK_PER_STEP: usize = 32;
 /// The work of writing one byte and of visiting one element. These also bound memory.
 const WRITE: usize = 4;
 const ELEMENT: usize = 64;

@@ -14,7 +14,6 @@ use crate::contract::{
     Document, Find, Found, ProviderError, Push, PushRef, RemoteRef, Result, Scope, SecretMap, config,
 };
 use crate::sjson::{Rest, Slot};
-use crate::strategies::compile_name;
 use crate::{go_json, json, property, sjson};
 
 /// The tag or label that marks a remote secret as created by a push.
@@ -221,11 +220,6 @@ pub(super) fn empties_in_steps(
 /// Rejects a `find` that has neither a name nor tags.
 pub(super) fn require_criteria(find: &Find) -> Result<()> {
     if find.name.is_none() && find.tags.is_empty() { Err(config("unexpected find operator")) } else { Ok(()) }
-}
-
-/// The name pattern of `find`. Without one, every name matches.
-pub(super) fn name_pattern(find: &Find) -> Result<regex::Regex> {
-    compile_name(find.name.as_deref().unwrap_or_default())
 }
 
 /// Reads listed secrets. One that has no value, or was just deleted, is left out; any other failure fails all.

@@ -93,6 +93,7 @@ mod previder;
 mod pulumi;
 #[cfg(feature = "quay")]
 mod quay;
+mod responses;
 mod retries;
 #[cfg(feature = "scaleway")]
 mod scaleway;

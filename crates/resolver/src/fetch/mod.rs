@@ -7,6 +7,7 @@ mod read_stores;
 mod reader;
 mod repeated;
 pub(crate) mod rewrite;
+mod search;
 mod unmatched;
 mod versions;
 
@@ -39,6 +40,8 @@ pub struct Fetched {
     pub versions: SourceVersions,
     /// The end of the first lease that a store has issued.
     pub expires: Option<Timestamp>,
+    /// The searches that may have delivered more than their manifest seems to say, each with the cause.
+    pub search_warnings: Vec<String>,
 }
 
 /// Runs the generators of one refresh. What they issue has to be recorded, which only the caller can do.
@@ -92,13 +95,13 @@ impl Resolver {
             }
         }
         let mut data = SecretMap::new();
-        for mut map in maps.into_iter().chain([values]) {
-            data.append(&mut map);
-        }
+        // `append` would rebuild the whole map for each entry.
+        data.extend(maps.into_iter().chain([values]).flatten());
+        let search_warnings = reader.take_warnings();
         let expires = reader.expires();
         let (unmatched, mut stores, versions) = reader.finish();
         stores.has_empty_generator |= data.is_empty() && has_generators;
-        Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions, expires })
+        Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions, expires, search_warnings })
     }
 }
 

@@ -21,6 +21,8 @@ pub const PREFIX: &str = "coffer.dev/stores-";
 pub struct ReadStores {
     /// One for each version of a store.
     digests: BTreeSet<String>,
+    /// The UID and generation of each of those, so that a large spec is hashed once.
+    seen: BTreeSet<(String, i64)>,
     has_edited: bool,
     last_created: Option<Timestamp>,
     pub(super) empty_entries: Vec<EntryPath>,
@@ -30,6 +32,9 @@ pub struct ReadStores {
 
 impl ReadStores {
     pub(super) fn insert(&mut self, store: &Store) {
+        if !self.seen.insert((store.uid.clone(), store.generation)) {
+            return;
+        }
         // The UID is a salt, because the settings of a provider may contain a credential.
         self.digests.insert(hash::text_hash(&json!([store.uid, store.provider.as_ref().ok()]).to_string()));
         self.has_edited |= 1 < store.generation;

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use coffer_model::eso::external_secret::StoreRef;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::{self, Budget};
-use coffer_providers::contract::{Document, ProviderError, RemoteRef, SecretMap, SecretsClient};
+use coffer_providers::contract::{
+    Document, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
+};
+use coffer_providers::property::Outline;
 use coffer_providers::strategies;
 use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
@@ -36,6 +39,7 @@ pub(super) struct Reader<'a> {
     stores: Mutex<ReadStores>,
     expires: Mutex<Option<Timestamp>>,
     repeated: Mutex<Repeated<'a>>,
+    warnings: Mutex<Vec<String>>,
 }
 
 impl<'a> Reader<'a> {
@@ -57,12 +61,17 @@ impl<'a> Reader<'a> {
             stores,
             expires,
             repeated: Mutex::new(Repeated::of(spec)),
+            warnings: Mutex::default(),
         }
     }
 
     /// The end of the first lease that was read.
     pub(super) fn expires(&self) -> Option<Timestamp> {
         *self.expires.lock()
+    }
+
+    pub(super) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.lock())
     }
 
     pub(super) fn finish(self) -> (Unmatched, ReadStores, SourceVersions) {
@@ -80,12 +89,13 @@ impl<'a> Reader<'a> {
                 };
                 Error::of_reference(error, &entry.remote, Missing::Key)
             })?;
-            self.select(&connection, document, &entry.remote, |client, document, remote| {
+            let root = connection.client.property_root();
+            self.select(&connection, (document, root), &entry.remote, |client, document, remote| {
                 client.value(document, remote)
             })
             .await?
         } else {
-            let value = connection.client.get_secret(&entry.remote).await;
+            let value = self.budget.read(|| connection.client.get_secret(&entry.remote)).await;
             value.map_err(|error| Error::of_reference(error, &entry.remote, Missing::KeyOrProperty))?
         };
         self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
@@ -108,29 +118,34 @@ impl<'a> Reader<'a> {
                     let document = self.document(store, &connection, remote).await;
                     let document =
                         document.map_err(|error| Error::of_reference(error, remote, Missing::Key))?;
-                    self.select(&connection, document, remote, |client, document, remote| {
-                        client.map(document, remote)
-                    })
+                    self.select(
+                        &connection,
+                        (document, PropertyRoot::Unknown),
+                        remote,
+                        |client, document, remote| client.map(document, remote),
+                    )
                     .await?
                 } else {
-                    let map = connection.client.get_secret_map(remote).await;
+                    let map = self.budget.read(|| connection.client.get_secret_map(remote)).await;
                     map.map_err(|error| Error::of_reference(error, remote, Missing::KeyOrProperty))?
                 })
             }
             Source::Find(find) => {
                 let connection = self.connection(&self.store(entry.store.as_ref())).await?;
-                let (client, search) = (connection.client.clone(), find.clone());
-                let read = || async move {
-                    client.get_all_secrets(&search).await.map(|map| ReadResult::Map(Arc::new(map)))
+                let search = self.resolver.search(&connection, find, self.freshness).await?;
+                let warnings =
+                    search.warnings.iter().map(|it| format!("{}.find: {it}", EntryPath::DataFrom(index)));
+                self.warnings.lock().extend(warnings);
+
+                // Other ExternalSecrets share the search, so this one takes a copy.
+                let own_target = self.resolver.own_target(&search, self.owner, self.spec).await?;
+                let copy = move |meter: &Meter| {
+                    meter.copy(budget::size(&search.values))?;
+                    let mut values = search.values.clone();
+                    own_target.iter().for_each(|key| drop(values.remove(key)));
+                    Ok::<_, Error>(values)
                 };
-                let key = ReadKey::Find(find.clone());
-                let result = self.resolver.reads.get(connection.number, key, self.freshness, read).await;
-                let result =
-                    result.map_err(|error| Error::of_read(error.context("error getting all secrets")))?;
-                let ReadResult::Map(map) = result else {
-                    return Err(Error::new(ErrorKind::Read, "the search returned a single value"));
-                };
-                map
+                Arc::new(self.budget.run(copy).await??)
             }
         };
         self.refine(index, entry, map).await
@@ -177,13 +192,14 @@ impl<'a> Reader<'a> {
     async fn select<T: Send + 'static>(
         &self,
         connection: &Connection,
-        document: Document,
+        (outline, root): (Arc<Outline>, PropertyRoot),
         remote: &RemoteRef,
         select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
     ) -> Result<T, Error> {
         let (client, remote) = (connection.client.clone(), remote.clone());
         let work = move |meter: &Meter| -> Result<T, Error> {
-            meter.copy(document.content.len())?;
+            let document = outline.excerpt(meter, root, &remote)?;
+            budget::pay_for_decoding(meter, document.content.expose())?;
             select(client.as_ref(), &document, &remote).map_err(|error| match meter.exceeded() {
                 Some(_) => Error::caused_by(ErrorKind::Limit, "", error),
                 None => Error::of_reference(error, &remote, Missing::Property),
@@ -197,25 +213,30 @@ impl<'a> Reader<'a> {
         store: StoreKey,
         connection: &Connection,
         remote: &RemoteRef,
-    ) -> Result<Document, ProviderError> {
+    ) -> Result<Arc<Outline>, ProviderError> {
         let place = (store, remote.remote.clone());
         if let Some(document) = self.repeated.lock().get(&place) {
             return Ok(document);
         }
-        let (client, key) = (connection.client.clone(), remote.remote.clone());
-        let read = || async move {
-            client.fetch_leased(&key).await.map(|(document, expires)| ReadResult::Document(document, expires))
+        let read = || async {
+            let fetched = connection.client.fetch_leased(&remote.remote).await;
+            fetched.map(|(document, expires)| ReadResult::Document(document, expires))
         };
-        let what = ReadKey::Key(remote.remote.clone());
-        match self.resolver.reads.get(connection.number, what, self.freshness, read).await? {
+        let what = || ReadKey::Key(remote.remote.clone());
+        match self
+            .budget
+            .read(|| self.resolver.reads.get(connection.number, what(), self.freshness, read))
+            .await?
+        {
             ReadResult::Document(document, expires) => {
                 let first = &mut *self.expires.lock();
                 *first = expires.into_iter().chain(*first).min();
                 self.versions.lock().add(connection.number, &remote.remote, &document.version);
-                self.repeated.lock().keep(place, &document);
-                Ok(document)
+                let outline = Arc::new(Outline::new(document));
+                self.repeated.lock().keep(place, &outline, &self.budget);
+                Ok(outline)
             }
-            ReadResult::Map(_) => Err(ProviderError::Retryable("the read gave a list".to_owned())),
+            ReadResult::Search(_) => Err(ProviderError::Retryable("the read gave a list".to_owned())),
         }
     }
 

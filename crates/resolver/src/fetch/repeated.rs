@@ -1,21 +1,25 @@
-//! The documents that several entries of one refresh read. Pure.
+//! The documents that several entries of one refresh read.
 //!
 //! Each read of a lease issues another credential, and a value can change between two reads. The properties of one
 //! remote key must therefore come from one read.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use coffer_model::eso::store::StoreKey;
-use coffer_providers::contract::{Document, RemoteKey};
+use coffer_providers::budget::Budget;
+use coffer_providers::contract::RemoteKey;
+use coffer_providers::property::Outline;
+use coffer_template::limits;
 
 use crate::spec::{Source, Spec};
 
-/// The most bytes that one refresh keeps for its later entries.
-const LIMIT: usize = 256 << 10;
+/// The bytes that a refresh keeps for its later entries in any case. Beyond that, its budget needs room for them.
+const ALWAYS_KEPT: usize = 256 << 10;
 
 pub(super) struct Repeated<'a> {
     keys: HashSet<&'a RemoteKey>,
-    documents: HashMap<(StoreKey, RemoteKey), Document>,
+    documents: HashMap<(StoreKey, RemoteKey), Arc<Outline>>,
     bytes: usize,
 }
 
@@ -30,14 +34,16 @@ impl<'a> Repeated<'a> {
         Self { keys: all.filter(|key| !seen.insert(*key)).collect(), documents: HashMap::new(), bytes: 0 }
     }
 
-    pub(super) fn get(&self, place: &(StoreKey, RemoteKey)) -> Option<Document> {
+    pub(super) fn get(&self, place: &(StoreKey, RemoteKey)) -> Option<Arc<Outline>> {
         self.documents.get(place).cloned()
     }
 
-    pub(super) fn keep(&mut self, place: (StoreKey, RemoteKey), document: &Document) {
-        if self.keys.contains(&place.1) && self.bytes + document.content.len() <= LIMIT {
-            self.bytes += document.content.len();
-            self.documents.insert(place, document.clone());
+    pub(super) fn keep(&mut self, place: (StoreKey, RemoteKey), outline: &Arc<Outline>, budget: &Budget) {
+        let bytes = self.bytes + outline.document().content.len();
+        let fits = || bytes <= ALWAYS_KEPT || bytes <= limits::DATA && budget.try_hold(bytes);
+        if self.keys.contains(&place.1) && fits() {
+            self.bytes = bytes;
+            self.documents.insert(place, outline.clone());
         }
     }
 }

@@ -3,7 +3,7 @@
 //! One that has never matched is harmless, but one that stops matching takes its values out of the Secret. The
 //! Secret lists those that had no matches when it was written, so the difference is known after a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::hash;
 use coffer_model::secret::Secret;
@@ -34,8 +34,8 @@ impl Unmatched {
     /// The index of the first entry that `secret` does not list.
     pub fn first_new(&self, owner: &ExternalSecret, secret: &Secret) -> Option<usize> {
         let listed = secret.annotation(&annotation(owner)).unwrap_or_default();
-        let is_listed = |digest: &str| listed.split(',').any(|known| known == digest);
-        self.0.iter().find(|(_, digest)| !is_listed(digest)).map(|(index, _)| *index)
+        let listed = BTreeSet::from_iter(listed.split(','));
+        self.0.iter().find(|(_, digest)| !listed.contains(digest.as_str())).map(|(index, _)| *index)
     }
 
     /// Replaces the list of `owner` in `wanted`.

@@ -106,6 +106,12 @@ impl Resolver {
             drop(object);
             Budget::current().keep(size).await?;
         }
+
+        // Many items can name one text, and each of them is copied and searched.
+        let texts = template.into_iter().flat_map(|it| sources.texts(it)).flatten();
+        if coffer_template::limits::DATA < texts.map(<[u8]>::len).sum() {
+            return Err(Budget::current().exceed(coffer_template::Limit::Data).into());
+        }
         Ok(sources)
     }
 }

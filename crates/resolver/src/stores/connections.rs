@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_model::eso::store::StoreKey;
+use coffer_providers::budget::Pool;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
     Address, Ambient, Author, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext,
@@ -97,6 +98,7 @@ pub struct Connections {
     random: Arc<dyn Random>,
     calls: Arc<dyn Calls>,
     reads: Arc<Reads>,
+    pool: Arc<Pool>,
     ambient: Ambient,
     trusted_namespaces: TrustedNamespaces,
     withholds_identity: AtomicBool,
@@ -207,7 +209,12 @@ impl Slot {
 }
 
 impl Connections {
-    pub(crate) fn new(config: &Config, credentials: Arc<Credentials>, reads: Arc<Reads>) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        credentials: Arc<Credentials>,
+        reads: Arc<Reads>,
+        pool: Arc<Pool>,
+    ) -> Self {
         Self {
             providers: config.providers.iter().map(|provider| (provider.key(), provider.clone())).collect(),
             credentials,
@@ -219,6 +226,7 @@ impl Connections {
             random: config.random.clone(),
             calls: config.calls.clone(),
             reads,
+            pool,
             stores: Mutex::default(),
             retired: Arc::default(),
             swept: Mutex::default(),
@@ -475,11 +483,13 @@ impl Connections {
         let (login, unused) = (connection.login.number, connection.login.unused.clone());
         let retired = self.retired.clone();
         retired.lock().insert(login, Retired(connection.client));
+        // A logout has a response too. No namespace waits for it, so all logouts share one's limits.
+        let budget = self.pool.budget("");
         tokio::spawn(async move {
             unused.cancelled().await;
             let old = retired.lock().remove(&login);
             if let Some(Retired(client)) = old {
-                client.close().await;
+                budget.scope(client.close()).await;
             }
         });
     }

@@ -12,7 +12,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use coffer_providers::contract::{Document, Find, ProviderError, RemoteKey, SecretMap};
+use coffer_providers::budget::{self, Budget};
+use coffer_providers::contract::{Document, Find, ProviderError, RemoteKey, Search};
 use coffer_runtime::queue::core::backoff;
 use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
@@ -73,7 +74,7 @@ pub(crate) enum ReadKey {
 pub(crate) enum ReadResult {
     /// With the time at which its values expire.
     Document(Document, Option<Timestamp>),
-    Map(Arc<SecretMap>),
+    Search(Arc<Search>),
 }
 
 /// The shared reads. The first part of a key is the connection's number.
@@ -109,7 +110,7 @@ impl Last {
     fn large_size(&self) -> usize {
         let size = match &self.result {
             Ok(ReadResult::Document(document, _)) => document.content.len(),
-            Ok(ReadResult::Map(map)) => coffer_providers::budget::size(map),
+            Ok(ReadResult::Search(search)) => budget::size(&search.values),
             Err(_) => 0,
         };
         if SMALL < size { size } else { 0 }
@@ -159,6 +160,10 @@ impl Reads {
         state.last.take_if(|last| last.result.is_ok());
         let began = self.clock.monotonic();
         let result = read().await;
+        // Another caller has another budget, and may be in another namespace.
+        if result.is_err() && Budget::current().is_exhausted() {
+            return result;
+        }
         state.failures = if result.is_err() { state.failures.saturating_add(1) } else { 0 };
         let last = Last { began, result: result.clone() };
         let size = last.large_size();
@@ -332,6 +337,16 @@ mod tests {
         assert!(bench.get(1, "k", 0, true).await, "an edit asks at once");
         assert!(bench.get(1, "k", 5000, true).await);
         assert_eq!(bench.calls(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_failure_of_one_budget_is_not_shared() {
+        let bench = Bench::new();
+        let what = ReadKey::Key(RemoteKey { key: "k".to_owned(), ..RemoteKey::default() });
+        let exceed = || async { Err(Budget::current().exceed(coffer_template::Limit::Traffic).into()) };
+        let read = bench.reads.get(1, what, Freshness::within(WINDOW), exceed);
+        assert!(Budget::current().scope(read).await.is_err());
+        assert!(bench.get(1, "k", 5000, true).await);
     }
 
     #[tokio::test]

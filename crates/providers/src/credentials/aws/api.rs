@@ -95,33 +95,50 @@ impl Api {
         }
     }
 
-    /// Calls a paged action and passes each page to `visit`, with an empty `list` if AWS left it out.
-    pub(crate) async fn pages(
-        &self,
-        action: &'static str,
-        mut input: Json,
-        list: &str,
-        visit: &mut (dyn FnMut(&Json) -> Result<()> + Send),
-    ) -> Result<(), Failure> {
-        let field = if self.service == Service::TAGGING { "PaginationToken" } else { "NextToken" };
-        for _ in 0..PAGE_LIMIT {
-            let response = self.send(action, &input).await?;
-            let mut page = Json::Object(response.json()?);
-            // Any server can send `{}`, and an empty result can delete a Secret.
-            let is_from_aws = response.header("x-amzn-requestid").is_some()
-                || page[field].is_string()
-                || input[field].is_string();
-            if page[list].is_null() && is_from_aws {
-                page[list] = json!([]);
-            }
-            visit(&page)?;
-            match page[field].as_str() {
-                None | Some("") => return Ok(()),
-                Some(token) if input[field] == token => break,
-                Some(token) => input[field] = json!(token),
-            }
+    /// The pages of an action. Each has the member `list`, which is empty if AWS left it out.
+    pub(crate) fn pages(&self, action: &'static str, input: Json, list: &'static str) -> Pages<'_> {
+        Pages { api: self, action, input, list, requested: 0, is_complete: false }
+    }
+}
+
+/// The pages of one action, which are requested one at a time.
+pub(crate) struct Pages<'a> {
+    api: &'a Api,
+    action: &'static str,
+    input: Json,
+    list: &'static str,
+    requested: usize,
+    is_complete: bool,
+}
+
+impl Pages<'_> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Json>, Failure> {
+        if self.is_complete {
+            return Ok(None);
         }
-        Err(ProviderError::Retryable(format!("{action}: the listing does not end")).into())
+        let field = if self.api.service == Service::TAGGING { "PaginationToken" } else { "NextToken" };
+        let response = self.api.send(self.action, &self.input).await?;
+        self.requested += 1;
+
+        let mut page = Json::Object(response.json()?);
+        // Any server can send `{}`, and an empty result can delete a Secret.
+        let is_from_aws = response.header("x-amzn-requestid").is_some()
+            || page[field].is_string()
+            || self.input[field].is_string();
+        if page[self.list].is_null() && is_from_aws {
+            page[self.list] = json!([]);
+        }
+
+        match page[field].as_str() {
+            None | Some("") => self.is_complete = true,
+            Some(token) if self.input[field] == token || PAGE_LIMIT <= self.requested => {
+                return Err(
+                    ProviderError::Retryable(format!("{}: the listing does not end", self.action)).into()
+                );
+            }
+            Some(token) => self.input[field] = json!(token),
+        }
+        Ok(Some(page))
     }
 }
 

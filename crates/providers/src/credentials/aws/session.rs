@@ -1,6 +1,7 @@
 //! From a spec to a current access key: the base credentials, then each role in turn.
 
 use coffer_types::SecretBytes;
+use parking_lot::Mutex;
 
 use super::profile::{Base, Chain, Role};
 use super::service::default_region;
@@ -35,6 +36,8 @@ pub(crate) struct Session {
     /// The content of `AWS_CA_BUNDLE`, which replaces the system's roots.
     pub(super) authority: Option<Vec<u8>>,
     identity: Identity,
+    /// The ARN of the role that the last login has assumed last.
+    role: Mutex<Option<String>>,
 }
 
 impl Session {
@@ -52,6 +55,7 @@ impl Session {
             keys: TokenCache::new(context.clock().clone()),
             authority: operator_authority(context).await?,
             identity,
+            role: Mutex::default(),
         };
         session.key().await?;
         Ok(session)
@@ -72,6 +76,11 @@ impl Session {
     /// Calls `GetSessionToken`.
     pub(crate) async fn session_token(&self, parameters: &[(&str, &str)]) -> Result<AccessKey> {
         sts::credentials(self, Some(&self.key().await?), "GetSessionToken", parameters).await
+    }
+
+    /// The ARN of the role that its key belongs to, if it has assumed one.
+    pub(crate) fn role(&self) -> Option<String> {
+        self.role.lock().clone()
     }
 
     pub(super) fn region(&self) -> &str {
@@ -167,6 +176,7 @@ impl Session {
     async fn web_identity(&self, role: &str, name: &str, token: &SecretBytes) -> Result<AccessKey> {
         let form = [("RoleArn", role), ("RoleSessionName", name), ("WebIdentityToken", text(token)?)];
         let key = sts::credentials(self, None, "AssumeRoleWithWebIdentity", &form).await;
+        *self.role.lock() = Some(role.to_owned());
         key.map_err(|error| error.context(&format!("cannot assume {role}")))
     }
 
@@ -184,6 +194,7 @@ impl Session {
         form.extend(role.external_id.as_deref().map(|id| ("ExternalId", id)));
         form.extend(options.iter().map(|(name, value)| (name.as_str(), *value)));
         let key = sts::credentials(self, Some(key), "AssumeRole", &form).await;
+        *self.role.lock() = Some(role.arn.clone());
         key.map_err(|error| error.context(&format!("cannot assume {}", role.arn)))
     }
 }

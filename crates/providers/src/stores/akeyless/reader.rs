@@ -8,11 +8,14 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::api::{Api, Item};
+use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
+use crate::pattern::NamePattern;
 use crate::stores::cloud;
 
 pub(super) const STATIC_SECRET: &str = "STATIC_SECRET";
@@ -48,9 +51,17 @@ impl SecretsClient for Api {
         cloud::members(&self.value(document, remote)?, "unable to unmarshal secret from JSON")
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::NameBeforeTags
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         cloud::require_criteria(find)?;
-        let pattern = cloud::name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let folder = match find.path.as_deref().map(|path| path.trim_matches('/')) {
             None => String::new(),
             Some("") => "/".to_owned(),
@@ -59,15 +70,16 @@ impl SecretsClient for Api {
         let tags =
             if find.name.is_some() { vec![String::new()] } else { find.tags.values().cloned().collect() };
         let mut names = BTreeSet::new();
+        let mut listing = Listing::default();
         for tag in tags {
-            names.extend(self.list(&folder, &tag).await?);
+            names.extend(self.list(&folder, &tag, &mut listing).await?);
         }
-        names.retain(|name| name.starts_with(&folder) && pattern.is_match(name));
+        names.retain(|name| name.starts_with(&folder));
         let read = |key| async move {
             let document = self.fetch(&RemoteKey { key, ..RemoteKey::default() }).await?;
             Ok(Some(document).filter(|document| !document.content.is_empty()))
         };
-        cloud::read_all(Vec::from_iter(names), read).await
+        cloud::read_all(pattern.select(names).await?, read).await
     }
 
     /// Like upstream, this checks only that the server is reachable.
@@ -108,7 +120,7 @@ impl Api {
             .ok_or_else(|| response.malformed())
     }
 
-    async fn list(&self, folder: &str, tag: &str) -> Result<Vec<String>> {
+    async fn list(&self, folder: &str, tag: &str, listing: &mut Listing) -> Result<Vec<String>> {
         let kinds = ["static-secret", "dynamic-secret", "rotated-secret"];
         let mut body = json!({"filter": folder, "type": kinds, "minimal-view": tag.is_empty(), "tag": tag});
         let mut names = Vec::new();
@@ -118,7 +130,9 @@ impl Api {
             let is_end =
                 |token: &String| token.is_empty() || (items.is_empty() && body["pagination-token"] == *token);
             let next_page = next_page.filter(|token| !is_end(token));
-            names.extend(items.into_iter().map(|item| item.item_name));
+            for item in items {
+                names.push(listing.name(item.item_name)?);
+            }
             match next_page {
                 Some(token) => body["pagination-token"] = token.into(),
                 None => return Ok(names),

@@ -20,6 +20,7 @@ pub use spec::Spec;
 use spec::{Deletion, SessionTagsPolicy, StoreService};
 
 use super::cloud::{self, Tags};
+use crate::budget::Listing;
 use crate::contract::{
     Address, Capabilities, Clients, Document, EventSource, Find, NameFilter, ProviderContext, RemoteRef,
     Result, Scope, SecretMap, StoreBackend, config,
@@ -66,6 +67,7 @@ impl StoreBackend for Aws {
         let session = Session::open(context, identity).await;
         let session = Arc::new(session.map_err(|error| error.context("unable to create session"))?);
         let api = Api::new(session.clone(), service)?;
+        let names = names.in_account_of(session.role().as_deref());
         Ok(match spec.service {
             StoreService::SecretsManager => {
                 Clients::read_write(SecretsManager::new(api, names, spec.secrets_manager, context))
@@ -165,16 +167,16 @@ async fn listed(
     api: &Api,
     action: &'static str,
     input: Json,
-    list: &str,
+    list: &'static str,
     field: &str,
 ) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    let mut collect = |page: &Json| {
-        for entry in cloud::list(page, list)? {
-            names.push(cloud::string(entry, field)?.to_owned());
+    let mut listing = Listing::default();
+    let mut pages = api.pages(action, input, list);
+    while let Some(page) = pages.next().await? {
+        for entry in cloud::list(&page, list)? {
+            names.push(listing.name(cloud::string(entry, field)?)?);
         }
-        Ok(())
-    };
-    api.pages(action, input, list, &mut collect).await?;
+    }
     Ok(names)
 }

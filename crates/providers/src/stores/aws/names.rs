@@ -8,7 +8,7 @@ use crate::stores::location::{backend, fingerprint};
 pub(super) struct Names {
     prefix: String,
     backend: String,
-    /// The account of the last assumed role, or "" if only the credentials decide it.
+    /// The account of the last assumed role, or "" if the login assumes none.
     account: String,
 }
 
@@ -27,6 +27,14 @@ impl Names {
             prefix: spec.prefix.clone(),
             backend: backend(kind, "", &[("region", region.unwrap_or_default())]),
             account: role.and_then(|arn| account(arn)).unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// Takes the account from the `role` that the login has assumed last, unless the store names one.
+    pub(super) fn in_account_of(self, role: Option<&str>) -> Self {
+        match role.and_then(account) {
+            Some(account) if self.account.is_empty() => Self { account: account.to_owned(), ..self },
+            _ => self,
         }
     }
 

@@ -5,6 +5,7 @@ use futures::FutureExt as _;
 use serde_json::Value as Json;
 
 use super::Spec;
+use crate::budget::Listing;
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
@@ -103,13 +104,20 @@ impl Client {
         (!missing).then(|| bundle(&response)).transpose()
     }
 
-    pub(super) async fn list_secrets(&self) -> Result<Vec<Json>> {
-        let (mut items, mut request) = (Vec::new(), self.request(Method::GET, "secrets"));
+    /// The names of the secrets whose listed item `is_wanted` accepts.
+    pub(super) async fn list_secrets(&self, is_wanted: impl Fn(&Json) -> bool) -> Result<Vec<String>> {
+        let (mut names, mut request) = (Vec::new(), self.request(Method::GET, "secrets"));
+        let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             let page = body(&self.send("GetSecrets", request).await?)?;
-            items.extend_from_slice(list(&page, "value")?);
+            for item in list(&page, "value")? {
+                let name = id_suffix(item)?;
+                if is_wanted(item) {
+                    names.push(listing.name(name)?);
+                }
+            }
             let Some(link) = page["nextLink"].as_str().filter(|link| !link.is_empty()) else {
-                return Ok(items);
+                return Ok(names);
             };
             // Only the link's query is used, so the token never goes to another host.
             let (_, query) = link.split_once('?').ok_or_else(|| malformed("nextLink"))?;

@@ -10,8 +10,10 @@ use serde_json::Value as Json;
 use super::client::{Client, Kind, Object, id_suffix};
 use super::jwk;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::property;
 use crate::stores::cloud::{self, Tags};
 
@@ -92,16 +94,17 @@ impl SecretsClient for Client {
         Ok([(name, value)].into())
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = cloud::name_pattern(find)?;
-        let mut names = Vec::new();
-        for item in self.list_secrets().await? {
-            let tagged = find.tags.iter().all(|(name, value)| item["tags"][name] == *value);
-            let name = id_suffix(&item)?;
-            if tagged && item["attributes"]["enabled"] != false && pattern.is_match(name) {
-                names.push(name.to_owned());
-            }
-        }
+        let pattern = NamePattern::of(find).await?;
+        let is_wanted = |item: &serde_json::Value| {
+            let is_tagged = find.tags.iter().all(|(name, value)| item["tags"][name] == *value);
+            is_tagged && item["attributes"]["enabled"] != false
+        };
+        let names = pattern.select(self.list_secrets(is_wanted).await?).await?;
         cloud::read_all(names, |key| self.read(RemoteKey { key, ..RemoteKey::default() })).await
     }
 

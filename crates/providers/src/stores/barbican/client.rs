@@ -6,14 +6,16 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::keystone::Api;
+use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
-    Cause, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
-    config,
+    Cause, Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::json;
-use crate::stores::cloud::{name_pattern, read_all};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::read_all;
 
 #[derive(Deserialize)]
 struct Page {
@@ -56,10 +58,13 @@ impl Api {
 
     async fn list(&self) -> Result<Vec<Listed>> {
         let (mut secrets, mut total) = (Vec::<Listed>::new(), None);
+        let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             // A deletion shifts the offsets, which would skip a secret. Pages overlap by one to detect it.
             let path = format!("secrets?limit=100&offset={}", secrets.len().saturating_sub(1));
-            let page: Page = self.get("ListSecrets", &path, "application/json").await?.success()?.json()?;
+            let response = self.get("ListSecrets", &path, "application/json").await?.success()?;
+            listing.count(response.room)?;
+            let page: Page = response.json()?;
             let mut listed = page.secrets.into_iter();
             let shifted = secrets
                 .last()
@@ -97,16 +102,25 @@ impl SecretsClient for Api {
         raw_members(&self.value(document, remote)?)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::OnlyName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if find.name.as_deref().is_none_or(str::is_empty) {
             return Err(config("find requires name.regexp"));
         }
-        let (pattern, secrets) = (name_pattern(find)?, self.list().await?);
-        let ids: Vec<String> = secrets
-            .iter()
-            .filter(|secret| pattern.is_match(secret.name.as_deref().unwrap_or_default()))
-            .map(|secret| secret.secret_ref.rsplit('/').next().unwrap_or_default().to_owned())
-            .collect();
+        let (pattern, secrets) = (NamePattern::of(find).await?, self.list().await?);
+        let mut ids = Vec::new();
+        for secret in secrets {
+            if pattern.matches(secret.name.as_deref().unwrap_or_default()).await? {
+                ids.push(secret.secret_ref.rsplit('/').next().unwrap_or_default().to_owned());
+            }
+        }
         if ids.is_empty() {
             return Err(ProviderError::Retryable("no secrets found".to_owned()));
         }

@@ -6,14 +6,16 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::{Spec, base_url};
+use crate::budget;
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::json::{self, Numbers};
-use crate::stores::cloud::{list, malformed, name_pattern, or, string};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::{list, malformed, or, string};
 
 const API_VERSION: &str = "2026-04-28";
 
@@ -101,16 +103,20 @@ impl SecretsClient for Client {
         values(&document.content)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let root = find.path.as_deref().map_or(self.folder.as_str(), |path| path.trim_end_matches('/'));
         let listing: Json =
             self.get("ListSecrets", "static", &[("path", root), ("recursive", "true")]).await?.json()?;
-        let mut found = SecretMap::new();
+        let mut found = budget::Found::default();
         for item in list(&listing, "data")? {
             let path = string(item, "path")?;
             let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-            if !pattern.is_match(name) {
+            if !pattern.matches(name).await? {
                 continue;
             }
             let response = match self.secret(or(folder, root), name).await {
@@ -123,12 +129,11 @@ impl SecretsClient for Client {
             {
                 continue;
             }
-            found.extend(
-                values(&content(&response)?)?
-                    .into_iter()
-                    .map(|(key, value)| (format!("{path}/{key}"), value)),
-            );
+            for (key, value) in values(&content(&response)?)? {
+                found.insert(format!("{path}/{key}"), value)?;
+            }
         }
+        let found = found.into_map();
         if found.is_empty() { Err(ProviderError::NotFound) } else { Ok(found) }
     }
 

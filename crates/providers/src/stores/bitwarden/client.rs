@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{Spec, extract};
+use crate::budget;
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
     Address, Cause, Destination, Document, Find, Found, Leftover, ProviderContext, ProviderError, Push,
@@ -176,12 +177,12 @@ impl SecretsClient for Client {
 
     /// As upstream, ignores the filters and names each value by its ID.
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {
-        let mut found = SecretMap::new();
+        let mut found = budget::Found::default();
         for entry in self.list().await? {
             let value = self.get(&entry.id).await?.value;
-            found.insert(entry.id, value.into());
+            found.insert(entry.id, value.into())?;
         }
-        Ok(found)
+        Ok(found.into_map())
     }
 
     /// Sends nothing, as upstream: every request counts against Bitwarden's rate limit.

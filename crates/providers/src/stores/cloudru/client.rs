@@ -15,8 +15,8 @@ use super::{Spec, access_key, is_uuid};
 use crate::client::grpc::{Address, GrpcClient, Reply};
 use crate::client::{Options, Request};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, text};
@@ -111,6 +111,10 @@ impl SecretsClient for Client {
             .into_iter()
             .map(|(name, value)| (name, value.get().trim_matches('"').to_owned().into()))
             .collect())
+    }
+
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {

@@ -5,13 +5,16 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 
 use super::api::Api;
+use crate::budget::Listing;
 use crate::client::{PAGE_LIMIT, Response};
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Criteria, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
 use crate::https::segment;
+use crate::pattern::NamePattern;
 use crate::property;
-use crate::stores::cloud::{members, name_pattern, read_all};
+use crate::stores::cloud::{members, read_all};
 
 const PAGE_SIZE: usize = 100;
 
@@ -62,17 +65,22 @@ impl SecretsClient for Api {
         members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
     }
 
+    fn criteria(&self) -> Criteria {
+        Criteria::NameBeforeTags
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let mut ids = Vec::new();
+        let mut listing = Listing::default();
         for page in 0..PAGE_LIMIT {
             let query = format!("?kind=variable&limit={PAGE_SIZE}&offset={}", page * PAGE_SIZE);
             let resources: Vec<Resource> = self.get("ListResources", "resources", &query).await?.json()?;
             for resource in &resources {
                 let id = resource.id.splitn(3, ':').last().unwrap_or_default();
                 let is_set = |(name, value): (&String, &String)| resource.has(name, value);
-                if pattern.is_match(id) && (find.name.is_some() || find.tags.iter().all(is_set)) {
-                    ids.push(id.to_owned());
+                if pattern.matches(id).await? && (find.name.is_some() || find.tags.iter().all(is_set)) {
+                    ids.push(listing.name(id)?);
                 }
             }
             if resources.len() < PAGE_SIZE {

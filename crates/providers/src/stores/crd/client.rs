@@ -6,13 +6,15 @@ use serde_json::{Value as Json, json};
 
 use super::Spec;
 use super::whitelist::Whitelist;
+use crate::budget::Budget;
 use crate::client::Method;
 use crate::contract::{
-    Cause, Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    Cause, Criteria, Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
     SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
-use crate::stores::cloud::{list, members, name_pattern, or, read_all, string};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::{list, members, or, read_all, string};
 use crate::stores::kubernetes::api::{Api, name_segment};
 use crate::{property, strategies};
 
@@ -33,7 +35,8 @@ impl Client {
     pub(super) async fn new(mut spec: Spec, context: &ProviderContext) -> Result<Self> {
         let super::spec::Resource { group, version, kind } = spec.resource;
         let cluster = context.is_cluster_store();
-        let whitelist = Whitelist::new(&spec.whitelist, cluster)?;
+        let rules = spec.whitelist;
+        let whitelist = Budget::current().run(move |meter| Whitelist::new(meter, &rules, cluster)).await??;
         let prefix = match group.as_str() {
             "" => format!("/api/{}", name_segment(&version)?),
             group => format!("/apis/{}/{}", name_segment(group)?, name_segment(&version)?),
@@ -89,7 +92,7 @@ impl Client {
             (_, true) => return Err(config("remoteRef.key must have the form namespace/objectName")),
             (_, false) => return Err(config("remoteRef.key must not contain '/'")),
         };
-        if !self.whitelist.allows(namespace, name, property) {
+        if !self.whitelist.allows(namespace, name, property).await? {
             return Err(config(format!("request for {key:?} denied by whitelist rules")));
         }
         let path = format!("{}/{}", self.collection(namespace)?, name_segment(name)?);
@@ -137,13 +140,17 @@ impl SecretsClient for Client {
         self.map(&self.read(&remote.remote.key, &remote.property).await?, remote)
     }
 
+    fn criteria(&self) -> Criteria {
+        Criteria::OnlyName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let (pattern, path) = (name_pattern(find)?, self.collection(self.scope())?);
+        let (pattern, path) = (NamePattern::of(find).await?, self.collection(self.scope())?);
         let mut keys = Vec::new();
         for object in self.api.list("ListObjects", &path, &self.kind, "").await? {
             let (namespace, name) = (object.namespace, object.name);
             let key = if self.spans_namespaces() { format!("{namespace}/{name}") } else { name.clone() };
-            if pattern.is_match(&key) && self.whitelist.allows(&namespace, &name, "") {
+            if pattern.matches(&key).await? && self.whitelist.allows(&namespace, &name, "").await? {
                 keys.push(key);
             }
         }

@@ -27,7 +27,7 @@ impl StoreBackend for Crd {
             return Err(config("one of auth or authRef is required"));
         }
         check_resource(&spec.resource)?;
-        Whitelist::new(&spec.whitelist, scope.cluster)?;
+        Whitelist::new(&crate::budget::meter(), &spec.whitelist, scope.cluster)?;
         check_connection(&spec.server, spec.auth.as_ref(), spec.auth_ref.as_ref(), scope)
     }
 

@@ -1,43 +1,50 @@
 //! Which objects and properties a store may read.
 
-use regex::Regex;
+use std::sync::Arc;
+
+use coffer_template::{Limit, Meter};
 
 use super::spec;
+use crate::budget::Budget;
 use crate::contract::{Result, config};
-use crate::strategies::compile_name;
+use crate::pattern::Compiled;
 
-pub(super) struct Whitelist(Vec<Rule>);
+pub(super) struct Whitelist(Arc<[Rule]>);
 
 struct Rule {
-    name: Regex,
-    namespace: Option<Regex>,
-    properties: Vec<Regex>,
+    name: Compiled,
+    namespace: Option<Compiled>,
+    properties: Vec<Compiled>,
 }
 
 impl Whitelist {
-    pub(super) fn new(spec: &spec::Whitelist, cluster_store: bool) -> Result<Self> {
+    pub(super) fn new(meter: &Meter, spec: &spec::Whitelist, cluster_store: bool) -> Result<Self> {
         let rules = spec.rules.iter().enumerate().map(|(index, rule)| {
-            Rule::new(rule, cluster_store)
+            Rule::new(meter, rule, cluster_store)
                 .map_err(|error| error.context(&format!("whitelist.rules[{index}]")))
         });
         rules.collect::<Result<_>>().map(Self)
     }
 
     /// `namespace` is empty for a cluster-scoped object, and `property` for the whole object.
-    pub(super) fn allows(&self, namespace: &str, name: &str, property: &str) -> bool {
-        let matches = |pattern: &Regex, text: &str| !text.is_empty() && pattern.is_match(text);
-        self.0.is_empty()
-            || self.0.iter().any(|rule| {
-                rule.name.is_match(name)
-                    && rule.namespace.as_ref().is_none_or(|pattern| matches(pattern, namespace))
-                    && (rule.properties.is_empty()
-                        || rule.properties.iter().any(|pattern| matches(pattern, property)))
-            })
+    pub(super) async fn allows(&self, namespace: &str, name: &str, property: &str) -> Result<bool, Limit> {
+        if self.0.is_empty() {
+            return Ok(true);
+        }
+        let rules = self.0.clone();
+        let [namespace, name, property] = [namespace, name, property].map(str::to_owned);
+        Budget::current()
+            .run(move |meter| rules.iter().any(|it| it.allows(meter, &namespace, &name, &property)))
+            .await
     }
 }
 
 impl Rule {
-    fn new(spec::Rule { name, namespace, properties }: &spec::Rule, cluster_store: bool) -> Result<Self> {
+    fn new(
+        meter: &Meter,
+        spec::Rule { name, namespace, properties }: &spec::Rule,
+        cluster_store: bool,
+    ) -> Result<Self> {
         if name.is_empty() && namespace.is_empty() && properties.is_empty() {
             return Err(config("whitelist rule must define name, namespace, or properties"));
         }
@@ -45,12 +52,25 @@ impl Rule {
             return Err(config("namespace is not supported for a SecretStore, which reads only its own"));
         }
         let compile = |pattern: &String| {
-            compile_name(pattern).map_err(|_| config(format!("invalid regular expression {pattern:?}")))
+            Compiled::new(meter, pattern).map_err(|error| match meter.exceeded() {
+                Some(_) => error,
+                None => config(format!("invalid regular expression {pattern:?}")),
+            })
         };
         Ok(Self {
             name: compile(name)?,
             namespace: (!namespace.is_empty()).then(|| compile(namespace)).transpose()?,
             properties: properties.iter().map(compile).collect::<Result<_>>()?,
         })
+    }
+
+    /// The result has no meaning if `meter` is exceeded.
+    fn allows(&self, meter: &Meter, namespace: &str, name: &str, property: &str) -> bool {
+        let matches = |pattern: &Compiled, text: &str| pattern.is_match(meter, text) == Ok(true);
+        let is_set_and_matches = |pattern: &Compiled, text: &str| !text.is_empty() && matches(pattern, text);
+        matches(&self.name, name)
+            && self.namespace.as_ref().is_none_or(|it| is_set_and_matches(it, namespace))
+            && (self.properties.is_empty()
+                || self.properties.iter().any(|it| is_set_and_matches(it, property)))
     }
 }

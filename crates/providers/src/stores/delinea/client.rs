@@ -10,8 +10,8 @@ use serde_json::{Value as Json, json};
 use super::spec::Spec;
 use crate::client::{HttpClient, Options, Request};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, is_host_label, rejection};
@@ -92,6 +92,10 @@ impl SecretsClient for Client {
         let members = json::members(document.text()?).unwrap_or_default().into_iter();
         let values = members.map(|(name, value)| Some((name, json::bytes(value.get(), Numbers::Float)?)));
         values.collect::<Option<_>>().ok_or_else(|| malformed("data"))
+    }
+
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {

@@ -9,10 +9,11 @@ use serde_json::json;
 use super::api::Api;
 use crate::client::Response;
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretWriter, SecretsClient, Validation,
+    Address, Criteria, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation,
 };
-use crate::stores::cloud::{members, name_pattern, utf8};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::{members, utf8};
 use crate::stores::support::is_html;
 
 const JSON: &str = "application/json";
@@ -39,14 +40,16 @@ impl SecretsClient for Api {
         members(&document.content, &format!("unable to unmarshal secret {}", remote.remote.key))
     }
 
+    fn criteria(&self) -> Criteria {
+        Criteria::OnlyName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let found = self.whole_config(&self.spec.name_transformer, &self.spec.format).await;
         let mut found = found.map_err(|error| error.context("could not get secrets"))?;
-        found.retain(|name, _| {
-            pattern.is_match(name) && name.starts_with(find.path.as_deref().unwrap_or_default())
-        });
-        Ok(found)
+        found.retain(|name, _| name.starts_with(find.path.as_deref().unwrap_or_default()));
+        pattern.select_values(found).await
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -4,6 +4,7 @@ use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use super::Spec;
+use crate::budget::Listing;
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
@@ -63,8 +64,10 @@ impl Api {
             request = request.query(name, value);
         }
         let mut items = Vec::new();
+        let mut listing = Listing::default();
         for page in 1..=PAGE_LIMIT as u64 {
             let response = self.send(call, request.clone().query("page", &page.to_string())).await?;
+            listing.count(response.room)?;
             let body: Json = response.success()?.json()?;
             items.extend_from_slice(list(&body, "data")?);
             if page >= body["totalPage"].as_u64().ok_or_else(|| malformed("totalPage"))? {

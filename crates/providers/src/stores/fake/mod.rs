@@ -11,10 +11,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Address, Calls, Capabilities, Clients, Destination, Document, Find, Found, Maintenance, NameFilter,
-    ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter,
-    SecretsClient, StoreBackend, Validation, config,
+    Address, Calls, Capabilities, Clients, Criteria, Destination, Document, Find, Found, Maintenance,
+    NameFilter, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope,
+    SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::stores::location::backend;
 use crate::{json, property, strategies};
 
@@ -139,8 +140,16 @@ impl SecretsClient for Client {
         Ok(members.into_iter().map(|(key, value)| (key, json::raw_bytes(value))).collect())
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::OnlyName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError> {
-        let found = self.find(find);
+        let found = self.find(find).await;
         self.observed("GetAllSecrets", found)
     }
 
@@ -205,22 +214,27 @@ impl Client {
         self.entries.iter().any(|entry| entry.key == key && entry.version.is_empty())
     }
 
-    fn find(&self, find: &Find) -> Result<SecretMap, ProviderError> {
+    async fn find(&self, find: &Find) -> Result<SecretMap, ProviderError> {
         let Some(pattern) = &find.name else {
             return Err(ProviderError::Config(
                 "unsupported find operator: only name is supported".to_owned(),
             ));
         };
-        let pattern = strategies::compile_name(pattern)?;
+        let pattern = NamePattern::new(pattern).await?;
         let mut newest: std::collections::BTreeMap<&str, &Stored> = std::collections::BTreeMap::new();
-        for entry in self.entries.iter().filter(|entry| pattern.is_match(&entry.key)) {
+        for entry in &self.entries {
+            if !pattern.matches(&entry.key).await? {
+                continue;
+            }
             let kept = newest.entry(&entry.key).or_insert(entry);
             if kept.version <= entry.version {
                 *kept = entry;
             }
         }
-        let mut map = self.pushed.all();
-        map.retain(|key, _| pattern.is_match(key));
+        let mut map = SecretMap::new();
+        for key in pattern.select(self.pushed.keys()).await? {
+            map.extend(self.pushed.get(&key).map(|value| (key, value)));
+        }
         map.extend(newest.into_iter().map(|(key, entry)| (key.to_owned(), entry.value.clone())));
         strategies::convert_keys(&find.conversion, map).map_err(ProviderError::Config)
     }

@@ -25,8 +25,8 @@ impl Pushed {
         STORES.lock().get(self)?.get(key).cloned()
     }
 
-    pub(super) fn all(&self) -> SecretMap {
-        STORES.lock().get(self).cloned().unwrap_or_default()
+    pub(super) fn keys(&self) -> Vec<String> {
+        STORES.lock().get(self).into_iter().flat_map(SecretMap::keys).cloned().collect()
     }
 
     pub(super) fn insert(&self, key: &str, value: SecretBytes) -> Result<()> {

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde_json::Value as Json;
 
 use super::Spec;
+use crate::budget::Listing;
 use crate::client::{PAGE_LIMIT, Request, Response};
 use crate::contract::{Document, ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
@@ -114,9 +115,8 @@ impl Client {
     async fn newest_enabled(&self, key: &str) -> Result<Option<Document>> {
         let request = Request::get(format!("{}/versions", self.url(key)?)).query("filter", "state:ENABLED");
         let enabled = self.list("ListSecretVersions", request, "versions").await?;
-        let created = |version: &&Json| version["createTime"].as_str()?.parse::<Timestamp>().ok();
-        let Some(newest) = enabled.iter().max_by_key(created) else { return Ok(None) };
-        document(&self.request_version(key, short_name(newest)?).await?)
+        let Some((newest, _)) = enabled.iter().max_by_key(|(_, created)| *created) else { return Ok(None) };
+        document(&self.request_version(key, newest).await?)
     }
 
     async fn request_version(&self, key: &str, version: &str) -> Result<Response> {
@@ -124,13 +124,25 @@ impl Client {
         self.send("AccessSecretVersion", Request::get(url)).await
     }
 
-    pub(super) async fn list(&self, call: &'static str, first: Request, field: &str) -> Result<Vec<Json>> {
+    /// The short name and the creation time of each resource in a list.
+    pub(super) async fn list(
+        &self,
+        call: &'static str,
+        first: Request,
+        field: &str,
+    ) -> Result<Vec<(String, Option<Timestamp>)>> {
         let (mut items, mut request) = (Vec::new(), first.clone());
+        let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             let response = self.send(call, request).await?;
             let mut page: serde_json::Map<String, Json> = succeeded(&response)?.json()?;
             match page.remove(field) {
-                Some(Json::Array(more)) => items.extend(more),
+                Some(Json::Array(more)) => {
+                    for item in &more {
+                        let created = item["createTime"].as_str().and_then(|it| it.parse().ok());
+                        items.push((listing.name(short_name(item)?)?, created));
+                    }
+                }
                 // An empty list is omitted. Any other object is not this API's response.
                 None if page.keys().all(|key| key == "nextPageToken" || key == "totalSize") => {}
                 _ => return Err(malformed(field)),

@@ -4,11 +4,13 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-use super::client::{Client, short_name};
+use super::client::Client;
 use crate::client::Request;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::stores::cloud::{self, Tags};
 use crate::strategies::convert_keys;
 
@@ -47,10 +49,18 @@ impl SecretsClient for Client {
         cloud::members(&self.value(document, remote)?, NOT_JSON)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::NameBeforeTags
+    }
+
     /// As in ESO, tags are ignored when there is a name.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         cloud::require_criteria(find)?;
-        let pattern = cloud::name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let path = find.path.as_deref().unwrap_or_default();
         let mut request = Request::get(&self.secrets);
         let filter = filter(if find.name.is_none() { &find.tags } else { const { &Tags::new() } }, path)?;
@@ -61,9 +71,9 @@ impl SecretsClient for Client {
             .list("ListSecrets", request, "secrets")
             .await
             .map_err(|error| error.context("failed to list secrets"))?;
-        let mut names =
-            secrets.iter().map(|secret| Ok(short_name(secret)?.to_owned())).collect::<Result<Vec<_>>>()?;
-        names.retain(|name| name.starts_with(path) && pattern.is_match(name));
+        let mut names = Vec::from_iter(secrets.into_iter().map(|(name, _)| name));
+        names.retain(|name| name.starts_with(path));
+        let names = pattern.select(names).await?;
         convert_keys(&find.conversion, cloud::read_all(names, |name| self.read(name, "")).await?)
             .map_err(config)
     }

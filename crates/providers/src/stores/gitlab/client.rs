@@ -5,20 +5,21 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use http::StatusCode;
-use regex::Regex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::Spec;
+use crate::budget::{self, Listing};
 use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation, config,
+    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config,
 };
 use crate::https::segment;
+use crate::pattern::NamePattern;
 use crate::property;
-use crate::stores::cloud::{members, name_pattern};
+use crate::stores::cloud::members;
 
 const PAGE_SIZE: usize = 100;
 
@@ -74,9 +75,11 @@ impl Client {
 
     async fn list<T: DeserializeOwned>(&self, call: &'static str, path: &str) -> Result<Vec<T>> {
         let mut all = Vec::new();
+        let mut listing = Listing::default();
         for number in 1..=PAGE_LIMIT {
             let request = self.request(&format!("{path}?per_page={PAGE_SIZE}&page={number}"));
             let response = success(self.http.send(call, request).await?)?;
+            listing.count(response.room)?;
             let page: Vec<T> = response.json()?;
             let is_last = response.header("x-next-page").map_or(page.len() < PAGE_SIZE, str::is_empty);
             all.extend(page);
@@ -107,8 +110,13 @@ impl Client {
     }
 
     /// The matching variables of `owners`. A scoped one replaces an earlier one, and a wildcard one does not.
-    async fn matches(&self, owners: Vec<String>, environment: &str, pattern: &Regex) -> Result<SecretMap> {
-        let mut found = SecretMap::new();
+    async fn matches(
+        &self,
+        owners: Vec<String>,
+        environment: &str,
+        pattern: &NamePattern,
+    ) -> Result<SecretMap> {
+        let mut found = budget::Found::default();
         for owner in owners {
             let variables: Vec<Variable> = self.list("ListVariables", &format!("{owner}/variables")).await?;
             for Variable { key, value, environment_scope: scope } in variables {
@@ -116,13 +124,13 @@ impl Client {
                     true => !found.contains_key(&key),
                     false => is_wildcard(environment) || scope == environment,
                 };
-                if applies && pattern.is_match(&key) {
+                if applies && pattern.matches(&key).await? {
                     let value = value.ok_or_else(|| config(format!("the variable {key} is hidden")))?;
-                    found.insert(key, value.into());
+                    found.insert(key, value.into())?;
                 }
             }
         }
-        Ok(found)
+        Ok(found.into_map())
     }
 
     fn find_environment<'a>(&'a self, tags: &'a BTreeMap<String, String>) -> Result<&'a str> {
@@ -173,6 +181,10 @@ impl SecretsClient for Client {
         members(&self.value(document, remote)?, "unable to unmarshal secret from JSON")
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         let environment = self.find_environment(&find.tags)?;
         if find.path.is_some() {
@@ -181,7 +193,7 @@ impl SecretsClient for Client {
         if find.name.is_none() {
             return Err(config("'find.name' is mandatory"));
         }
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let mut found = self.matches(self.groups().await?, environment, &pattern).await?;
         found.extend(self.matches(Vec::from_iter(self.project()?), environment, &pattern).await?);
         Ok(found)

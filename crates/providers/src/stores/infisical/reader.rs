@@ -6,10 +6,12 @@ use serde::Deserialize;
 
 use super::api::{Api, Secret, success};
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::property;
-use crate::stores::cloud::{members, name_pattern, or};
+use crate::stores::cloud::{members, or};
 
 #[derive(Deserialize)]
 struct Listing {
@@ -37,18 +39,22 @@ impl SecretsClient for Api {
         members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if !find.tags.is_empty() {
             return Err(config("find by tags not supported"));
         }
-        let (pattern, prefix) = (name_pattern(find)?, find.path.as_deref().unwrap_or_default());
+        let (pattern, prefix) = (NamePattern::of(find).await?, find.path.as_deref().unwrap_or_default());
         let Listing { secrets, imports } = self.list(true).await?;
         let mut found = SecretMap::new();
         // Of equal names, the last own secret wins, and then the first import.
         for secret in secrets.into_iter().rev().chain(imports.into_iter().flat_map(|import| import.secrets)) {
             let name = secret.secret_key.clone();
             let in_path = secret.secret_path.as_deref().unwrap_or_default().starts_with(prefix);
-            if in_path && pattern.is_match(&name) && !found.contains_key(&name) {
+            if in_path && pattern.matches(&name).await? && !found.contains_key(&name) {
                 found.insert(name, secret.value()?);
             }
         }

@@ -9,11 +9,13 @@ use super::Spec;
 use super::api::Api;
 use super::content::{Content, Values};
 use super::vault::{Record, is_uid};
+use crate::budget;
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
     SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
-use crate::stores::cloud::{malformed, name_pattern, utf8};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::{malformed, utf8};
 use crate::stores::location::{backend, fingerprint};
 
 /// Pushes create records of this type, and change no others.
@@ -64,16 +66,16 @@ impl SecretsClient for Client {
         if find.name.is_none() || find.path.is_some() || !find.tags.is_empty() {
             return Err(config("find in Keeper requires 'name' and supports neither 'path' nor 'tags'"));
         }
-        let (pattern, mut found) = (name_pattern(find)?, SecretMap::new());
+        let (pattern, mut found) = (NamePattern::of(find).await?, budget::Found::default());
         for record in self.api.list(&[]).await?.records {
-            if pattern.is_match(record.title()) {
+            if pattern.matches(record.title()).await? {
                 found.insert(
                     record.title().to_owned(),
                     Values::new(self.api.content(&record).await?)?.to_json()?,
-                );
+                )?;
             }
         }
-        Ok(found)
+        Ok(found.into_map())
     }
 
     async fn validate(&self) -> Result<Validation> {

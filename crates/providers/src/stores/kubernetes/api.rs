@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::kubeconfig;
 use super::spec::{Auth, Server};
+use crate::budget::Listing;
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
@@ -76,9 +77,29 @@ struct Item {
 #[derive(Deserialize)]
 pub(crate) struct Listed {
     pub(crate) name: String,
-    #[cfg(feature = "crd")]
     #[serde(default)]
     pub(crate) namespace: String,
+    #[serde(default)]
+    pub(super) uid: String,
+}
+
+/// Why a review of the store's permissions has no result.
+pub(crate) struct ReviewError {
+    pub(crate) error: ProviderError,
+    /// Whether the server has rejected the credentials, so that every other request fails too.
+    pub(crate) is_unauthenticated: bool,
+}
+
+impl From<ProviderError> for ReviewError {
+    fn from(error: ProviderError) -> Self {
+        Self { error, is_unauthenticated: false }
+    }
+}
+
+impl From<ReviewError> for ProviderError {
+    fn from(failure: ReviewError) -> Self {
+        failure.error
+    }
 }
 
 impl Api {
@@ -120,10 +141,19 @@ impl Api {
         request: Request,
         kinds: &[&str],
     ) -> Result<Response> {
-        let mut response = self.authorized(call, request.clone()).await?;
+        self.accept(self.respond(call, request).await?, kinds)
+    }
+
+    /// The response with any status. After a 401, a cached token is replaced once.
+    async fn respond(&self, call: &'static str, request: Request) -> Result<Response> {
+        let response = self.authorized(call, request.clone()).await?;
         if response.status == 401 && self.token.take().await.is_some() {
-            response = self.authorized(call, request).await?;
+            return self.authorized(call, request).await;
         }
+        Ok(response)
+    }
+
+    fn accept(&self, response: Response, kinds: &[&str]) -> Result<Response> {
         let header: Header = response.json().unwrap_or_default();
         match response.status {
             200..=299 if kinds.contains(&header.kind.as_str()) => Ok(response),
@@ -147,8 +177,12 @@ impl Api {
         let request =
             self.request(Method::GET, path).header("accept", METADATA_LIST).query("labelSelector", selector);
         let mut objects = Vec::new();
-        let collect = |item: Item| {
-            objects.push(item.metadata);
+        let mut listing = Listing::default();
+        let collect = |Item { metadata }| {
+            listing.count(
+                size_of::<Listed>() + metadata.name.len() + metadata.namespace.len() + metadata.uid.len(),
+            )?;
+            objects.push(metadata);
             Ok(())
         };
         self.for_each(call, request, &["PartialObjectMetadataList", &format!("{kind}List")], collect).await?;
@@ -176,11 +210,14 @@ impl Api {
         Err(config(format!("the list has more than {PAGE_LIMIT} pages")))
     }
 
-    pub(crate) async fn review(&self, call: &'static str, spec: Json) -> Result<Json> {
+    pub(crate) async fn review(&self, call: &'static str, spec: Json) -> Result<Json, ReviewError> {
         let kind = call.trim_start_matches("Create");
         let path = format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase());
         let body = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
-        self.send(call, self.request(Method::POST, &path).json(&body), &[kind]).await?.json()
+        let response = self.respond(call, self.request(Method::POST, &path).json(&body)).await?;
+        let is_unauthenticated = response.status == 401;
+        let review = self.accept(response, &[kind]).and_then(|it| it.json());
+        review.map_err(|error| ReviewError { error, is_unauthenticated })
     }
 
     async fn authorized(&self, call: &'static str, request: Request) -> Result<Response> {

@@ -1,19 +1,21 @@
 //! Reading and finding Secrets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_types::{SecretBytes, names};
 use serde_json::{Value as Json, json};
 
-use super::api::{Api, PAGE_SIZE, name_segment};
+use super::api::{Api, PAGE_SIZE, ReviewError, name_segment};
 use super::secret::{Secret, Strings, resource_version};
+use crate::budget::{Budget, Found};
 use crate::client::Method;
 use crate::contract::{
-    Cause, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
-    config,
+    Cause, Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, Search,
+    SecretMap, SecretsClient, Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::{go_json, strategies};
 
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
@@ -55,19 +57,38 @@ impl SecretsClient for Client {
         ProviderError::Retryable(format!("secrets {:?} not found", remote.remote.key))
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Member("data")
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::TagsBeforeName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
+        self.search(find).await.map(|search| search.values)
+    }
+
+    async fn search(&self, find: &Find) -> Result<Search> {
         let pattern = match &find.name {
-            _ if !find.tags.is_empty() => None,
-            Some(name) => Some(strategies::compile_name(name)?),
+            _ if !find.tags.is_empty() => NamePattern::new("").await?,
+            Some(name) => NamePattern::new(name).await?,
             None => return Err(config("unexpected find operator: neither name nor tags are set")),
         };
         let (path, selector) = (secrets_path(&self.namespace)?, selector(&find.tags)?);
         let listed = self.api.list("ListSecrets", &path, "Secret", &selector).await;
         let listed = listed.map_err(|error| error.context("unable to list secrets"))?;
         let pages = listed.len().div_ceil(PAGE_SIZE);
-        let mut unread = BTreeSet::from_iter(listed.into_iter().map(|secret| secret.name));
-        unread.retain(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)));
-        let mut found = crate::budget::Found::default();
+        let mut unread = BTreeSet::new();
+        let mut secret_uids = BTreeMap::new();
+        for secret in listed {
+            if pattern.matches(&secret.name).await? {
+                secret_uids.insert((self.namespace.clone(), secret.name.clone()), secret.uid);
+                unread.insert(secret.name);
+            }
+        }
+
+        let mut found = Found::default();
         if pages * READS_PER_PAGE < unread.len() {
             let request = self.api.request(Method::GET, &path).query("labelSelector", &selector);
             let keep = |secret: Secret| {
@@ -79,6 +100,7 @@ impl SecretsClient for Client {
                 Ok(())
             };
             match self.api.for_each("ListSecrets", request, &["SecretList"], keep).await {
+                Err(error) if Budget::current().is_exhausted() => return Err(error),
                 // A page of large Secrets exceeds the size limit of a response.
                 Ok(()) | Err(ProviderError::Retryable(_)) => {}
                 Err(error) => return Err(error),
@@ -89,7 +111,8 @@ impl SecretsClient for Client {
                 found.insert(name, go_json::object(&secret.values()?, false))?;
             }
         }
-        strategies::convert_keys(&find.conversion, found.into_map()).map_err(config)
+        let values = strategies::convert_keys(&find.conversion, found.into_map()).map_err(config)?;
+        Ok(Search { secret_uids, ..Search::new(values, find, self.criteria()) })
     }
 
     async fn current_version(&self, key: &str) -> Result<Option<String>> {
@@ -106,7 +129,10 @@ impl SecretsClient for Client {
                 let error = ProviderError::Auth("client is not allowed to get secrets".to_owned());
                 Err(self.api.context.caused_by(Cause::Forbidden, error))
             }
-            Err(error) => {
+            Err(ReviewError { error, is_unauthenticated: true }) => {
+                Err(error.context("the API server rejects the store's credentials"))
+            }
+            Err(ReviewError { error, .. }) => {
                 Ok(Validation::Undetermined(format!("could not verify if client is valid: {error}")))
             }
         }
@@ -126,7 +152,7 @@ impl Client {
         Ok(self.api.send("GetSecret", request, &["Secret"]).await?.body)
     }
 
-    async fn may_get_secrets(&self) -> Result<bool> {
+    async fn may_get_secrets(&self) -> Result<bool, ReviewError> {
         if allows(
             &self.api.review("CreateSelfSubjectRulesReview", json!({"namespace": self.namespace})).await?,
         ) {

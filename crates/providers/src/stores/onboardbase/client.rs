@@ -11,10 +11,12 @@ use zeroize::Zeroizing;
 use super::{API, Spec};
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::property;
-use crate::stores::cloud::{list, members, name_pattern, string};
+use crate::stores::cloud::{list, members, string};
 
 const UNREADABLE: &str = "unable to decrypt secret payload: check the passcode";
 
@@ -73,14 +75,18 @@ impl SecretsClient for Client {
         members(&self.value(document, remote)?, &format!("unable to unmarshal secret {}", remote.remote.key))
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if !find.tags.is_empty() {
             return Err(config("find by tags not supported"));
         }
-        let (pattern, prefix) = (name_pattern(find)?, find.path.as_deref().unwrap_or_default());
+        let (pattern, prefix) = (NamePattern::of(find).await?, find.path.as_deref().unwrap_or_default());
         let mut found = self.secrets().await?;
-        found.retain(|name, _| pattern.is_match(name) && name.starts_with(prefix));
-        Ok(found)
+        found.retain(|name, _| name.starts_with(prefix));
+        pattern.select_values(found).await
     }
 
     async fn validate(&self) -> Result<Validation> {

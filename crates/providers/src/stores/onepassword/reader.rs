@@ -2,14 +2,14 @@
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
-use regex::Regex;
 
 use super::api::Connect;
 use super::item::{Item, Part};
+use crate::budget;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
-use crate::stores::cloud::name_pattern;
+use crate::pattern::NamePattern;
 
 #[async_trait]
 impl SecretsClient for Connect {
@@ -69,10 +69,10 @@ impl SecretsClient for Connect {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         // As upstream, a search by tags covers only the first vault.
         let vault_count = if find.tags.is_empty() { self.vaults.len() } else { 1 };
-        let mut found = SecretMap::new();
+        let mut found = budget::Found::default();
         for name in self.vaults.iter().take(vault_count) {
             let mut items: Vec<Item> =
                 self.get("ListItems", &self.vault(name).await?.items_path()?).await?.json()?;
@@ -81,7 +81,7 @@ impl SecretsClient for Connect {
                 self.collect(summary, &pattern, &mut found).await?;
             }
         }
-        Ok(found)
+        Ok(found.into_map())
     }
 
     async fn validate(&self) -> Result<Validation> {
@@ -94,15 +94,17 @@ impl SecretsClient for Connect {
 
 impl Connect {
     /// Adds the matching files and fields of an item. The first value of a name wins.
-    async fn collect(&self, summary: &Item, pattern: &Regex, found: &mut SecretMap) -> Result<()> {
+    async fn collect(&self, summary: &Item, pattern: &NamePattern, found: &mut budget::Found) -> Result<()> {
         for file in summary.files("") {
-            if pattern.is_match(&file.name) && !found.contains_key(&file.name) {
-                found.insert(file.name.clone(), self.download(file).await?);
+            if pattern.matches(&file.name).await? && !found.contains_key(&file.name) {
+                found.insert(file.name.clone(), self.download(file).await?)?;
             }
         }
         let item: Item = self.get("GetItem", &summary.path()?).await?.json()?;
-        for (label, value) in item.fields("")?.into_iter().filter(|(label, _)| pattern.is_match(label)) {
-            found.entry(label).or_insert(value);
+        for (label, value) in pattern.select_values(item.fields("")?).await? {
+            if !found.contains_key(&label) {
+                found.insert(label, value)?;
+            }
         }
         Ok(())
     }

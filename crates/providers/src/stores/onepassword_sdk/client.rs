@@ -1,5 +1,7 @@
 //! Reading a vault or an Environment.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
@@ -9,10 +11,11 @@ use serde_json::{Value as Json, json};
 use super::cache::Cache;
 use super::item::{Item, Overview};
 use super::session::{Session, decode};
+use crate::budget;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
-use crate::strategies::compile_name;
+use crate::pattern::NamePattern;
 
 pub(super) struct Client {
     pub(super) session: Session,
@@ -184,18 +187,32 @@ impl SecretsClient for Client {
         if let Some(id) = &self.environment {
             return self.variables(id).await;
         }
-        let pattern = compile_name(find.name.as_deref().unwrap_or_default())?;
-        let (wanted, mut map) = (|name: &str| pattern.is_match(name), SecretMap::new());
+        let pattern = NamePattern::of(find).await?;
+        let mut found = budget::Found::default();
         for Overview { id, title, tags } in self.list(Freshness::Cached).await? {
             if find.path.as_ref().is_none_or(|path| *path == title)
                 && find.tags.keys().all(|tag| tags.contains(tag))
             {
                 let item = self.item(&id, Freshness::Cached).await?;
-                add_fields(&item, wanted, &mut map)?;
-                self.add_files(&item, wanted, &mut map).await?;
+                let files = item.files.iter().filter_map(|file| file["attributes"]["name"].as_str());
+                let labels = Vec::from_iter(
+                    item.fields.iter().map(|it| it.title.as_str()).chain(files).map(str::to_owned),
+                );
+                let labels = BTreeSet::from_iter(pattern.select(labels).await?);
+
+                let wanted = |name: &str| labels.contains(name);
+                let mut values = SecretMap::new();
+                add_fields(&item, wanted, &mut values)?;
+                self.add_files(&item, wanted, &mut values).await?;
+                for (label, value) in values {
+                    if found.contains_key(&label) {
+                        return Err(ambiguous(&label));
+                    }
+                    found.insert(label, value)?;
+                }
             }
         }
-        Ok(map)
+        Ok(found.into_map())
     }
 
     /// Makes no request, because the login has succeeded and service accounts have low rate limits.

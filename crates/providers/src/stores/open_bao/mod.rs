@@ -14,11 +14,11 @@ pub use spec::Spec;
 use super::vault::{self, Api, Leases, Mount, Vault, kv};
 use crate::client::Method;
 use crate::contract::{
-    Capabilities, Clients, Document, Find, NameFilter, ProviderContext, ProviderError, Push, PushRef,
-    RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation,
-    config,
+    Capabilities, Clients, Document, Find, NameFilter, PropertyRoot, ProviderContext, ProviderError, Push,
+    PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend,
+    Validation, config,
 };
-use crate::strategies;
+use crate::pattern::NamePattern;
 
 /// The provider.
 #[derive(Debug)]
@@ -85,19 +85,24 @@ impl SecretsClient for Client {
         kv::map(self.value(document, remote)?)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if !find.tags.is_empty() {
             return Err(config("tag based search is not implemented"));
         }
         let Some(pattern) = &find.name else { return Err(config("find.name must be set")) };
-        let pattern = strategies::compile_name(pattern)?;
+        let pattern = NamePattern::new(pattern).await?;
         let folder = find.path.as_deref().unwrap_or_default();
         let names = match self.engine.list(folder).await {
             // A folder exists only while it holds a secret.
             Err(ProviderError::NotFound) => Vec::new(),
             names => names?,
         };
-        let names = names.into_iter().filter(|name| !name.ends_with('/') && pattern.is_match(name));
+        let files = Vec::from_iter(names.into_iter().filter(|name| !name.ends_with('/')));
+        let names = pattern.select(files).await?.into_iter();
         kv::all(&self.engine, names.map(|name| (name.clone(), format!("{folder}/{name}")))).await
     }
 

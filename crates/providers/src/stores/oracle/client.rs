@@ -8,14 +8,16 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::Api;
+use crate::budget::Listing;
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
-    SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Criteria, Destination, Document, Find, Found, PropertyRoot, ProviderError, Push, PushRef,
+    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
+use crate::pattern::NamePattern;
 use crate::property;
-use crate::stores::cloud::{binary, name_pattern, read_all, string, text_value};
+use crate::stores::cloud::{binary, read_all, string, text_value};
 use crate::stores::location::backend;
 
 const GET_BUNDLE: &str = "GetSecretBundleByName";
@@ -51,13 +53,21 @@ impl SecretsClient for Api {
         Ok(members.into_iter().map(|(name, value)| (name, value.unwrap_or_default().into())).collect())
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::NameBeforeTags
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let mut names = Vec::new();
         for summary in self.list().await? {
             let name = string(&summary, "secretName")?;
             let matches = match find.name {
-                Some(_) => pattern.is_match(name),
+                Some(_) => pattern.matches(name).await?,
                 None => find.tags.iter().any(|(tag, value)| summary["freeformTags"][tag] == *value),
             };
             if matches && summary["timeOfDeletion"].is_null() {
@@ -167,8 +177,10 @@ impl Api {
             .query("compartmentId", &self.spec.compartment)
             .query("vaultId", &self.spec.vault);
         let (mut request, mut summaries) = (first.clone(), Vec::new());
+        let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             let response = self.call("ListSecrets", request).await?;
+            listing.count(response.room)?;
             summaries.extend(response.json::<Vec<Json>>()?);
             let Some(page) = response.header("opc-next-page") else { return Ok(summaries) };
             request = first.clone().query("page", page);

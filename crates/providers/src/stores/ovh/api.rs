@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::spec::Spec;
+use crate::budget;
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response, Tls};
 use crate::contract::{Document, ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
@@ -132,6 +133,7 @@ impl Api {
     /// The paths of all secrets below `root`.
     pub(super) async fn walk(&self, root: &str) -> Result<Vec<String>> {
         let (mut folders, mut paths) = (vec![(root.to_owned(), 0)], Vec::new());
+        let mut listing = budget::Listing::default();
         for _ in 0..=PAGE_LIMIT {
             let Some((folder, depth)) = folders.pop() else { return Ok(paths) };
             if depth > DEPTH_LIMIT {
@@ -143,7 +145,7 @@ impl Api {
             let Listing { data } = self.call("ListFolder", request).await?.json()?;
             for key in data.keys.into_iter().flatten().filter(|key| !key.is_empty() && !key.starts_with('/'))
             {
-                let path = if folder.is_empty() { key } else { format!("{folder}/{key}") };
+                let path = listing.name(if folder.is_empty() { key } else { format!("{folder}/{key}") })?;
                 match path.strip_suffix('/') {
                     Some(inner) => folders.push((inner.to_owned(), depth + 1)),
                     None => paths.push(path),

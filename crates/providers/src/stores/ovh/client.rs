@@ -10,11 +10,13 @@ use serde_json::{Map, Value as Json};
 use super::api::Api;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Criteria, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push,
+    PushRef, Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation,
+    config,
 };
 use crate::json::{self, Numbers};
-use crate::stores::cloud::{is_json, malformed, name_pattern, read_all, utf8};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::{is_json, malformed, read_all, utf8};
 use crate::stores::location::backend;
 use crate::{go_json, property};
 
@@ -58,13 +60,20 @@ impl SecretsClient for Api {
         map.ok_or_else(|| config(format!("secret property {:?} is not a JSON object", remote.property)))
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::OnlyName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let (pattern, root) = (name_pattern(find)?, find.path.as_deref().unwrap_or_default());
+        let (pattern, root) = (NamePattern::of(find).await?, find.path.as_deref().unwrap_or_default());
         if root.starts_with('/') || root.contains("//") {
             return Err(config(format!("invalid path {root:?}: cannot start with a / or contain a //")));
         }
-        let mut paths = self.walk(root.trim_end_matches('/')).await?;
-        paths.retain(|path| pattern.is_match(path));
+        let paths = pattern.select(self.walk(root.trim_end_matches('/')).await?).await?;
         read_all(paths, |path| async move {
             Ok(self.read(&path, None, Numbers::Float).await?.map(|(document, _)| document))
         })

@@ -8,12 +8,15 @@ use serde_json::Value as Json;
 
 use super::api::Api;
 use super::key::Key;
+use crate::budget;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Criteria, Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
 use crate::credentials::identifiers::is_uuid;
 use crate::go_json;
-use crate::stores::cloud::{malformed, name_pattern, or, string, utf8};
+use crate::pattern::NamePattern;
+use crate::stores::cloud::{malformed, or, string, utf8};
 
 /// The members of a resource's JSON, in upstream's order.
 const PROPERTIES: [&str; 5] = ["name", "username", "password", "uri", "description"];
@@ -44,19 +47,24 @@ impl SecretsClient for Api {
         Err(config("extract is not supported by Passbolt"))
     }
 
+    fn criteria(&self) -> Criteria {
+        Criteria::OnlyName
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if find.name.as_deref().is_none_or(str::is_empty) {
             return Err(config("missing: find.name.regexp"));
         }
-        let (pattern, mut keys, mut found) = (name_pattern(find)?, SharedKeys::new(), SecretMap::new());
+        let (pattern, mut keys, mut found) =
+            (NamePattern::of(find).await?, SharedKeys::new(), budget::Found::default());
         let resources = self.get("ListResources", "resources.json").await?;
         for resource in resources.as_array().ok_or_else(|| malformed("body"))? {
             let metadata = self.metadata(resource, &mut keys).await?;
-            if pattern.is_match(text(&metadata["name"])) {
-                found.insert(string(resource, "id")?.to_owned(), self.read(resource, &metadata).await?);
+            if pattern.matches(text(&metadata["name"])).await? {
+                found.insert(string(resource, "id")?.to_owned(), self.read(resource, &metadata).await?)?;
             }
         }
-        Ok(found)
+        Ok(found.into_map())
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 
 use super::API_URL;
 use super::spec::Spec;
+use crate::budget::Listing;
 use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result};
 use crate::https::segment;
@@ -101,9 +102,12 @@ impl Api {
         is_last: impl Fn(&Secret) -> bool,
     ) -> Result<Vec<Secret>> {
         let mut found = Vec::new();
+        let mut listing = Listing::default();
         for number in 1..=PAGE_LIMIT {
             let Page { secrets, total_count } = self.page(filters, number, page_size).await?;
             let (stop, empty) = (secrets.iter().any(&is_last), secrets.is_empty());
+            let size = |it: &Secret| size_of::<Secret>() + it.id.len() + it.name.len() + it.path.len();
+            listing.count(secrets.iter().map(size).sum())?;
             found.extend(secrets);
             if stop || found.len() >= total_count {
                 return Ok(found);

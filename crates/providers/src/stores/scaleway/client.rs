@@ -6,15 +6,17 @@ use coffer_types::SecretBytes;
 use serde_json::json;
 
 use super::api::{Api, Secret, revision_of};
+use crate::budget;
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push, PushRef,
+    Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
+use crate::pattern::NamePattern;
 use crate::sjson::Rest;
 use crate::stores::cloud::{
-    empties_in_steps, inspect_property, lacks_properties, members, name_pattern, or, property_part,
-    property_value, with_property, without_property,
+    empties_in_steps, inspect_property, lacks_properties, members, or, property_part, property_value,
+    with_property, without_property,
 };
 use crate::stores::location::{backend, is_gone};
 use crate::{json, property};
@@ -84,19 +86,23 @@ impl SecretsClient for Api {
         members(&self.value(document, remote)?, "failed to unmarshal secret")
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let pattern = name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let mut filters: Vec<_> = find.tags.keys().map(|tag| ("tags", tag.as_str())).collect();
         filters.extend(find.path.as_deref().map(|path| ("path", path)));
-        let mut found = SecretMap::new();
+        let mut found = budget::Found::default();
         for Secret { id, name, .. } in self.list(&filters, PAGE_SIZE, |_| false).await? {
-            if pattern.is_match(&name)
+            if pattern.matches(&name).await?
                 && let Some(value) = self.access(&id, LATEST_ENABLED).await?
             {
-                found.insert(name, value);
+                found.insert(name, value)?;
             }
         }
-        Ok(found)
+        Ok(found.into_map())
     }
 
     /// A key that cannot list may still read by ID.

@@ -7,12 +7,13 @@ use serde_json::json;
 
 use super::paths::Mount;
 use super::{Api, kv, lease};
+use crate::budget::Listing;
 use crate::client::Method;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
-    config, fetched_version,
+    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation, config, fetched_version,
 };
-use crate::strategies;
+use crate::pattern::NamePattern;
 
 /// The most secrets and folders that one search may list.
 const MAX_NAMES: usize = 100_000;
@@ -63,16 +64,24 @@ impl SecretsClient for Client {
         kv::map(self.value(document, remote)?)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::NameBeforeTags
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         if !find.tags.is_empty() && !self.mount.versioned {
             return Err(config("cannot perform find by tag operations with kv version v1"));
         }
-        let pattern = find.name.as_deref().map(strategies::compile_name).transpose()?;
+        let pattern = NamePattern::of(find).await?;
         let mut wanted = Vec::new();
         // The path is not cleaned: its spelling is part of the resulting keys.
         for name in self.walk(find.path.as_ref().map(|path| format!("{path}/")).unwrap_or_default()).await? {
-            let matches = match &pattern {
-                Some(pattern) => pattern.is_match(&name),
+            let matches = match &find.name {
+                Some(_) => pattern.matches(&name).await?,
                 None if find.tags.is_empty() => true,
                 None => {
                     let metadata = self.metadata(&name).await?;
@@ -156,6 +165,7 @@ impl Client {
     /// The names of all secrets below `root`.
     async fn walk(&self, root: String) -> Result<Vec<String>> {
         let (mut folders, mut names, mut listed) = (vec![(root, 0)], Vec::new(), 0);
+        let mut listing = Listing::default();
         while let Some((folder, depth)) = folders.pop() {
             let entries = match self.list(&folder).await {
                 // Its last secret was deleted during the search.
@@ -172,7 +182,7 @@ impl Client {
                 )));
             }
             for entry in entries {
-                let name = format!("{folder}{entry}");
+                let name = listing.name(format!("{folder}{entry}"))?;
                 if entry.ends_with('/') { folders.push((name, depth + 1)) } else { names.push(name) }
             }
         }

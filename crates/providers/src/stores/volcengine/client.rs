@@ -12,8 +12,8 @@ use super::key::AccessKey;
 use super::spec::Spec;
 use crate::client::{HttpClient, Options, Request, Response};
 use crate::contract::{
-    Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
-    config,
+    Document, Find, PropertyRoot, ProviderContext, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
+    Validation, config,
 };
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{is_host_label, lifetime_until, text};
@@ -131,6 +131,10 @@ impl SecretsClient for Client {
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         let object = self.value(document, remote)?;
         Ok(members(&object)?.into_iter().map(|(name, value)| (name, value.get().to_owned().into())).collect())
+    }
+
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {

@@ -42,6 +42,8 @@ const PLACES: [&str; 14] = [
     "tenant",
     "vault",
 ];
+/// The most entries of `secrets`. Each is read at every login, and copied for every template.
+const MAX_SECRETS: usize = 100;
 /// The most requests in a chain of redirects, as in Go.
 const REDIRECT_LIMIT: usize = 10;
 /// Characters that Go accepts in a URL and `http::Uri` does not.
@@ -101,9 +103,19 @@ impl Endpoint {
         dialect: Dialect,
         context: &ProviderContext,
     ) -> Result<Self> {
+        if MAX_SECRETS < references.len() {
+            return Err(config(format!(
+                "secrets has more than {MAX_SECRETS} entries; combine their Secrets"
+            )));
+        }
+        let mut size = 0;
         for TemplateSecret { name, secret_ref } in references {
             check_label(&secret_ref, context).await?;
             let data = context.secret_data(secret_ref.namespace.as_deref(), &secret_ref.name).await?;
+            size += budget::size(&data);
+            if limits::DATA < size {
+                return Err(ProviderError::from(Limit::Data).context("secrets"));
+            }
             secrets.entry(name).or_default().extend(SecretMap::clone(&data));
         }
         let mut options =

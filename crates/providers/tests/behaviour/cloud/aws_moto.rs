@@ -54,6 +54,8 @@ impl Aws {
         let clients =
             self.open("ParameterStore", json!({"auth": {"jwt": {"serviceAccountRef": account}}})).await;
         assert_eq!(read(&clients, "irsa", "").await.unwrap(), "value");
+        let address = Entry::new(&clients, "irsa", "").address().await.unwrap();
+        assert_eq!(Some(address.account.as_str()), role.split(':').nth(4));
     }
 
     async fn addresses_have_the_prefix_the_region_and_the_account(&self) {

@@ -9,10 +9,13 @@ use serde_json::{Value as Json, json};
 
 use super::names::Names;
 use super::{extract, listed, tags};
+use crate::budget;
 use crate::contract::{
-    Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation,
+    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
+    SecretsClient, Validation,
 };
 use crate::credentials::aws::{Api, Failure};
+use crate::pattern::NamePattern;
 use crate::stores::cloud::{self, Tags, list, string};
 
 pub(super) struct ParameterStore {
@@ -38,18 +41,19 @@ impl ParameterStore {
         Ok(tags::decode(&output["TagList"]))
     }
 
-    async fn read_path(&self, path: &str, pattern: &regex::Regex) -> Result<SecretMap, Failure> {
-        let mut found = SecretMap::new();
-        let mut collect = |page: &Json| {
-            for parameter in list(page, "Parameters")? {
-                let (name, value) = (string(parameter, "Name")?, string(parameter, "Value")?);
-                found.extend(pattern.is_match(name).then(|| (name.to_owned(), value.to_owned().into())));
-            }
-            Ok(())
-        };
+    async fn read_path(&self, path: &str, pattern: &NamePattern) -> Result<SecretMap, Failure> {
+        let mut found = budget::Found::default();
         let input = json!({"Path": path, "Recursive": true, "WithDecryption": true});
-        self.api.pages("GetParametersByPath", input, "Parameters", &mut collect).await?;
-        Ok(found)
+        let mut pages = self.api.pages("GetParametersByPath", input, "Parameters");
+        while let Some(page) = pages.next().await? {
+            for parameter in list(&page, "Parameters")? {
+                let (name, value) = (string(parameter, "Name")?, string(parameter, "Value")?);
+                if pattern.matches(name).await? {
+                    found.insert(name.to_owned(), value.to_owned().into())?;
+                }
+            }
+        }
+        Ok(found.into_map())
     }
 }
 
@@ -82,10 +86,18 @@ impl SecretsClient for ParameterStore {
         extract(document, remote)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
+    fn criteria(&self) -> Criteria {
+        Criteria::NameBeforeTags
+    }
+
     /// As in ESO, tags are ignored when there is a name.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
         cloud::require_criteria(find)?;
-        let pattern = cloud::name_pattern(find)?;
+        let pattern = NamePattern::of(find).await?;
         let filter = |key: &str, option, value| json!({"Key": key, "Option": option, "Values": [value]});
         let mut filters: Vec<_> = find.path.iter().map(|path| filter("Path", "Recursive", path)).collect();
         if find.name.is_none() {
@@ -103,9 +115,8 @@ impl SecretsClient for ParameterStore {
             }
         }
         let input = json!({"ParameterFilters": filters});
-        let mut names = listed(&self.api, "DescribeParameters", input, "Parameters", "Name").await?;
-        names.retain(|name| pattern.is_match(name));
-        cloud::read_all(names, |name| self.read(name, true)).await
+        let names = listed(&self.api, "DescribeParameters", input, "Parameters", "Name").await?;
+        cloud::read_all(pattern.select(names).await?, |name| self.read(name, true)).await
     }
 }
 

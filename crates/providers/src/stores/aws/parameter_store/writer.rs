@@ -165,15 +165,14 @@ impl ParameterStore {
 
     async fn keys_in_history(&self, name: &str, version: &Json) -> Result<Vec<String>> {
         let mut keys = Vec::new();
-        let mut collect = |page: &Json| {
-            for entry in cloud::list(page, "Parameters")?.iter().filter(|entry| entry["Version"] == *version)
+        let mut pages =
+            self.api.pages("GetParameterHistory", json!({"Name": name, "MaxResults": 50}), "Parameters");
+        while let Some(page) = pages.next().await? {
+            for entry in cloud::list(&page, "Parameters")?.iter().filter(|entry| entry["Version"] == *version)
             {
                 keys.push(cloud::string(entry, "KeyId")?.to_owned());
             }
-            Ok(())
-        };
-        let input = json!({"Name": name, "MaxResults": 50});
-        self.api.pages("GetParameterHistory", input, "Parameters", &mut collect).await?;
+        }
         Ok(keys)
     }
 

@@ -1,26 +1,23 @@
 //! Reads from Secrets Manager.
 
+mod search;
 mod versions;
 mod writer;
 
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
-use regex::Regex;
 use serde_json::{Value as Json, json};
 
 use super::names::Names;
 use super::spec::Deletion;
-use super::{extract, listed, tags};
+use super::{extract, tags};
 use crate::contract::{
-    Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
-    Validation,
+    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Search,
+    SecretMap, SecretsClient, Validation,
 };
 use crate::credentials::aws::{Api, Failure};
-use crate::stores::cloud::{self, list, string};
-
-/// Lasting reasons for a batch to leave a secret out. Any other would drop its key only for a while.
-const EXCLUDED: [&str; 3] = ["AccessDeniedException", "ResourceNotFoundException", "InvalidRequestException"];
+use crate::stores::cloud::{self, string};
 
 pub(super) struct SecretsManager {
     api: Api,
@@ -66,29 +63,6 @@ impl SecretsManager {
         }
         Ok(secret)
     }
-
-    async fn read_batches(&self, input: Json, pattern: &Regex) -> Result<SecretMap> {
-        let mut found = SecretMap::new();
-        let mut collect = |page: &Json| {
-            for failure in list(page, "Errors").unwrap_or_default() {
-                let (code, id) = (string(failure, "ErrorCode")?, string(failure, "SecretId")?);
-                if !EXCLUDED.contains(&code) && pattern.is_match(secret_name(id)) {
-                    return Err(ProviderError::Retryable(format!(
-                        "BatchGetSecretValue: {code:.64} for {id:.600}"
-                    )));
-                }
-            }
-            for secret in list(page, "SecretValues")? {
-                let name = string(secret, "Name")?;
-                if pattern.is_match(name) {
-                    found.insert(name.to_owned(), payload(secret)?);
-                }
-            }
-            Ok(())
-        };
-        self.api.pages("BatchGetSecretValue", input, "SecretValues", &mut collect).await?;
-        Ok(found)
-    }
 }
 
 #[async_trait]
@@ -119,19 +93,16 @@ impl SecretsClient for SecretsManager {
         extract(document, remote)
     }
 
+    fn property_root(&self) -> PropertyRoot {
+        PropertyRoot::Document
+    }
+
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        cloud::require_criteria(find)?;
-        let pattern = cloud::name_pattern(find)?;
-        let tags = find.tags.iter().flat_map(|(key, value)| [("tag-key", key), ("tag-value", value)]);
-        let filters = tags.chain(find.path.iter().map(|path| ("name", path)));
-        let input = json!({"Filters": filters.map(|(key, value)| json!({"Key": key, "Values": [value]})).collect::<Json>()});
-        // The same choice of actions as in ESO, so that existing IAM policies suffice.
-        if find.path.is_some() || find.name.is_none() {
-            return self.read_batches(input, &pattern).await;
-        }
-        let mut names = listed(&self.api, "ListSecrets", input, "SecretList", "Name").await?;
-        names.retain(|name| pattern.is_match(name));
-        cloud::read_all(names, |name| self.read(name, "")).await
+        self.find(find).await.map(|search| search.values)
+    }
+
+    async fn search(&self, find: &Find) -> Result<Search> {
+        self.find(find).await
     }
 
     async fn validate(&self) -> Result<Validation> {

@@ -4,12 +4,24 @@ use serde_json::value::RawValue;
 
 use super::{Error, Expression, Step, WORK_LIMIT};
 use crate::json::{self, Numbers};
+use crate::property::WORK_PER_STEP;
 
 /// The work that touching a value costs, besides its length.
 const VALUE_COST: usize = 256;
 
 pub(super) fn evaluate(expression: &Expression, root: &str) -> Result<String, Error> {
-    Evaluator { root, budget: WORK_LIMIT }.value(expression, root)?.ok_or(Error::Missing)
+    let meter = crate::budget::meter();
+    let allowed = WORK_LIMIT.min(meter.steps_left() * WORK_PER_STEP);
+    let mut evaluator = Evaluator { root, budget: allowed };
+    let found = evaluator.value(expression, root);
+
+    // An evaluation that the meter cut short costs more than the meter has left.
+    let steps = match found {
+        Err(Error::Limit) => allowed / WORK_PER_STEP + 1,
+        _ => (allowed - evaluator.budget) / WORK_PER_STEP,
+    };
+    meter.spend(steps).map_err(|_| Error::Limit)?;
+    found?.ok_or(Error::Missing)
 }
 
 struct Evaluator<'a> {

@@ -1,0 +1,113 @@
+//! What the responses of stores cost a reconcile.
+//!
+//! A response needs room before it is buffered, under the same rules as fetched data. The room stays with the reconcile
+//! until that ends, so it also covers the value that is taken from the response. A response for which there is no room
+//! is dropped, and requested again after the wait.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use coffer_http::BodyGate;
+use coffer_template::{Limit, limits};
+use futures::FutureExt as _;
+
+use super::Budget;
+use super::tree::tree_size;
+
+/// What each request counts for against [`limits::TRAFFIC`], besides its response.
+const REQUEST: usize = 8 << 10;
+/// A decoded response is short-lived, so only one of this many of its bytes needs room.
+const TREE_DISCOUNT: usize = 4;
+
+tokio::task_local! {
+    /// Set inside [`Budget::read`].
+    static READING: ();
+}
+
+impl Budget {
+    /// Runs `read` under this budget. If it fails for lack of room, it runs again after the wait.
+    ///
+    /// Nothing inside `read` waits for room, so it may hold a lock that other reconciles need.
+    pub async fn read<T, E: From<Limit>, F: Future<Output = Result<T, E>>>(
+        &self,
+        read: impl Fn() -> F,
+    ) -> Result<T, E> {
+        loop {
+            self.0.lacks_room.store(false, Relaxed);
+            let result = self.clone().scope(READING.scope((), read())).await;
+            if result.is_ok() || !self.0.lacks_room.load(Relaxed) {
+                return result;
+            }
+            self.wait_for_room().await?;
+        }
+    }
+
+    /// Whether a failure may be due to this budget. Other reconciles must not share such a failure.
+    pub fn is_exhausted(&self) -> bool {
+        self.exceeded().is_some() || self.0.lacks_room.load(Relaxed)
+    }
+
+    /// Takes room for `bytes` if that needs no wait, and returns whether the reconcile has it.
+    pub fn try_hold(&self, bytes: usize) -> bool {
+        let seat = &self.0.seat;
+        if seat.admission.initialized() || self.0.cover(bytes) {
+            return true;
+        }
+        // tokio would otherwise report a free permit as pending when the task has run for long.
+        let admit =
+            tokio::task::unconstrained(seat.admission.get_or_init(|| seat.pool.admit(&seat.namespace)));
+        let is_admitted = admit.now_or_never().is_some();
+        if is_admitted {
+            self.0.repay();
+        }
+        is_admitted
+    }
+
+    /// Like [`Self::try_hold`], for bytes without which the caller fails.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), Limit> {
+        if self.try_hold(bytes) {
+            return Ok(());
+        }
+        self.0.lacks_room.store(true, Relaxed);
+        Err(Limit::Wait)
+    }
+
+    /// Waits until [`Self::hold`] cannot fail. Inside [`Self::read`], it fails and leaves the wait to that.
+    pub(crate) async fn wait_for_room(&self) -> Result<(), Limit> {
+        if READING.try_with(|()| ()).is_ok() {
+            return Err(Limit::Wait);
+        }
+        if !self.wait(self.0.admit()).await {
+            return Err(self.exceed(Limit::Wait));
+        }
+        self.0.repay();
+        self.0.lacks_room.store(false, Relaxed);
+        Ok(())
+    }
+
+    /// Counts a request that is about to be sent, and returns the gate for its response.
+    ///
+    /// Only this checks [`limits::TRAFFIC`], so the response to an executed request is never lost to that limit.
+    pub(crate) fn start_request(&self) -> Result<BodyGate, Limit> {
+        if limits::TRAFFIC < self.0.traffic.fetch_add(REQUEST, Relaxed) {
+            return Err(self.exceed(Limit::Traffic));
+        }
+        let budget = self.clone();
+        Ok(BodyGate::new(move |size| budget.hold(size).is_ok()))
+    }
+
+    /// Whether a gate or [`Self::hold`] has found no room.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.0.lacks_room.load(Relaxed)
+    }
+
+    /// Counts a response before any provider decodes it, and returns the room that it takes.
+    pub(crate) fn receive(&self, body: &[u8]) -> Result<usize, Limit> {
+        let tree = tree_size(body);
+        self.0.traffic.fetch_add(body.len() + tree, Relaxed);
+        if limits::MEMORY < tree {
+            return Err(self.exceed(Limit::Memory));
+        }
+        let room = body.len().max(tree / TREE_DISCOUNT);
+        self.hold(room).map(|()| room)
+    }
+}

@@ -1,0 +1,63 @@
+//! The result of a `find`, and where it may differ from what its manifest seems to say.
+
+use std::collections::BTreeMap;
+
+use super::{Find, SecretMap};
+
+/// What a search has found.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Search {
+    /// The values by key.
+    pub values: SecretMap,
+    /// Why the values may include more than the author of the search expects. They contain no secret.
+    pub warnings: Vec<String>,
+    /// The UIDs of the Kubernetes Secrets among the values, by namespace and name. The key of each is its name.
+    pub secret_uids: BTreeMap<(String, String), String>,
+}
+
+impl Search {
+    /// The result of `find` in a store that applies `criteria`.
+    pub(crate) fn new(values: SecretMap, find: &Find, criteria: Criteria) -> Self {
+        Self {
+            values,
+            warnings: Vec::from_iter(criteria.warning(find).map(str::to_owned)),
+            ..Self::default()
+        }
+    }
+}
+
+/// Which of a search's `name` and `tags` a store applies. ESO ignores the same ones, and users may depend on that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Criteria {
+    /// It applies both, or rejects the search.
+    All,
+    /// It applies the tags only if there is no name.
+    NameBeforeTags,
+    /// It applies the name only if there are no tags.
+    TagsBeforeName,
+    /// It never applies the tags.
+    OnlyName,
+}
+
+impl Criteria {
+    fn warning(self, find: &Find) -> Option<&'static str> {
+        let has_name = find.name.is_some();
+        match self {
+            _ if find.tags.is_empty() => None,
+            Self::NameBeforeTags if has_name => Some(
+                "this store ignores tags beside a name, so secrets without those tags are delivered too; \
+                 remove one of the two",
+            ),
+            Self::TagsBeforeName if has_name => Some(
+                "this store ignores a name beside tags, so secrets with other names are delivered too; \
+                 remove one of the two",
+            ),
+            Self::OnlyName => Some(
+                "this store ignores tags, so secrets without those tags are delivered too; select by name",
+            ),
+            _ => None,
+        }
+    }
+}

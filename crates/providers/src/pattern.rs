@@ -1,0 +1,161 @@
+//! The regular expressions of searches and stores, which pay for their work.
+//!
+//! They have the dialect of [`crate::strategies::compile_name`], in which `\w` includes all of Unicode.
+
+use std::sync::Arc;
+
+use coffer_template::{Limit, Meter, Regexp};
+use regex::{Regex, RegexBuilder};
+
+use crate::budget::{Budget, INLINE_MEMORY, INLINE_STEPS};
+use crate::contract::{Find, ProviderError, Result, SecretMap};
+
+/// The compiled sizes that are tried in turn, each with the steps that the attempt costs.
+const SIZES: [(usize, usize); 3] = [(32 << 10, 500), (1 << 20, 10_000), (10 << 20, 400_000)];
+/// At worst, each byte of a name costs one step for each so many bytes of compiled pattern.
+const SIZE_PER_STEP: usize = 16 << 10;
+/// Few patterns come near their worst case, so a search pays for one of this many of those steps.
+const DISCOUNT: usize = 4;
+
+/// `find.name.regexp`, which need not match the whole name. It draws on the budget under which it was compiled.
+pub struct NamePattern {
+    /// `None` for the empty pattern, which matches every name.
+    compiled: Option<Arc<Compiled>>,
+    budget: Budget,
+}
+
+impl NamePattern {
+    /// Compiles `source`, on another thread if that is expensive.
+    pub async fn new(source: &str) -> Result<Self> {
+        let budget = Budget::current();
+        if source.is_empty() {
+            return Ok(Self { compiled: None, budget });
+        }
+        let source = source.to_owned();
+        let compiled = budget.run(move |meter| Compiled::new(meter, &source)).await??;
+        Ok(Self { compiled: Some(Arc::new(compiled)), budget })
+    }
+
+    /// The name pattern of `find`. Without one, every name matches.
+    pub async fn of(find: &Find) -> Result<Self> {
+        Self::new(find.name.as_deref().unwrap_or_default()).await
+    }
+
+    /// Exceeding the budget is an error, so that it cannot be mistaken for a secret that is gone.
+    pub async fn matches(&self, name: &str) -> Result<bool> {
+        let Some(compiled) = self.compiled.clone() else { return Ok(true) };
+        self.budget.spend(compiled.worst_case(name).div_ceil(DISCOUNT))?;
+
+        // The full price decides when the task yields, and whether the match needs another thread.
+        let name = name.to_owned();
+        let matched = self.budget.for_rehearsal().run(move |meter| compiled.is_match(meter, &name)).await;
+        Ok(matched.flatten().map_err(|limit| self.budget.exceed(limit))?)
+    }
+
+    /// The `names` that match.
+    pub(crate) async fn select(&self, names: impl IntoIterator<Item = String>) -> Result<Vec<String>> {
+        let mut selected = Vec::new();
+        for name in names {
+            if self.matches(&name).await? {
+                selected.push(name);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// The `values` whose keys match.
+    pub(crate) async fn select_values(&self, values: SecretMap) -> Result<SecretMap> {
+        let mut selected = SecretMap::new();
+        for (name, value) in values {
+            if self.matches(&name).await? {
+                selected.insert(name, value);
+            }
+        }
+        Ok(selected)
+    }
+}
+
+/// Whether `source` may match one of `names`, for a caller that cannot wait. A valid pattern may match if finding
+/// out would occupy the caller's thread for long.
+pub(crate) fn may_match(source: &str, names: &[&str]) -> bool {
+    let meter = Meter::new(INLINE_STEPS, INLINE_MEMORY, 0);
+    match Compiled::new(&meter, source) {
+        Ok(compiled) => names.iter().any(|name| compiled.is_match(&meter, name) != Ok(false)),
+        Err(_) => meter.exceeded().is_some(),
+    }
+}
+
+/// A pattern for computations that have a meter.
+pub(crate) struct Compiled {
+    regex: Regex,
+    steps_per_byte: usize,
+}
+
+impl Compiled {
+    pub(crate) fn new(meter: &Meter, source: &str) -> Result<Self> {
+        // This pays for parsing. A Unicode class makes a pattern large without making a match slow, so the size in
+        // Go's dialect, whose classes are ASCII, is also the better measure of a match.
+        let ascii_size = Regexp::new(meter, source).map(|it| it.size());
+        meter.exceeded().map_or(Ok(()), Err)?;
+
+        let mut failure = regex::Error::CompiledTooBig(0);
+        for (size, steps) in SIZES {
+            meter.spend(steps)?;
+            failure = match RegexBuilder::new(source).size_limit(size).build() {
+                Ok(regex) => {
+                    let steps_per_byte = ascii_size.unwrap_or(size).div_ceil(SIZE_PER_STEP);
+                    return Ok(Self { regex, steps_per_byte });
+                }
+                Err(error @ regex::Error::CompiledTooBig(_)) => error,
+                Err(error) => return Err(invalid(source, &error)),
+            };
+        }
+        Err(invalid(source, &failure))
+    }
+
+    pub(crate) fn is_match(&self, meter: &Meter, name: &str) -> Result<bool, Limit> {
+        meter.spend(self.worst_case(name))?;
+        Ok(self.regex.is_match(name))
+    }
+
+    fn worst_case(&self, name: &str) -> usize {
+        1 + self.steps_per_byte * name.len()
+    }
+}
+
+pub(crate) fn invalid(source: &str, error: &regex::Error) -> ProviderError {
+    ProviderError::Config(format!("could not compile find.name.regexp [{source}]: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn ordinary_patterns_search_a_large_store() {
+        let list = Vec::from_iter((0..40).map(|index| format!("team/service-{index}/password"))).join("|");
+        let names = Vec::from_iter((0..20_000).map(|index| format!("team/service-{index}/password")));
+        for (source, expected) in
+            [(r"^[\w/-]{1,63}-7/", 1), (&format!("^({list})$"), 40), ("(?i)SERVICE-1.?/", 11)]
+        {
+            let pattern = NamePattern::new(source).await.unwrap();
+            assert_eq!(pattern.select(names.clone()).await.unwrap().len(), expected, "{source}");
+        }
+        assert_eq!(NamePattern::new(r"^\w+$").await.unwrap().matches("clé").await, Ok(true));
+    }
+
+    #[tokio::test]
+    async fn a_match_beyond_the_budget_is_an_error_and_not_a_mismatch() {
+        let pattern = NamePattern::new("a[ab]{1000}c").await.unwrap();
+        assert_eq!(pattern.matches(&"a".repeat(8 << 20)).await, Err(Limit::Steps.into()));
+    }
+
+    #[test]
+    fn a_caller_that_cannot_wait_takes_an_expensive_pattern_for_a_match() {
+        for (source, expected) in
+            [("^a", true), ("^b", false), (r"^\w+b", false), ("(", false), (r"b\w{150}", true)]
+        {
+            assert_eq!(may_match(source, &["a"]), expected, "{source}");
+        }
+    }
+}

@@ -20,7 +20,21 @@ impl Location {
 
     /// Whether deleting this certainly removes all of `other`. An overlap is only a possibility.
     pub(crate) fn encloses(&self, other: &Self) -> bool {
-        self == other || *self == other.whole()
+        let has_part = self.address.part.is_empty() || self.address.part == other.address.part;
+        has_part && self.address.account == other.address.account && self.has_name_of(other)
+    }
+
+    /// Whether the two are equal, except that only one of them names its account.
+    pub(crate) fn differs_by_unknown_account(&self, other: &Self) -> bool {
+        let (one, two) = (&self.address, &other.address);
+        one.account.is_empty() != two.account.is_empty() && one.part == two.part && self.has_name_of(other)
+    }
+
+    /// Whether the two are equal apart from their parts and accounts.
+    fn has_name_of(&self, other: &Self) -> bool {
+        let (one, two) = (&self.address, &other.address);
+        (&one.object, &one.backend, &one.fingerprint) == (&two.object, &two.backend, &two.fingerprint)
+            && self.provider == other.provider
     }
 
     /// The address of the remote secret that this is, or is a property of.
@@ -37,15 +51,18 @@ impl Location {
 
     /// Whether both may be in one remote secret, and so share its earlier versions.
     pub(crate) fn shares_history(&self, other: &Self) -> bool {
-        self.overlaps(&other.whole())
+        self.address.object == other.address.object && self.overlaps(&other.whole())
     }
 
     /// Whether the two would overlap if their backends were two names of one server, or their settings completed
     /// their names alike.
     pub(crate) fn may_alias(&self, other: &Self) -> bool {
+        if self.address.object != other.address.object {
+            return self.may_be_rewritten(other);
+        }
         let mut moved = other.clone();
         moved.address.backend.clone_from(&self.address.backend);
-        self.overlaps(&moved) || self.may_be_rewritten(other)
+        self.overlaps(&moved)
     }
 
     /// Whether the settings of one may add the text by which their names differ, as the URL of a webhook can.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use coffer_model::eso::push_secret::{
     BUNDLE_REWRITE, Conversion, DataTo, Entry, Rewrite, Route, Spec, StoreRef,
@@ -101,10 +101,10 @@ impl<'d> Write<'d> {
     }
 
     /// The source as the provider receives it.
-    pub(crate) fn secret<'a>(&self, source: &'a SourceSecret) -> Cow<'a, SourceSecret> {
-        match &self.data {
-            Cow::Borrowed(_) => Cow::Borrowed(source),
-            Cow::Owned(data) => Cow::Owned(SourceSecret { data: data.clone(), ..source.clone() }),
+    pub(crate) fn secret(self, source: &Arc<SourceSecret>) -> Arc<SourceSecret> {
+        match self.data {
+            Cow::Borrowed(_) => source.clone(),
+            Cow::Owned(data) => Arc::new(SourceSecret { data, ..SourceSecret::clone(source) }),
         }
     }
 }

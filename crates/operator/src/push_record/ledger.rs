@@ -372,6 +372,15 @@ impl Ledger {
         self.receipts.insert(receipt.key(), receipt);
     }
 
+    /// Gives `receipt` another address, unless a receipt there has a claim that is as strong.
+    pub(crate) fn relocate(&mut self, receipt: &Receipt, location: Location) {
+        let located = Receipt { location: Some(location), ..receipt.clone() };
+        self.remove(receipt);
+        if self.get(&located.key()).is_none_or(|known| known.ownership < located.ownership) {
+            self.put(located);
+        }
+    }
+
     pub(crate) fn remove(&mut self, receipt: &Receipt) {
         self.receipts.remove(&receipt.key());
     }

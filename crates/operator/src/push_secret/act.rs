@@ -65,8 +65,15 @@ impl Actor<'_, '_> {
                 }
                 Step::Withhold => {}
                 Step::Fail(ref error) => {
-                    // The receipt shows the rival that the address is wanted.
-                    if matches!(error, Error::Refused(Refusal::Rival(..))) && known.is_none() {
+                    // The receipt shows the rival that the address is wanted. Across namespaces, that counts only
+                    // if the store has let this PushSecret see the address.
+                    let may_claim = match error {
+                        Error::Refused(Refusal::Rival(_, rival)) => {
+                            rival.0.is_some() || !target.has(Content::Unknown)
+                        }
+                        _ => false,
+                    };
+                    if may_claim && known.is_none() {
                         let Receipt { store, entry, location, .. } = &target.next;
                         self.status.ledger.put(Receipt::new(
                             store,

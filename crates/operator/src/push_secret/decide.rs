@@ -213,19 +213,27 @@ fn withhold_partial_secrets(steps: &mut [(&Target, Step)]) {
 
 /// By name, the remote secrets in which two writes of this PushSecret would undo each other.
 fn collisions<'a>(object: &PushSecret, targets: &'a [Target]) -> HashMap<&'a str, Refusal> {
-    let (mut earlier, mut found) = (HashMap::<&str, Vec<&Target>>::new(), HashMap::new());
+    let mut found = HashMap::new();
+    let mut by_name = HashMap::<&str, Vec<&Target>>::new();
+    let mut by_part = HashMap::<(&str, &str), Vec<&Target>>::new();
     for target in targets.iter().filter(|it| it.value == Value::Known && it.stored.is_ok()) {
-        let name = target.location.address.object.as_str();
-        let earlier = earlier.entry(name).or_default();
-        let collision =
-            earlier.iter().filter(|it| it.location.overlaps(&target.location)).find_map(|first| {
-                // Unless each push repeats its writes, a whole secret erases only the properties before it.
-                conflict(first, target)
-                    .or_else(|| erasure(target, first))
-                    .or_else(|| erasure(first, target).filter(|_| !object.seeds()))
-            });
+        let (name, part) = (target.location.address.object.as_str(), target.location.address.part.as_str());
+        // A property can overlap only the whole secret and itself.
+        let earlier = match part {
+            "" => [by_name.get(name), None],
+            _ => [by_part.get(&(name, "")), by_part.get(&(name, part))],
+        };
+        let overlaps = |it: &&&Target| it.location.overlaps(&target.location);
+        let collision = earlier.into_iter().flatten().flatten().filter(overlaps).find_map(|first| {
+            // Unless each push repeats its writes, a whole secret erases only the properties before it.
+            conflict(first, target)
+                .or_else(|| erasure(target, first))
+                .or_else(|| erasure(first, target).filter(|_| !object.seeds()))
+        });
+
         found.extend(collision.map(|it| (name, it)));
-        earlier.push(target);
+        by_name.entry(name).or_default().push(target);
+        by_part.entry((name, part)).or_default().push(target);
     }
     found
 }

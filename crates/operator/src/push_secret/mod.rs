@@ -9,6 +9,7 @@
 //! The receipts are in the status (`ledger`). A push may be repeated at any time, because generated values change
 //! only with their `generation`. `docs/syncing/push-secrets.md` states the invariants.
 
+mod accounts;
 mod act;
 pub(crate) mod controller;
 mod decide;

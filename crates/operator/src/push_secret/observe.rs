@@ -1,6 +1,6 @@
 //! Gathers what `decide` needs. It writes nothing, and runs no generator.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use coffer_model::annotations::HASH_ANNOTATION;
@@ -19,8 +19,8 @@ use super::observed::{Content, Marker, Observed, Occasion, Stored, Target, Unwan
 use super::remote::Remote;
 use super::source::Source;
 use super::stores::Stores;
-use super::users;
 use super::values::Values;
+use super::{accounts, users};
 use crate::context::caches::Stale;
 use crate::push_record::entries::{self, EntryError, Write};
 use crate::push_record::error::{Error, Refusal};
@@ -88,6 +88,7 @@ impl<'a> Observer<'a> {
 
     pub(super) async fn observe(&mut self, occasion: Occasion) -> Result<Observed, Error> {
         Box::pin(self.locate_legacy()).await;
+        Box::pin(accounts::follow(&mut self.stores)).await?;
         let object = self.stores.object.clone();
         let mut observed = Observed {
             object: object.clone(),
@@ -148,12 +149,7 @@ impl<'a> Observer<'a> {
         let object = self.stores.object.clone();
         for receipt in Vec::from_iter(object.ledger.receipts().filter(|it| it.location.is_none())) {
             if let Ok(location) = self.stores.locate(&receipt.store, &receipt.entry).await {
-                let ledger = &mut Arc::make_mut(&mut self.stores.object).ledger;
-                let located = Receipt { location: Some(location), ..receipt.clone() };
-                ledger.remove(receipt);
-                if ledger.get(&located.key()).is_none_or(|known| known.ownership < located.ownership) {
-                    ledger.put(located);
-                }
+                Arc::make_mut(&mut self.stores.object).ledger.relocate(receipt, location);
             }
         }
     }
@@ -265,7 +261,8 @@ impl<'a> Observer<'a> {
                 names.insert(remote.lock_name(at));
             }
         }
-        self.guards = locks.acquire(names).await;
+        self.guards =
+            locks.acquire(&self.stores.object.meta.namespace, names, &*self.stores.view.clock).await;
     }
 
     /// An unchanged value costs one inspection. The other reads are needed only before a value is replaced.
@@ -370,13 +367,14 @@ impl<'a> Observer<'a> {
             .chain(siblings.iter().flat_map(|it| it.ledger.current()));
         let keys = BTreeSet::from_iter(current.map(Receipt::source_key));
         let moved = all.iter().filter(|it| it.lacks_source || keys.contains(it.receipt.source_key()));
-        let moved = Vec::from_iter(moved.filter_map(|it| it.receipt.location.clone()));
+        let mut moved_by_name = HashMap::<String, Vec<_>>::new();
+        for at in moved.filter_map(|it| it.receipt.location.clone()) {
+            moved_by_name.entry(at.address.object.clone()).or_default().push(at);
+        }
         for unwanted in &mut all {
-            unwanted.keeps_history = unwanted
-                .receipt
-                .location
-                .as_ref()
-                .is_some_and(|at| moved.iter().any(|it| it.shares_history(at)));
+            let Some(at) = &unwanted.receipt.location else { continue };
+            let mut namesakes = moved_by_name.get(&at.address.object).into_iter().flatten();
+            unwanted.keeps_history = namesakes.any(|it| it.shares_history(at));
         }
         Ok(all)
     }
@@ -403,7 +401,7 @@ impl<'a> Observer<'a> {
                 }
             }
             if let Some(write) = Write::new(entry, &secret.data).ok().filter(|it| it.check_key().is_ok()) {
-                return Some(Arc::new(write.secret(secret).into_owned()));
+                return Some(write.secret(secret));
             }
         }
         None

@@ -1,5 +1,7 @@
 //! Renders a PushSecret without a cluster or a store.
 
+use std::sync::Arc;
+
 use coffer_model::eso::push_secret::StoreRef;
 use coffer_providers::contract::{Push, PushRef, SecretMap, SourceSecret};
 use coffer_resolver::render::TemplateSources;
@@ -39,6 +41,7 @@ pub fn render(
     if let Some(template) = &spec.template {
         source::apply_template(&mut secret, template, sources, engine)?;
     }
+    let secret = Arc::new(secret);
     let mut rendered = Vec::new();
     for store in &spec.secret_store_refs {
         let name = match &store.label_selector {
@@ -52,7 +55,8 @@ pub fn render(
             entries::expand(&spec, &secret.data, &is_target, engine).map_err(|error| error.to_string())?
         {
             write.check_key().map_err(|error| error.to_string())?;
-            let (secret, route) = (write.secret(&secret), write.entry.route);
+            let route = write.entry.route.clone();
+            let secret = write.secret(&secret);
             let push = Push {
                 secret: &secret,
                 secret_key: &route.secret_key,

@@ -1,22 +1,29 @@
 //! Finds the other PushSecrets and the ExternalSecrets that use an address. It writes nothing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_model::eso::push_secret::{DataTo, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::strategies::compile_name;
+use coffer_providers::contract::Find;
+use coffer_providers::pattern::NamePattern;
 use coffer_resolver::spec::{ExternalSecret, Source};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
+use futures::future::join_all;
 
-use super::observed::{Target, User, Want};
+use super::observed::{Content, Stored, Target, User, Want};
 use super::source;
 use super::stores::Stores;
 use crate::api::conditions::DELETED;
 use crate::push_record::error::{Error, OtherPushSecret};
 use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::PushSecret;
+
+/// How long a deletion waits for the stores of another namespace, which may have been made to hang.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A living PushSecret that has written to the address of `target`.
 pub(super) fn rival(
@@ -43,7 +50,10 @@ pub(super) async fn wants(
     cache: &Informer<PushSecret>,
     unwanted: &[Receipt],
 ) -> Result<Vec<Want>, Error> {
-    let (object, mut wants) = (&stores.object, Vec::new());
+    let object = &stores.object;
+    let keys = BTreeSet::from_iter(unwanted.iter().map(Receipt::remote_key));
+    let mut wants = Vec::new();
+    let mut claims = Vec::new();
     for owner in cache.select("", |_, other| object.lives_beside(other).then(|| other.clone())) {
         let mut receipts = Vec::from_iter(
             owner.ledger.current().filter(|it| unwanted.iter().any(|own| resembles(own, it))).cloned(),
@@ -51,24 +61,54 @@ pub(super) async fn wants(
         let is_recorded = owner.is_synced()
             && !owner.ledger.is_empty()
             && owner.ledger.receipts().all(|it| it.location.is_some());
-        let has_key = owner
-            .spec
-            .iter()
-            .flat_map(|spec| &spec.data)
-            .any(|entry| unwanted.iter().any(|it| it.remote_key() == entry.route.remote_ref.remote_key));
-        if !is_recorded && (owner.meta.namespace == object.meta.namespace || has_key || !receipts.is_empty())
-        {
-            let (theirs, budget) =
-                (Stores::select(stores.view, owner.clone(), stores.stop), Budget::current().for_rehearsal());
-            receipts.extend(budget.clone().scope(Box::pin(intentions(theirs, unwanted))).await);
+        let mut entries = owner.spec.iter().flat_map(|spec| &spec.data);
+        let has_key = entries.any(|entry| keys.contains(entry.route.remote_ref.remote_key.as_str()));
+
+        if !is_recorded && owner.meta.namespace == object.meta.namespace {
+            let mut theirs = Stores::select(stores.view, owner.clone(), stores.stop);
+            let budget = Budget::current().for_rehearsal();
+            receipts.extend(budget.clone().scope(Box::pin(intentions(&mut theirs, unwanted))).await);
             // Its own push would exceed any other limit too.
             if budget.exceeded() == Some(Limit::Wait) {
                 return Err(Limit::Wait.into());
             }
+        } else if !is_recorded && (has_key || !receipts.is_empty()) {
+            claims.push(proven_claims(stores, owner.clone(), unwanted));
         }
         wants.extend(receipts.into_iter().map(|receipt| Want { owner: owner.clone(), receipt }));
     }
-    Ok(wants)
+
+    wants.extend(join_all(claims).await.into_iter().flatten());
+    if stores.stop.is_cancelled() { Err(Error::Stopping) } else { Ok(wants) }
+}
+
+/// The addresses of `unwanted` that a PushSecret of another namespace wants and can reach. Anybody can name an address,
+/// so a claim counts only if the claimant's own store shows the value, or if ESO has listed the entry.
+async fn proven_claims(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[Receipt]) -> Vec<Want> {
+    let mut proven = Vec::new();
+    let prove = async {
+        let mut theirs = Stores::select(stores.view, owner.clone(), stores.stop);
+        for receipt in intentions(&mut theirs, unwanted).await {
+            let Some(at) = &receipt.location else { continue };
+            if !unwanted.iter().any(|own| own.overlaps(at)) {
+                continue;
+            }
+            let Ok(remote) = theirs.open(&receipt.store).await else { continue };
+            let is_listed = receipt.ownership != Ownership::Intended;
+            let sees_value = |stored: Stored| stored.content == Content::Different;
+            if is_listed || remote.inspect(&receipt.entry, at, None).await.is_ok_and(sees_value) {
+                proven.push(Want { owner: owner.clone(), receipt });
+            }
+        }
+    };
+
+    let budget = stores.view.resolver.pool.budget(&owner.meta.namespace);
+    tokio::select! {
+        biased;
+        () = budget.scope(Box::pin(prove)) => {}
+        () = stores.view.clock.sleep(PROOF_TIMEOUT) => {}
+    }
+    proven
 }
 
 /// Whether `want` may be for the value of `receipt`. Equal names in other backends are ordinary between namespaces.
@@ -83,7 +123,7 @@ fn resembles(one: &Receipt, other: &Receipt) -> bool {
 }
 
 /// The receipts that another PushSecret would get if its source had the keys of `unwanted`.
-async fn intentions(mut theirs: Stores<'_>, unwanted: &[Receipt]) -> Vec<Receipt> {
+async fn intentions(theirs: &mut Stores<'_>, unwanted: &[Receipt]) -> Vec<Receipt> {
     let owner = theirs.object.clone();
     let source = Arc::new(source::placeholder(unwanted.iter().map(Receipt::source_key)));
     let mut receipts = Vec::from_iter(owner.ledger.current().filter(|it| it.location.is_none()).cloned());
@@ -162,13 +202,12 @@ async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Recei
             .iter()
             .map(|it| (it.store.as_deref(), it.remote.remote.key.as_str(), it.remote.property.as_str())),
     );
+    let budget = Budget::current().for_rehearsal();
     for from in &spec.data_from {
         match &from.source {
             Source::Extract(read) => reads.push((from.store.as_ref(), &read.remote.key, &read.property)),
             // Each provider has its own meaning of a path, and only the store knows the tags.
-            Source::Find(find)
-                if find.name.iter().flat_map(|it| compile_name(it)).all(|it| it.is_match(&to.remote_key)) =>
-            {
+            Source::Find(find) if budget.clone().scope(may_find(find, &to.remote_key)).await => {
                 reads.push((from.store.as_ref(), &to.remote_key, ""));
             }
             _ => {}
@@ -194,4 +233,10 @@ async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Recei
         }
     }
     false
+}
+
+/// A pattern that is invalid or too expensive does not rule out that `find` is meant for `key`.
+async fn may_find(find: &Find, key: &str) -> bool {
+    let Ok(pattern) = NamePattern::of(find).await else { return true };
+    pattern.matches(key).await.unwrap_or(true)
 }

@@ -77,7 +77,7 @@ impl Backends {
     /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
     /// - `token`: the Secret that it logs in with.
     /// - `marker`: whether it marks what it writes.
-    /// - `flat`: whether its addresses ignore properties, and `fingerprint`: the one that they have.
+    /// - `flat`: whether its addresses ignore properties, and `fingerprint` and `account`: the ones that they have.
     /// - `joins`: whether it writes several properties at once.
     /// - `identities`: whether it tells a secret from an earlier one of that name.
     /// - `keys`: "never" if it stores no keys, "separately" if a document does not show them, and "denied" or
@@ -396,6 +396,7 @@ impl SecretWriter for Writer {
         let part = if self.spec["flat"] == true { "" } else { &to.remote.property };
         let mut address = Address::new(backend, &to.remote.key, part);
         address.fingerprint = self.spec["fingerprint"].as_str().unwrap_or_default().to_owned();
+        address.account = self.spec["account"].as_str().unwrap_or_default().to_owned();
         Ok(address)
     }
 

@@ -12,12 +12,18 @@ pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
 
 /// The characters of a cause in a message. A store or a manifest decides how long the whole one is.
 const MAX_CAUSE: usize = 1000;
+/// The characters of any message. Kubernetes' convention for conditions allows 32,768 bytes.
+const MAX_MESSAGE: usize = 4000;
 
 /// `cause` in the form in which it follows ESO's text in a message.
 pub(crate) fn appended_cause(cause: &str) -> String {
-    match cause.char_indices().nth(MAX_CAUSE) {
-        Some((end, _)) => format!(": {}…", &cause[..end]),
-        None => format!(": {cause}"),
+    format!(": {}", shortened(cause, MAX_CAUSE))
+}
+
+fn shortened(text: &str, characters: usize) -> String {
+    match text.char_indices().nth(characters) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
     }
 }
 
@@ -53,6 +59,8 @@ pub(crate) fn set_condition(
     ready: (bool, &str, &str),
     now: Timestamp,
 ) -> Vec<Condition> {
+    let message = shortened(ready.2, MAX_MESSAGE);
+    let ready = (ready.0, ready.1, message.as_str());
     let status = if ready.0 { "True" } else { "False" };
     let old = conditions.iter().find(|condition| condition.kind == kind);
     if let Some(old) = old
@@ -80,6 +88,12 @@ mod tests {
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn a_long_message_is_cut() {
+        let conditions = set_condition(&[], "Ready", (false, "A", &"é".repeat(100_000)), at(0));
+        assert_eq!(conditions[0].message, "é".repeat(MAX_MESSAGE) + "…");
     }
 
     #[test]

@@ -337,6 +337,9 @@ impl Controller {
         }
 
         self.write_status(parent, report.status(name), "", report.message()).await?;
+        if targets.is_empty() {
+            self.warn_about_empty_selection(meta, spec);
+        }
         if !report.failed.is_empty() {
             coffer_runtime::queue::Remark::Failed.record();
         }
@@ -459,6 +462,14 @@ impl Controller {
                     .and_then(Option::as_ref)
                     .is_some_and(|it| it.pushes_rare_password(self.kind)),
             }
+    }
+
+    /// The parent stays Ready, as in ESO, because its namespaces may be created later.
+    fn warn_about_empty_selection(&self, parent: &Meta, spec: &Spec) {
+        let about = parent.reference(&self.kind.parent);
+        let message =
+            format!("no {} is created, because {}", self.kind.child.kind, spec.explain_empty_selection());
+        self.shared.recorder.record(&about, Severity::Warning, "NoNamespaceSelected", message);
     }
 
     /// Gives the parent's policy None to a PushSecret that gets no other edit, because the garbage collector

@@ -52,6 +52,15 @@ impl Spec {
             || self.selectors.iter().any(|selector| selector.matches(&namespace.labels))
     }
 
+    /// The cause and the remedy for a spec that selects no namespace.
+    pub(super) fn explain_empty_selection(&self) -> &'static str {
+        if self.selectors.is_empty() && self.namespaces.is_empty() {
+            "the spec has no selector; add namespaceSelectors, in which {} selects every namespace"
+        } else {
+            "no namespace matches; compare the spec with kubectl get namespaces --show-labels"
+        }
+    }
+
     pub(super) fn terms(&self) -> Vec<Term<'_>> {
         let names = self.namespaces.iter().map(|name| Term::Name(&name.0));
         let valid = self.selectors.iter().filter_map(|selector| selector.valid().ok());

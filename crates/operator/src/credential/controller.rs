@@ -37,7 +37,9 @@ impl Controller {
     }
 
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
-        let result = work.cancelled.run_until_cancelled(Box::pin(self.step(&work.key))).await;
+        let step =
+            self.shared.resolver.pool.budget(&work.key.namespace).scope(Box::pin(self.step(&work.key)));
+        let result = work.cancelled.run_until_cancelled(step).await;
         result
             .unwrap_or(Ok(Outcome::Done))
             .inspect(|_| object::updated(&self.shared, GENERATOR_STATES.kind, &work.key))

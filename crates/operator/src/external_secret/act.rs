@@ -145,8 +145,13 @@ impl Controller {
             Err(error) => {
                 let context =
                     current.map(|_| format!("unable to update secret {}: ", key.name)).unwrap_or_default();
-                return Err(failed(Ending::WriteFailed, context + &without_rendered_text(&error.message))
-                    .with(delivery_after(&error)));
+                let remedy =
+                    current.map(|it| super::end::changed_type(&error, it, &secret)).unwrap_or_default();
+                return Err(failed(
+                    Ending::WriteFailed,
+                    context + &without_rendered_text(&error.message) + &remedy,
+                )
+                .with(delivery_after(&error)));
             }
         };
         self.remember(object, |memory| {

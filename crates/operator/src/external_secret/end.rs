@@ -1,5 +1,6 @@
 //! The result of one refresh, from which its status and its event follow. Pure.
 
+use coffer_model::secret::Secret;
 use coffer_resolver::ErrorKind;
 use coffer_resolver::fetch::FetchError;
 use coffer_resolver::spec::Spec;
@@ -98,6 +99,18 @@ pub(super) fn refused(target: &str, refusal: &Refusal) -> End {
             .saying(format!(": secret {target} gets the new values only after it is deleted")),
         _ => failed(ending, refusal.to_string()),
     }
+}
+
+/// The remedy for an update that the API server has rejected, if it would change the type of the Secret, or "".
+pub(super) fn changed_type(error: &ApiError, current: &Secret, wanted: &Secret) -> String {
+    let [old, new] = [current, wanted].map(|it| it.secret_type.as_deref().unwrap_or("Opaque"));
+    if error.code != 422 || old == new {
+        return String::new();
+    }
+    format!(
+        "; the type of a Secret cannot change from {old} to {new}. Undo the edit of target.template.type, or delete \
+         the Secret, which is then created again with the new type and with new generated values"
+    )
 }
 
 impl From<internal::Error> for End {

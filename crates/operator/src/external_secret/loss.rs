@@ -26,7 +26,7 @@ pub(super) struct Loss<'a> {
     /// The keys whose value is dropped or replaced.
     lost: Vec<String>,
     /// Those of them that this ExternalSecret did not write.
-    foreign: Vec<String>,
+    foreign: BTreeSet<String>,
 }
 
 impl<'a> Loss<'a> {
@@ -42,7 +42,7 @@ impl<'a> Loss<'a> {
             .filter(|(key, value)| !value.expose().is_empty() && new.get(*key) != Some(*value));
         let lost = Vec::from_iter(lost.map(|(key, _)| key.clone()));
         let written = if lost.is_empty() { BTreeSet::new() } else { written(observed, old) };
-        let foreign = select(&lost, |key| !written.contains(key));
+        let foreign = BTreeSet::from_iter(select(&lost, |key| !written.contains(key)));
         Self { observed, product, old, new, lost, foreign }
     }
 
@@ -60,7 +60,7 @@ impl<'a> Loss<'a> {
         }
         self.check_sources()?;
         if let Some(rival) = self.rival(is_claim) {
-            hold(self.foreign.clone(), |keys| Hold::Rival { rival, keys })?;
+            hold(select(&self.foreign, |_| true), |keys| Hold::Rival { rival, keys })?;
         }
         self.check_existing_values()
     }
@@ -183,7 +183,7 @@ impl<'a> Loss<'a> {
                 || !fetched.stores.empty_entries().is_empty())
                 && self.is_untried();
         let passwords = stored.current().filter(|_| !is_rotation(self.product));
-        let passwords = Vec::from_iter(passwords.into_iter().flat_map(Generation::password_keys));
+        let passwords = BTreeSet::from_iter(passwords.into_iter().flat_map(Generation::password_keys));
         let discards = !discarded(self.observed, self.product, self.new).is_empty();
         let gets_password = |key: &String| {
             generation.iter().flat_map(Generation::password_keys).any(|it| it == key)
@@ -194,7 +194,7 @@ impl<'a> Loss<'a> {
                 || gets_password(key)
                 || self.foreign.contains(key)
                 || lacks_source && self.is_diminished(key)
-                || passwords.contains(&key)
+                || passwords.contains(key)
                     && (discards || !self.new.contains_key(key) || spec.target.immutable)
         })
     }
@@ -234,8 +234,8 @@ fn written(Observed { object, spec, own, .. }: &Observed<'_>, secret: &Secret) -
     }
 }
 
-fn select(keys: &[String], applies: impl Fn(&String) -> bool) -> Vec<String> {
-    keys.iter().filter(|key| applies(key)).cloned().collect()
+fn select<'a>(keys: impl IntoIterator<Item = &'a String>, applies: impl Fn(&String) -> bool) -> Vec<String> {
+    keys.into_iter().filter(|key| applies(key)).cloned().collect()
 }
 
 fn hold(keys: Vec<String>, hold: impl FnOnce(Vec<String>) -> Hold) -> Result<(), Hold> {

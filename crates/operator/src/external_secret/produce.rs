@@ -1,6 +1,8 @@
 //! Makes the content of a target: reads the stores, adds the generated values, and renders the template.
 //! The controller and `operator plan` share this.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::hash;
@@ -59,7 +61,9 @@ impl Product {
 /// Gives the resolver the values that are kept, and has the others issued.
 struct Supply<'a> {
     next: &'a NextGeneration,
-    sources: Vec<Source>,
+    /// The entries of `next`, and the sources of the spec, by the index of their `dataFrom` entry.
+    kept: BTreeMap<usize, &'a Entry>,
+    sources: BTreeMap<usize, Source>,
     issuer: &'a mut dyn Generate,
     issued: Vec<Entry>,
 }
@@ -67,7 +71,7 @@ struct Supply<'a> {
 #[async_trait]
 impl Generate for Supply<'_> {
     async fn generate(&mut self, index: usize) -> Result<Option<SecretMap>, Error> {
-        if let Some(entry) = self.next.generation.entries.iter().find(|entry| entry.source.index == index) {
+        if let Some(entry) = self.kept.get(&index) {
             return Ok((!entry.opaque).then(|| entry.values.clone()));
         }
         let mut values = self.issuer.generate(index).await?;
@@ -76,7 +80,7 @@ impl Generate for Supply<'_> {
                 *value = earlier.clone();
             }
         }
-        let source = self.sources.iter().find(|it| it.index == index).cloned();
+        let source = self.sources.get(&index).cloned();
         self.issued.extend(source.zip(values.clone()).map(|(source, values)| Entry {
             source,
             values,
@@ -94,7 +98,9 @@ pub(crate) async fn fetch(
     freshness: Freshness,
     issuer: &mut dyn Generate,
 ) -> Result<(Fetched, Vec<Entry>), FetchError> {
-    let mut supply = Supply { next, sources: writer::sources(spec), issuer, issued: Vec::new() };
+    let kept = next.generation.entries.iter().map(|it| (it.source.index, it)).collect();
+    let sources = writer::sources(spec).into_iter().map(|it| (it.index, it)).collect();
+    let mut supply = Supply { next, kept, sources, issuer, issued: Vec::new() };
     let fetched = view.resolver.fetch(object, spec, freshness, Some(&mut supply)).await?;
     Ok((fetched, supply.issued))
 }

@@ -371,6 +371,9 @@ impl Refresh<'_> {
         for entry in &values.0.absent {
             controller.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
         }
+        for warning in &values.0.search_warnings {
+            controller.event(object, Severity::Warning, "InexactFind", warning);
+        }
         let sources = match controller.load_sources(object, spec).await {
             Ok(sources) => sources,
             Err(why) => {

@@ -9,6 +9,7 @@
 mod deletion;
 mod evidence;
 mod generation;
+mod holders;
 mod import;
 mod next;
 pub(crate) mod opaque;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_model::secret::SecretMap;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_template::Draws;
-use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
 use super::generation::{Class, Generation, Imported, digests};
+use super::holders::{Holders, MAX_LOCATED};
 use super::stored::{Location, Stored};
 use super::triggers::{self, Occasion, Trigger};
 use super::{probe, writer};
@@ -123,54 +123,22 @@ impl NextGeneration {
         output: &SecretMap,
         kept: SecretMap,
     ) {
+        let mut holders = Holders::new(spec, input, output);
         let generation = &mut self.generation;
         generation.entries.sort_by_key(|entry| entry.source.index);
         for entry in &mut generation.entries {
             entry.keys.retain(|key| entry.opaque && kept.contains_key(key));
-            entry.keys.extend(holders(spec, &Vec::from_iter(entry.values.values()), input, output));
+            entry.keys.extend(holders.of(entry.values.values()));
         }
         generation.drawn_keys.retain(|key| kept.contains_key(key));
         for (_, value) in
             generation.draws.iter().filter(|(call, _)| Draws::is_credential(call)).take(MAX_LOCATED)
         {
-            generation.drawn_keys.extend(holders(spec, &[value], input, output));
+            generation.drawn_keys.extend(holders.of([value]));
         }
         if kept.is_empty() {
             generation.imported.recipes.clear();
         }
         (generation.imported.values, generation.hashes) = (kept, digests(output));
     }
-}
-
-/// The most values of one entry, and the most random calls, that are searched for in the output.
-const MAX_LOCATED: usize = 64;
-
-/// The keys of `output` that hold `values` most directly. A repair renders the others again from those.
-fn holders(spec: &Spec, values: &[&SecretBytes], input: &SecretMap, output: &SecretMap) -> BTreeSet<String> {
-    let values =
-        Vec::from_iter(values.iter().copied().filter(|it| !it.expose().is_empty()).take(MAX_LOCATED));
-    if values.is_empty() {
-        return BTreeSet::new();
-    }
-    let mut named = input.clone();
-    named.retain(|_, it| values.contains(&&*it));
-    let rank = |key: &String, value: &SecretBytes| {
-        let text = spec.target.template.as_ref().and_then(|it| it.data.get(key));
-        let is_other = text.is_some_and(|it| it.as_bytes() == value.expose())
-            || !named.is_empty() && input.get(key) == Some(value);
-        let ranks = [
-            values.contains(&value),
-            !is_other && values.iter().any(|it| memchr::memmem::find(value.expose(), it.expose()).is_some()),
-            !is_other
-                && text.is_some_and(|text| {
-                    probe::mentions(text, &named)
-                        || named.is_empty() && probe::words(text).into_iter().any(Draws::is_credential)
-                }),
-            !is_other,
-        ];
-        ranks.into_iter().position(|applies| applies)
-    };
-    let ranked = Vec::from_iter(output.iter().filter_map(|(key, value)| Some((rank(key, value)?, key))));
-    let best = ranked.iter().map(|(rank, _)| *rank).min();
-    ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, key)| key.clone()).collect()
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::tree;
 use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_template::{Limit, limits};
 
 use super::{Resolved, Unresolved, resolve};
 use crate::context::view::View;
@@ -10,11 +12,22 @@ use crate::context::view::View;
 /// The generators of a spec, by the index of their entry.
 pub(crate) type Generators = BTreeMap<usize, Result<Resolved, Unresolved>>;
 
-/// Reads the generators that `spec` names. `None` if one of them belongs to another controller class.
+/// Reads each generator that `spec` names once. `None` if one of them belongs to another controller class.
 pub(crate) async fn resolve_all(view: &View, owner: &ExternalSecret, spec: &Spec) -> Option<Generators> {
     let mut generators = Generators::new();
+    let mut first_entries = BTreeMap::new();
+    // Each entry holds a copy of its generator's spec.
+    let mut size = 0;
     for (index, reference) in spec.generators().collect::<Vec<_>>() {
-        generators.insert(index, resolve(view, &owner.key.namespace, reference).await);
+        let first =
+            first_entries.entry((&reference.api_version, &reference.kind, &reference.name)).or_insert(index);
+        let resolved = match generators.get(first) {
+            _ if limits::DATA < size => Err(Unresolved::Failed(Limit::Data.to_string())),
+            Some(Ok(known)) => Ok(known.clone()),
+            _ => resolve(view, &owner.key.namespace, reference).await,
+        };
+        size += resolved.as_ref().map_or(0, |it| tree::measure(it.spec()).unwrap_or(limits::DATA));
+        generators.insert(index, resolved);
     }
     generators.values().flatten().all(|generator| generator.is_ours(view)).then_some(generators)
 }

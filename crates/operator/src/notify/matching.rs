@@ -12,12 +12,19 @@ use coffer_resolver::stores::Store;
 
 use super::message::{Change, Origin};
 
+/// Each notification compiles the patterns of all searches. An object with more of them counts as affected.
+const MAX_SEARCHES: usize = 100;
+
 /// Whether `object` reads one of the changed secrets.
 pub(super) fn reads(
     object: &ExternalSecret,
     changes: &[Change],
     stores: &dyn Fn(&StoreKey) -> Option<Arc<Store>>,
 ) -> bool {
+    let searches = object.reads().filter(|(_, read)| matches!(read, Read::Find(_))).count();
+    if MAX_SEARCHES < searches {
+        return true;
+    }
     object.reads().any(|(store, read)| {
         stores(&store).is_some_and(|store| is_changed(read, &store, &object.key.namespace, changes))
     })

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use coffer_model::eso::API_VERSION;
 use coffer_model::eso::store::StoreKey;
-use coffer_providers::catalog;
+use coffer_providers::budget::Budget;
 use coffer_providers::client::ignored_variables;
-use coffer_providers::contract::{Capabilities, Maintenance, ProviderError, Validation};
+use coffer_providers::contract::{Author, Capabilities, Maintenance, ProviderError, Validation};
+use coffer_providers::{catalog, reliance};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{CLUSTER_SECRET_STORES, SECRET_STORES};
@@ -116,7 +117,7 @@ impl Controller {
         let outcome = tokio::select! {
             biased;
             () = work.cancelled.cancelled() => Outcome::Done,
-            outcome = self.pass(&work.key) => outcome,
+            outcome = self.shared.resolver.pool.budget(&work.key.namespace).scope(self.pass(&work.key)) => outcome,
         };
         let (name, namespace) = (&work.key.name, &work.key.namespace);
         if self.shared.store(&work.key).is_some() {
@@ -196,14 +197,28 @@ impl Controller {
             namespace: store.key.namespace.clone(),
         };
         let capabilities = Some(provider.capabilities());
-        if let Err(error) = provider.check(&spec, &scope) {
+        let is_referent = provider.is_referent(&spec, &scope);
+        let forbidden_address = self.forbidden_address(store, provider.address(&spec));
+
+        // A spec can have patterns to compile.
+        let checked = Budget::current().run(move |_| provider.check(&spec, &scope)).await;
+        if let Some(error) = checked.map_err(ProviderError::from).flatten().err().or(forbidden_address) {
             return verdict(Err(Failed::Validate(error)), capabilities);
         }
-        if provider.is_referent(&spec, &scope) {
+        if is_referent {
             // Its credentials lie with who uses it: there is nothing to connect with yet.
             return verdict(Ok(Validation::Unknown), capabilities);
         }
         verdict(self.validate_login(store).await, capabilities)
+    }
+
+    /// The error for a store whose namespace may not reach its `address`. Many validations send no request, and so
+    /// would not find that out.
+    fn forbidden_address(&self, store: &Store, address: Option<String>) -> Option<ProviderError> {
+        let is_isolated = !store.key.cluster && self.shared.is_isolated(&store.key.namespace);
+        let address = address.filter(|it| is_isolated && reliance::is_local(it))?;
+        let advice = Author::Isolated.local_address_advice();
+        Some(ProviderError::Config(format!("{address} is a local address of the operator; {advice}")))
     }
 
     /// Keeps a client that works, with its cache. Only a new login can make the store fail.

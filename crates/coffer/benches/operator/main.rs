@@ -6,10 +6,16 @@
 //! binaries. Idle memory is read after a single ExternalSecret, whose sync shows that the operator has started.
 //!
 //! For profiling, run this executable with `operator coffer-only SIZE`, which skips ESO and the idle memory.
+//!
+//! A last part gives Coffer the costliest manifests that a tenant can write. `coffer-only` skips that part too, and
+//! `operator costly-only [COUNT]` runs nothing else, for the first COUNT manifests.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 
+#[allow(dead_code, reason = "shared with a test of the operator, which also counts requests")]
+mod cases;
 mod cluster;
+mod costly;
 mod process;
 #[allow(dead_code, reason = "shared with the benchmarks of servers, which use the rest of it")]
 #[path = "../servers/mod.rs"]
@@ -66,11 +72,14 @@ async fn main() {
         return;
     }
     let mut sizes: Vec<u32> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
+    servers::print_machine();
+    if has_argument("costly-only") {
+        return costly::measure(sizes.first().map_or(usize::MAX, |count| *count as usize)).await;
+    }
     if sizes.is_empty() {
         sizes.extend(DEFAULT_SIZES);
     }
     sizes.sort_unstable();
-    servers::print_machine();
     let eso = (!has_argument("coffer-only")).then(tuned_eso);
     if eso.is_some() {
         let table = Table::measure("idle", eso.as_ref(), 1).await;
@@ -100,6 +109,9 @@ async fn main() {
             "Coffer's CPU per object, largest size to smallest: {growth:.2}x  <= {FLAT}x {}",
             verdict(growth <= FLAT)
         );
+    }
+    if eso.is_some() {
+        costly::measure(usize::MAX).await;
     }
 }
 

@@ -1,0 +1,1 @@
+../../../operator/tests/field/costly/cases.rs

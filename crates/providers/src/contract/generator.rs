@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::{ProviderContext, Result, SecretMap, config, parse};
-use crate::login::{Outcome, Sessions};
+use crate::login::{Outcome, SessionWatch, Sessions};
 
 /// A kind of generator. Every backend is also a [`Generator`].
 #[async_trait]
@@ -90,6 +90,16 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         _state: &Json,
         _context: &ProviderContext,
     ) -> Result<Option<Sessions>> {
+        Ok(None)
+    }
+
+    /// See [`Generator::watch_sessions`].
+    async fn open_session_watch(
+        _spec: Self::Spec,
+        _state: Option<&Json>,
+        _successors: &[Json],
+        _context: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>> {
         Ok(None)
     }
 
@@ -384,6 +394,20 @@ pub trait Generator: Send + Sync {
         Ok(None)
     }
 
+    /// Watches the sessions of the credential that `state` describes, or without one, of the hand-made login that the
+    /// generator replaces. `successors` are the states of later credentials. `None` if sessions say nothing about it.
+    ///
+    /// It may wait for a connection without a time limit, and takes none that another method needs.
+    async fn watch_sessions(
+        &self,
+        _spec: &Json,
+        _state: Option<&Json>,
+        _successors: &[Json],
+        _context: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>> {
+        Ok(None)
+    }
+
     /// Like [`Self::cleanup`], and also ends the sessions of the credential.
     async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
         self.cleanup(spec, state, context).await
@@ -521,6 +545,16 @@ impl<B: GeneratorBackend> Generator for B {
         context: &ProviderContext,
     ) -> Result<Option<Sessions>> {
         B::count_sessions(parse_spec(spec)?, state, context).await
+    }
+
+    async fn watch_sessions(
+        &self,
+        spec: &Json,
+        state: Option<&Json>,
+        successors: &[Json],
+        context: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>> {
+        B::open_session_watch(parse_spec(spec)?, state, successors, context).await
     }
 
     async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {

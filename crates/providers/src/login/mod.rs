@@ -19,6 +19,7 @@ pub(crate) mod settings;
 mod slots;
 pub(crate) mod sql;
 mod url;
+mod watch;
 
 use std::fmt;
 use std::time::Duration;
@@ -26,7 +27,8 @@ use std::time::Duration;
 use coffer_http::{Options, Tls};
 use coffer_types::SecretBytes;
 
-use self::sql::Database;
+use self::sql::{Database, Role};
+pub use self::watch::{Origin, Session, SessionList, SessionWatch};
 use crate::client::Request;
 use crate::contract::{ProviderContext, ProviderError, Result};
 
@@ -147,8 +149,19 @@ impl Target {
     /// Logs in and counts the user's other sessions, which takes no privilege. `None` for a service without sessions.
     pub async fn sessions(&self, credential: &Credential, context: &ProviderContext) -> Option<Sessions> {
         let Service::Sql(database) = &self.0 else { return None };
-        let count = async { database.connect(credential, context).await?.sessions(None).await };
+        let count =
+            async { database.connect(credential, Role::Application, context).await?.sessions(None).await };
         Some(Sessions::of(database.with_deadline(context, count).await))
+    }
+
+    /// Logs in and watches the user's sessions, which takes no privilege. `None` for a service without sessions.
+    pub async fn watch_sessions(
+        &self,
+        credential: &Credential,
+        context: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>> {
+        let Service::Sql(database) = &self.0 else { return Ok(None) };
+        database.watch_sessions(credential, None, Vec::new(), context).await.map(Some)
     }
 }
 

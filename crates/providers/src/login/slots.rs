@@ -8,14 +8,36 @@ use tokio::sync::Semaphore;
 
 pub(super) const MAX_CONNECTIONS: usize = 4;
 
+/// What a connection is for. Each purpose has its own slots, so that no watch can delay an emergency.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    /// An issue, a check, a survey or a revocation.
+    Work,
+    /// The login with which a watch of sessions begins.
+    Admission,
+    /// The lasting connection that the watches of one administrator share.
+    Feed,
+}
+
+impl Purpose {
+    fn slots(self) -> usize {
+        match self {
+            Self::Work => MAX_CONNECTIONS,
+            Self::Admission => 1,
+            Self::Feed => 8,
+        }
+    }
+}
+
 /// The slots of a server, for all namespaces. They exist while a caller has or awaits one.
-pub(super) fn of(host: &str, port: u16) -> Arc<Semaphore> {
-    static SERVERS: Mutex<BTreeMap<(String, u16), Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
+pub(super) fn of(host: &str, port: u16, purpose: Purpose) -> Arc<Semaphore> {
+    type Key = (String, u16, Purpose);
+    static SERVERS: Mutex<BTreeMap<Key, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
 
     let mut servers = SERVERS.lock();
     servers.retain(|_, slots| 0 < slots.strong_count());
-    let known = servers.entry((host.to_ascii_lowercase(), port)).or_default();
-    let slots = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+    let known = servers.entry((host.to_ascii_lowercase(), port, purpose)).or_default();
+    let slots = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(purpose.slots())));
     *known = Arc::downgrade(&slots);
     slots
 }
@@ -26,7 +48,7 @@ mod tests {
 
     #[test]
     fn the_fifth_connection_to_one_server_waits() {
-        let take = |host, port| of(host, port).try_acquire_owned().ok();
+        let take = |host, port| of(host, port, Purpose::Work).try_acquire_owned().ok();
         let mut taken = Vec::from_iter((0..5).filter_map(|_| take("slots.example", 1)));
         assert_eq!(taken.len(), 4);
         assert!(take("SLOTS.example", 1).is_none() && take("slots.example", 2).is_some());

@@ -1,5 +1,7 @@
 //! What PostgreSQL and MySQL have in common: an address, and the operations of a connection.
 
+use std::any::Any;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv6Addr;
 use std::panic::AssertUnwindSafe;
@@ -12,8 +14,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::settings::Copied;
-use super::slots::{self, MAX_CONNECTIONS};
-use super::{Credential, DEADLINE, Outcome};
+use super::slots::{self, MAX_CONNECTIONS, Purpose};
+use super::{Credential, DEADLINE, Outcome, Session};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::https::escape;
 
@@ -68,6 +70,23 @@ pub(crate) struct Database {
     pub(crate) tls: TlsMode,
     /// PEM.
     pub(crate) authority: Option<Vec<u8>>,
+}
+
+/// Whose credential a connection logs in with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Administrator,
+    /// The session is marked as Coffer's, so that no operator takes it for one of the application.
+    Application,
+}
+
+/// What a server says about a connection.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Identity {
+    /// Differs between two servers that have the same address.
+    pub(crate) server: String,
+    /// The user's name, as the list of sessions has it.
+    pub(crate) user: String,
 }
 
 /// A login that exists on the server.
@@ -136,8 +155,14 @@ pub(crate) trait TwoPasswords: Connection {
 /// Dropping a connection closes it.
 #[async_trait]
 pub(crate) trait Connection: Send {
-    /// Counts the other sessions of `username`, or of the user that is logged in.
+    /// Counts the sessions that others than Coffer have as `username`, or as the user that is logged in.
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64>;
+
+    /// Precedes [`Self::list_sessions`]. It fails for an administrator who would not see the sessions of other users.
+    async fn begin_watch(&mut self, role: Role) -> Result<Identity>;
+
+    /// The sessions of these users, each with its user.
+    async fn list_sessions(&mut self, users: &BTreeSet<String>) -> Result<Vec<(String, Session)>>;
 
     /// Fails with [`ProviderError::Auth`] only if the session is that of `username`, and the server says that this
     /// login has lost the rights of `role`.
@@ -216,13 +241,14 @@ impl Database {
     }
 
     pub(crate) async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
-        Outcome::of(self.with_deadline(context, self.connect(credential, context)).await)
+        Outcome::of(self.with_deadline(context, self.connect(credential, Role::Application, context)).await)
     }
 
     /// A refusal of `credential` is [`ProviderError::Auth`]. Call it within [`Self::with_deadline`].
     pub(crate) async fn connect(
         &self,
         credential: &Credential,
+        role: Role,
         context: &ProviderContext,
     ) -> Result<Box<dyn Connection>> {
         if credential.username.is_empty() || credential.username.contains('\0') {
@@ -235,14 +261,14 @@ impl Database {
             }
             _ => failure(&error),
         })?;
-        match (self.engine, addresses) {
+        match (self.engine, addresses, role) {
             #[cfg(feature = "postgresql")]
-            (Engine::Postgresql, addresses) => {
+            (Engine::Postgresql, addresses, _) => {
                 super::postgresql::connect(self, &addresses, credential, &**context.clock()).await
             }
             #[cfg(feature = "mysql")]
-            (Engine::Mysql, addresses) => {
-                super::mysql::connect(self, &addresses, credential, &**context.clock()).await
+            (Engine::Mysql, addresses, role) => {
+                super::mysql::connect(self, &addresses, credential, role, &**context.clock()).await
             }
             #[cfg(not(all(feature = "postgresql", feature = "mysql")))]
             _ => Err(config("this build of Coffer has no client for this kind of database")),
@@ -250,13 +276,12 @@ impl Database {
     }
 
     /// Gives `work` one of the server's slots and a deadline, and its error the address.
-    /// A client may panic on a response that it does not support.
     pub(crate) async fn with_deadline<T>(
         &self,
         context: &ProviderContext,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let slots = slots::of(&self.host, self.port);
+        let slots = slots::of(&self.host, self.port, Purpose::Work);
         let _slot = tokio::select! {
             biased;
             slot = slots.acquire() => slot,
@@ -265,10 +290,18 @@ impl Database {
                 return Err(failure(&why).context(&self.to_string()));
             }
         };
+        self.without_slot(context, work).await
+    }
 
+    /// Gives `work` a deadline, and its error the address. A client may panic on a response that it does not support.
+    pub(super) async fn without_slot<T>(
+        &self,
+        context: &ProviderContext,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let result = tokio::select! {
             result = AssertUnwindSafe(Box::pin(work)).catch_unwind() => {
-                result.unwrap_or_else(|_| Err(failure(&"the server's response is not supported")))
+                result.unwrap_or_else(|panic| Err(unsupported_response(&*panic)))
             }
             () = context.clock().sleep(DEADLINE) => {
                 Err(failure(&format!("no response within {} s", DEADLINE.as_secs())))
@@ -284,6 +317,20 @@ impl fmt::Display for Database {
         let (open, close) = if self.host.contains(':') { ("[", "]") } else { ("", "") };
         write!(formatter, "{scheme}://{open}{}{close}:{}/{}", self.host, self.port, escape(&self.name))
     }
+}
+
+/// The error for a panic of a client.
+///
+/// The MySQL client has a feature for MariaDB's plugin `parsec`. With it, a server could demand a billion rounds of
+/// PBKDF2, which would block one of the operator's threads and which no deadline could interrupt.
+fn unsupported_response(panic: &(dyn Any + Send)) -> ProviderError {
+    if panic.downcast_ref::<&str>().is_some_and(|message| message.contains("`parsec`")) {
+        return config(
+            "the account uses the authentication plugin parsec, which Coffer does not support. Use an account with \
+             ed25519 or mysql_native_password",
+        );
+    }
+    failure(&"the server's response is not supported")
 }
 
 /// A server chooses part of the text, so it is cut to one short line.

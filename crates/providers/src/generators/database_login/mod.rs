@@ -21,8 +21,8 @@ use crate::contract::{
     Cause, CheckedSurvey, Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError,
     Relation, Result, SecretMap, ValidCredential, config, parse,
 };
-use crate::login::sql::{Connection, Database};
-use crate::login::{Credential, Outcome, Sessions};
+use crate::login::sql::{Connection, Database, Role};
+use crate::login::{Credential, Outcome, SessionWatch, Sessions};
 
 /// The `DatabaseLogin` generator.
 pub(crate) struct DatabaseLogin;
@@ -35,12 +35,15 @@ async fn administer<T, F: Future<Output = Result<T>>>(
 ) -> Result<T> {
     let (database, administrator) = (spec.database(context).await?, spec.administrator(context).await?);
     let connected = async {
-        let server = database.connect(&administrator, context).await.map_err(|error| match error {
-            ProviderError::Auth(why) => ProviderError::Auth(format!(
-                "{why}. Check spec.database, and the Secret of spec.adminSecretRef"
-            )),
-            other => other,
-        });
+        let server =
+            database.connect(&administrator, Role::Administrator, context).await.map_err(
+                |error| match error {
+                    ProviderError::Auth(why) => ProviderError::Auth(format!(
+                        "{why}. Check spec.database, and the Secret of spec.adminSecretRef"
+                    )),
+                    other => other,
+                },
+            );
         work(server.map_err(|error| error.context("cannot log in as the administrator"))?).await
     };
     database.with_deadline(context, connected).await
@@ -150,7 +153,7 @@ impl GeneratorBackend for DatabaseLogin {
 
         let has_connected = AtomicBool::new(false);
         let check = async {
-            let mut server = database.connect(&credential, context).await?;
+            let mut server = database.connect(&credential, Role::Application, context).await?;
             has_connected.store(true, Ordering::Relaxed);
             role::check_login(&mut *server, &spec, name, context).await
         };
@@ -170,6 +173,26 @@ impl GeneratorBackend for DatabaseLogin {
         let count =
             administer(&spec, context, |mut server| async move { server.sessions(Some(&username)).await });
         Ok(Some(Sessions::of(count.await)))
+    }
+
+    async fn open_session_watch(
+        spec: Spec,
+        state: Option<&Json>,
+        successors: &[Json],
+        context: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>> {
+        let login = |state: &Json| {
+            let State { username, .. } = parse(state, "invalid state").ok()?;
+            logins::is_login_of(&spec, &username).then_some(username)
+        };
+        // A hand-made login normally has the name of the role. The sessions of two passwords of a `user` look alike.
+        let user = state.map_or_else(|| Some(spec.role.clone()), login);
+        let Some(user) = user.filter(|_| spec.user.is_none()) else { return Ok(None) };
+
+        let successors = successors.iter().filter_map(login).collect();
+        let database = spec.database(context).await?;
+        let administrator = spec.administrator(context).await?;
+        database.watch_sessions(&administrator, Some(user), successors, context).await.map(Some)
     }
 
     async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {

@@ -4,10 +4,11 @@
 //! So each statement runs in the database that it belongs to, and none assumes that an account exists or is absent.
 //! The exception is MySQL's definer of a view, for which no statement can create the account only where it is missing.
 
+mod sessions;
 mod unshared;
 mod user;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,11 +21,11 @@ use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, OptsBuilder, SslOpts};
 
-use super::Credential;
 use super::sql::{
-    Account, Connection, Database, Grant, Progress, RESPONSE_LIMIT, TRIAL_LOGIN, TlsMode, TwoPasswords,
-    failure,
+    Account, Connection, Database, Grant, Identity, Progress, RESPONSE_LIMIT, Role, TRIAL_LOGIN, TlsMode,
+    TwoPasswords, failure,
 };
+use super::{Credential, Session};
 use crate::contract::{ProviderError, Result, config};
 
 const DATABASE_DENIED: u16 = 1044;
@@ -61,8 +62,34 @@ pub(super) async fn connect(
     database: &Database,
     addresses: &[SocketAddr],
     credential: &Credential,
+    role: Role,
     clock: &dyn Clock,
 ) -> Result<Box<dyn Connection>> {
+    let log_in_to = |name| log_in(database, name, addresses, credential, clock);
+    let connection = |client| Mysql { client: Some(client), database: database.name.clone() };
+
+    if role == Role::Application {
+        match log_in_to(sessions::MARK).await? {
+            // A proxy may know only the application's database.
+            Err(error) if matches!(code(&error), Some(DATABASE_DENIED | NO_SUCH_DATABASE)) => {}
+            response => {
+                let mut marked = connection(response.map_err(login_error)?);
+                marked.require_database().await?;
+                return Ok(Box::new(marked));
+            }
+        }
+    }
+    Ok(Box::new(connection(log_in_to(&database.name).await?.map_err(login_error)?)))
+}
+
+/// Logs in with `default_database` selected. The inner result is that of the attempt.
+async fn log_in(
+    database: &Database,
+    default_database: &str,
+    addresses: &[SocketAddr],
+    credential: &Credential,
+    clock: &dyn Clock,
+) -> Result<Result<Conn, Error>> {
     let password = str::from_utf8(credential.password.expose())
         .map_err(|_| config("the password is not valid UTF-8"))?;
     let tls = SslOpts::default()
@@ -81,7 +108,7 @@ pub(super) async fn connect(
         .max_allowed_packet(Some(RESPONSE_LIMIT))
         .user(Some(credential.username.as_str()))
         .pass(Some(password))
-        .db_name(Some(database.name.as_str()).filter(|name| !name.is_empty()))
+        .db_name(Some(default_database).filter(|name| !name.is_empty()))
         // A server can ignore the character set of the handshake, and quoting depends on it.
         .init(vec!["SET NAMES utf8mb4, autocommit = 1, wait_timeout = 15"]);
     let attempt = |address: SocketAddr| {
@@ -95,9 +122,7 @@ pub(super) async fn connect(
             }
         }
     };
-    let client =
-        first_to_connect(addresses, NEXT_ADDRESS, clock, attempt).await.flatten().map_err(login_error)?;
-    Ok(Box::new(Mysql { client: Some(client), database: database.name.clone() }))
+    Ok(first_to_connect(addresses, NEXT_ADDRESS, clock, attempt).await.flatten())
 }
 
 /// The server's own text has the user name, which comes from a Secret.
@@ -169,6 +194,18 @@ impl Mysql {
 
     async fn run(&mut self, statement: &str) -> Result<()> {
         self.client()?.query_drop(statement).await.map_err(|error| failure(&error))
+    }
+
+    /// Fails as a login to the application's database would, but normally leaves another database selected.
+    async fn require_database(&mut self) -> Result<()> {
+        if self.database.is_empty() {
+            return Ok(());
+        }
+        let name = identifier(&self.database);
+        if self.client()?.query_drop(format!("SHOW TABLES FROM {name} LIKE 'coffer'")).await.is_ok() {
+            return Ok(());
+        }
+        self.client()?.query_drop(format!("USE {name}")).await.map_err(login_error)
     }
 
     /// The only column of the first row.
@@ -254,26 +291,23 @@ impl Mysql {
             result => result.map(BTreeMap::from_iter).map_err(|error| failure(&error)),
         }
     }
-
-    /// The clauses that select the other sessions of `username`, or of the user that is logged in.
-    async fn session_rows(&mut self, username: Option<&str>) -> Result<String> {
-        const LIST: &str = "FROM information_schema.PROCESSLIST";
-        if username.is_some() {
-            // Without the privilege PROCESS this fails, whereas the list silently omits other users.
-            self.run("SHOW ENGINE INNODB MUTEX").await?;
-        }
-        let user =
-            username.map_or_else(|| format!("(SELECT USER {LIST} WHERE ID = CONNECTION_ID())"), literal);
-        Ok(format!("{LIST} WHERE USER = {user} AND ID <> CONNECTION_ID()"))
-    }
 }
 
 #[async_trait]
 impl Connection for Mysql {
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64> {
-        let rows = self.session_rows(username).await?;
-        let count = self.number(&format!("SELECT COUNT(*) {rows}")).await?;
-        count.ok_or_else(|| failure(&"the server did not count the sessions"))
+        self.count_sessions(username).await
+    }
+
+    async fn begin_watch(&mut self, role: Role) -> Result<Identity> {
+        if role == Role::Administrator {
+            self.require_all_sessions().await?;
+        }
+        self.identity().await
+    }
+
+    async fn list_sessions(&mut self, users: &BTreeSet<String>) -> Result<Vec<(String, Session)>> {
+        self.sessions_of(users).await
     }
 
     /// A login has its own grant, without which it could not have selected its database.

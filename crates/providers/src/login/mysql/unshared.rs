@@ -32,8 +32,9 @@ impl Mysql {
     pub(super) async fn unreadable_routines(&mut self, prefix: &str) -> Result<Option<String>> {
         let query = format!(
             "SELECT ROUTINE_NAME FROM information_schema.ROUTINES \
-             WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_DEFINITION IS NULL \
+             WHERE ROUTINE_SCHEMA = {} AND ROUTINE_DEFINITION IS NULL \
              AND LEFT(CAST(DEFINER AS BINARY), {}) = {} ORDER BY 1 LIMIT {}",
+            literal(&self.database),
             prefix.len(),
             literal(prefix),
             MAX_NAMED + 1

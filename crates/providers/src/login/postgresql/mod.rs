@@ -1,9 +1,14 @@
 //! A connection to PostgreSQL. The mark of a login is the comment on its role.
 
+mod sessions;
+
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use async_trait::async_trait;
@@ -20,16 +25,19 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::Credential;
 use super::settings::copy::copy;
 use super::sql::{
-    Account, Connection, Database, Grant, PasswordFormat, Progress, RESPONSE_LIMIT, TRIAL_LOGIN, TlsMode,
-    failure,
+    Account, Connection, Database, Grant, Identity, PasswordFormat, Progress, RESPONSE_LIMIT, Role,
+    TRIAL_LOGIN, TlsMode, failure,
 };
+use super::{Credential, Session};
 use crate::contract::{ProviderError, Result, config};
 
 /// The owner of a database could otherwise have its own functions and operators run as the administrator.
 const SEARCH_PATH: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
+
+/// The `application_name` by which every operator recognizes the sessions of all others.
+const APPLICATION: &str = "coffer";
 
 /// The SQLSTATEs, or their classes, of failures that say nothing about the statement: the connection, a deadlock,
 /// resources, a lock, a cancellation, the system, and a concurrent update.
@@ -58,6 +66,8 @@ pub(super) struct Postgresql {
     client: Option<Client>,
     /// Does the client's I/O. As a task of its own, it could outlive the deadline.
     driver: Fuse<BoxFuture<'static, Result<(), Error>>>,
+    /// The bytes that count towards [`RESPONSE_LIMIT`].
+    received: Arc<AtomicUsize>,
 }
 
 pub(super) async fn connect(
@@ -84,13 +94,14 @@ pub(super) async fn connect(
         .user(credential.username.as_str())
         .password(credential.password.expose())
         .dbname(database.name.as_str())
-        .application_name("coffer")
+        .application_name(APPLICATION)
         .ssl_mode(if database.tls == TlsMode::Disable { SslMode::Disable } else { SslMode::Require });
     let (inner, writer) =
         coffer_http::dial::connect(addresses, clock).await.map_err(|error| failure(&error))?.into_split();
-    let stream = tokio::io::join(Guarded { inner, start: Vec::new(), length: 0 }, writer);
+    let received = Arc::<AtomicUsize>::default();
+    let stream = tokio::io::join(Guarded { inner, start: Vec::new(), received: received.clone() }, writer);
     let (client, driver) = settings.connect_raw(stream, tls).await.map_err(login_error)?;
-    Ok(Box::new(Postgresql { client: Some(client), driver: driver.boxed().fuse() }))
+    Ok(Box::new(Postgresql { client: Some(client), driver: driver.boxed().fuse(), received }))
 }
 
 /// The server's own text has the user name, which comes from a Secret.
@@ -288,14 +299,23 @@ impl Drop for Postgresql {
 impl Connection for Postgresql {
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64> {
         let user = username.map_or_else(|| "session_user".to_owned(), escape_literal);
-        // Without pg_read_all_stats, most other columns are null.
-        let query = format!(
-            "SELECT count(*) FROM pg_stat_activity WHERE usename = {user} AND pid <> pg_backend_pid()"
-        );
-        let row = self.run(&query).await?;
+        let row = self.run(&sessions::count_query(&user)).await?;
         row.first()
             .and_then(|it| it.parse().ok())
             .ok_or_else(|| failure(&"the server did not count the sessions"))
+    }
+
+    /// Every user sees the process ID, the user and the application of every session.
+    async fn begin_watch(&mut self, _: Role) -> Result<Identity> {
+        let row = self.run("SELECT extract(epoch FROM pg_postmaster_start_time()), session_user").await?;
+        let [server, user] = row.try_into().map_err(|_| failure(&"the server did not identify itself"))?;
+        Ok(Identity { server, user })
+    }
+
+    async fn list_sessions(&mut self, users: &BTreeSet<String>) -> Result<Vec<(String, Session)>> {
+        // A watch keeps its connection, so the limit is for each list.
+        self.received.store(0, Ordering::Relaxed);
+        sessions::parse(self.rows(&sessions::list_query(users)).await?)
     }
 
     async fn require_membership(&mut self, username: &str, role: &str) -> Result<()> {
@@ -420,7 +440,7 @@ struct Guarded {
     inner: OwnedReadHalf,
     /// The tag, the length and the method of the first message.
     start: Vec<u8>,
-    length: usize,
+    received: Arc<AtomicUsize>,
 }
 
 impl AsyncRead for Guarded {
@@ -429,14 +449,14 @@ impl AsyncRead for Guarded {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (Self { inner, start, length }, before) = (self.get_mut(), buffer.filled().len());
+        let (Self { inner, start, received }, before) = (self.get_mut(), buffer.filled().len());
         ready!(Pin::new(inner).poll_read(context, buffer))?;
         let new = &buffer.filled()[before..];
-        start.extend(new.iter().take(9_usize.saturating_sub(*length)));
-        *length += new.len();
+        start.extend(new.iter().take(9_usize.saturating_sub(start.len())));
+        let length = received.fetch_add(new.len(), Ordering::Relaxed) + new.len();
         let why = match start[..] {
             [b'R', _, _, _, _, 0, 0, 0, 3] => "the server asks for a plaintext password without TLS",
-            _ if RESPONSE_LIMIT < *length => "the server sent more than 1 MiB",
+            _ if RESPONSE_LIMIT < length => "the server sent more than 1 MiB",
             _ => return Poll::Ready(Ok(())),
         };
         buffer.set_filled(before);

@@ -1,0 +1,269 @@
+//! Lists the sessions of a login ten times a second, because many programs connect only for one request.
+//!
+//! All watches of one administrator on one server read the same [`Feed`], which has one connection. No watch takes one
+//! of the slots that issues, checks and revocations need.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::Credential;
+use super::slots::{self, Purpose};
+use super::sql::{Connection, Database, Identity, Role, failure};
+use crate::contract::{ProviderContext, Result};
+
+/// The time between the starts of two lists.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The characters of an address or an application's name that are kept.
+const MAX_TEXT: usize = 64;
+
+/// An open session on a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Session {
+    /// No other open session has it, but a later one may.
+    pub id: u64,
+    /// Who has opened it.
+    pub origin: Origin,
+    /// The client's address without a port, or "" if the server does not show it.
+    pub address: String,
+    /// The name that the client has given, or "".
+    pub application: String,
+}
+
+impl Session {
+    /// The client chooses the texts, so they are cut to one short line.
+    pub fn new(id: u64, origin: Origin, address: &str, application: &str) -> Self {
+        let printable = |text: &str| text.chars().filter(|it| !it.is_control()).take(MAX_TEXT).collect();
+        Self { id, origin, address: printable(address), application: printable(application) }
+    }
+}
+
+/// Who has opened a [`Session`]. The server's own processes are not listed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// A program that has logged in.
+    #[default]
+    Client,
+    /// An operator of any cluster.
+    Coffer,
+    /// A client, or a worker of the server that helps with another session's query. A later list may say which.
+    Unclear,
+}
+
+/// The sessions that were open at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionList {
+    /// Those of the watched login.
+    pub watched: Vec<Session>,
+    /// Those of the logins that have replaced it.
+    pub successors: Vec<Session>,
+}
+
+/// Lists the sessions of one login again and again. Dropping it ends the watch.
+#[async_trait]
+pub trait SessionWatch: Send {
+    /// Waits for the next list, for a limited time. After an error, the watch is of no further use.
+    async fn next(&mut self) -> Result<SessionList>;
+}
+
+/// One list of the sessions of all `users` that a feed had at that time.
+struct Sample {
+    users: BTreeSet<String>,
+    sessions: Vec<(String, Session)>,
+}
+
+/// The watched users, each with the number of its watches.
+type Users = Arc<Mutex<BTreeMap<String, usize>>>;
+
+/// The lists of one connection. It has no task: whichever watch needs the next list first drives the connection.
+struct Feed {
+    users: Users,
+    progress: tokio::sync::Mutex<Progress>,
+    _slot: OwnedSemaphorePermit,
+}
+
+struct Progress {
+    /// A stream keeps its pending query if the watch that has begun it is dropped.
+    samples: BoxStream<'static, Result<Sample>>,
+    count: u64,
+    /// An error is final.
+    last: Option<Result<Arc<Sample>>>,
+}
+
+/// Two databases behind one pooler can be on different servers, so the address alone does not identify a feed.
+type FeedKey = (String, u16, Identity);
+
+static FEEDS: Mutex<BTreeMap<FeedKey, Weak<Feed>>> = Mutex::new(BTreeMap::new());
+
+impl Feed {
+    fn find(key: &FeedKey) -> Option<Arc<Self>> {
+        let mut feeds = FEEDS.lock();
+        feeds.retain(|_, feed| 0 < feed.strong_count());
+        feeds.get(key)?.upgrade()
+    }
+
+    fn start(
+        key: &FeedKey,
+        database: Database,
+        connection: Box<dyn Connection>,
+        slot: OwnedSemaphorePermit,
+        context: ProviderContext,
+    ) -> Arc<Self> {
+        let users = Users::default();
+        let lister = Lister { database, connection, context, users: users.clone(), due: Duration::ZERO };
+        let samples = futures::stream::unfold(lister, |mut lister| async move {
+            let sample = lister.next().await;
+            Some((sample, lister))
+        });
+
+        let progress = Progress { samples: samples.boxed(), count: 0, last: None };
+        let feed = Arc::new(Self { users, progress: progress.into(), _slot: slot });
+        FEEDS.lock().insert(key.clone(), Arc::downgrade(&feed));
+        feed
+    }
+
+    /// The first sample after the one with the number `seen`, with its own number.
+    async fn sample_after(&self, seen: u64) -> Result<(u64, Arc<Sample>)> {
+        let mut progress = self.progress.lock().await;
+        let has_failed = matches!(progress.last, Some(Err(_)));
+        if progress.count <= seen && !has_failed {
+            progress.last = progress.samples.next().await.map(|sample| sample.map(Arc::new));
+            progress.count += 1;
+        }
+
+        let sample = progress.last.clone().unwrap_or_else(|| Err(failure(&"the connection is closed")));
+        if sample.is_err() {
+            FEEDS.lock().retain(|_, feed| !std::ptr::eq(feed.as_ptr(), self));
+        }
+        Ok((progress.count, sample?))
+    }
+}
+
+struct Lister {
+    database: Database,
+    connection: Box<dyn Connection>,
+    context: ProviderContext,
+    users: Users,
+    /// The monotonic time of the next list.
+    due: Duration,
+}
+
+impl Lister {
+    async fn next(&mut self) -> Result<Sample> {
+        let clock = self.context.clock();
+        clock.sleep(self.due.saturating_sub(clock.monotonic())).await;
+        self.due = clock.monotonic() + INTERVAL;
+
+        let users = BTreeSet::from_iter(self.users.lock().keys().cloned());
+        let list = self.connection.list_sessions(&users);
+        let sessions = self.database.without_slot(&self.context, list).await?;
+        Ok(Sample { users, sessions })
+    }
+}
+
+struct Watch {
+    feed: Arc<Feed>,
+    user: String,
+    successors: Vec<String>,
+    /// The number of the last sample that it has read.
+    seen: u64,
+}
+
+impl Watch {
+    fn new(feed: Arc<Feed>, user: String, successors: Vec<String>) -> Self {
+        for name in successors.iter().chain([&user]) {
+            *feed.users.lock().entry(name.clone()).or_default() += 1;
+        }
+        Self { feed, user, successors, seen: 0 }
+    }
+
+    fn users(&self) -> impl Iterator<Item = &String> {
+        self.successors.iter().chain([&self.user])
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let mut users = self.feed.users.lock();
+        for name in self.users() {
+            users.entry(name.clone()).and_modify(|watches| *watches -= 1);
+        }
+        users.retain(|_, watches| 0 < *watches);
+    }
+}
+
+#[async_trait]
+impl SessionWatch for Watch {
+    async fn next(&mut self) -> Result<SessionList> {
+        loop {
+            let (number, sample) = self.feed.sample_after(self.seen).await?;
+            // The sample that a new watch finds can be old, or lack its users.
+            let is_first = self.seen == 0 && 1 < number;
+            self.seen = number;
+            if is_first || !self.users().all(|name| sample.users.contains(name)) {
+                continue;
+            }
+
+            let mut list = SessionList::default();
+            for (user, session) in &sample.sessions {
+                if *user == self.user {
+                    list.watched.push(session.clone());
+                } else if self.successors.contains(user) {
+                    list.successors.push(session.clone());
+                }
+            }
+            return Ok(list);
+        }
+    }
+}
+
+impl Database {
+    /// Watches the sessions of `user`, or without one, those of the user of `credential`.
+    ///
+    /// It waits for as long as the feeds of other administrators take all the connections that watches may have.
+    pub(crate) async fn watch_sessions(
+        &self,
+        credential: &Credential,
+        user: Option<String>,
+        successors: Vec<String>,
+        context: &ProviderContext,
+    ) -> Result<Box<dyn SessionWatch>> {
+        let role = if user.is_some() { Role::Administrator } else { Role::Application };
+        let admissions = slots::of(&self.host, self.port, Purpose::Admission);
+        let feeds = slots::of(&self.host, self.port, Purpose::Feed);
+
+        let mut awaited_slot = None;
+        loop {
+            // Each watch logs in itself, so that none reads a feed to which its own credential gives no access.
+            let admission = admissions.acquire().await;
+            let login = async {
+                let mut connection = self.connect(credential, role, context).await?;
+                let identity = connection.begin_watch(role).await?;
+                Ok((connection, identity))
+            };
+            let (connection, identity) = self.without_slot(context, login).await?;
+
+            let watched = user.clone().unwrap_or_else(|| identity.user.clone());
+            let key = (self.host.to_ascii_lowercase(), self.port, identity);
+            let feed = Feed::find(&key).or_else(|| {
+                let slot = awaited_slot.take().or_else(|| feeds.clone().try_acquire_owned().ok())?;
+                Some(Feed::start(&key, self.clone(), connection, slot, context.clone()))
+            });
+            if let Some(feed) = feed {
+                return Ok(Box::new(Watch::new(feed, watched, successors)));
+            }
+
+            drop(admission);
+            awaited_slot = feeds.clone().acquire_owned().await.ok();
+        }
+    }
+}

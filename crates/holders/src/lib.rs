@@ -3,6 +3,7 @@
 //! `findings` says what a trace means for a rotation, `search` repeats the traces, and `restarts` restarts the
 //! consumers of the Secret and of its copies.
 
+mod addresses;
 mod findings;
 mod names;
 mod restarts;
@@ -18,7 +19,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
 use coffer_operator::TrustedNamespaces;
-use coffer_operator::holders::{Holders, Inquiry, Inspection, RestartListener, Rollout, Sighting, StaleCopy};
+use coffer_operator::holders::{
+    Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
+};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::Passes;
 use coffer_trace::restart::Request;
@@ -124,6 +127,10 @@ impl Holders for Tracer {
 
     async fn workloads(&self, namespace: &str) -> Result<Vec<serde_json::Value>, ApiError> {
         workloads(&self.client, namespace).await
+    }
+
+    async fn pod_addresses(&self, namespace: &str) -> Result<Vec<PodAddress>, ApiError> {
+        addresses::pod_addresses(&self.client, namespace).await
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {

@@ -5,14 +5,17 @@ use coffer_runtime::pages::Pages;
 use kube::Client;
 use serde_json::Value as Json;
 
+pub(crate) const REPLICA_SETS: Resource = Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet");
+pub(crate) const JOBS: Resource = Resource::namespaced("batch", "v1", "jobs", "Job");
+pub(crate) const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
 const RESOURCES: [Resource; 7] = [
     Resource::namespaced("apps", "v1", "deployments", "Deployment"),
     Resource::namespaced("apps", "v1", "statefulsets", "StatefulSet"),
     Resource::namespaced("apps", "v1", "daemonsets", "DaemonSet"),
-    Resource::namespaced("apps", "v1", "replicasets", "ReplicaSet"),
+    REPLICA_SETS,
     Resource::namespaced("batch", "v1", "cronjobs", "CronJob"),
-    Resource::namespaced("batch", "v1", "jobs", "Job"),
-    Resource::namespaced("", "v1", "pods", "Pod"),
+    JOBS,
+    PODS,
 ];
 
 /// The workloads of `namespace`, and the pods that belong to none of them, each with its `kind`.
@@ -21,30 +24,46 @@ const RESOURCES: [Resource; 7] = [
 pub async fn workloads(client: &Client, namespace: &str) -> Result<Vec<Json>, ApiError> {
     let mut workloads = Vec::new();
     for resource in &RESOURCES {
-        let mut pages = Pages::new(client, format!("{}?limit=500", resource.path(namespace, "", "")));
-        loop {
-            match pages.next::<Json>().await.map_err(ApiError::from) {
-                Ok(Some(mut object)) if object.is_object() && stands_for_itself(resource, &object) => {
-                    object["kind"] = resource.kind.into();
-                    workloads.push(object);
-                }
-                Ok(Some(_)) => {}
-                Ok(None) => break,
-                // Not every API server has every kind.
-                Err(error) if error.is_not_found() => break,
-                Err(error) => return Err(error),
+        let keep = |mut object: Json| {
+            if object.is_object() && stands_for_itself(resource, &object) {
+                object["kind"] = resource.kind.into();
+                workloads.push(object);
             }
-        }
+        };
+        for_each(client, resource, namespace, keep).await?;
     }
     Ok(workloads)
 }
 
+pub(crate) async fn for_each(
+    client: &Client,
+    resource: &Resource,
+    namespace: &str,
+    mut visit: impl FnMut(Json),
+) -> Result<(), ApiError> {
+    let mut pages = Pages::new(client, format!("{}?limit=500", resource.path(namespace, "", "")));
+    loop {
+        match pages.next::<Json>().await.map_err(ApiError::from) {
+            Ok(Some(object)) => visit(object),
+            Ok(None) => return Ok(()),
+            // Not every API server has every kind.
+            Err(error) if error.is_not_found() => return Ok(()),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// `KIND/NAME` of the object's controller, if [`workloads`] lists that kind.
+pub(crate) fn listed_controller(object: &Json) -> Option<String> {
+    let mut owners = object["metadata"]["ownerReferences"].as_array()?.iter();
+    let owner = owners.find(|owner| owner["controller"] == true)?;
+    let resource =
+        RESOURCES.iter().find(|it| owner["kind"] == it.kind && owner["apiVersion"] == it.api_version())?;
+    Some(format!("{}/{}", resource.kind, owner["name"].as_str()?))
+}
+
 fn stands_for_itself(resource: &Resource, object: &Json) -> bool {
-    let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-    let has_listed_controller = owners.any(|owner| {
-        let is_of = |it: &Resource| owner["kind"] == it.kind && owner["apiVersion"] == it.api_version();
-        owner["controller"] == true && RESOURCES.iter().any(is_of)
-    });
+    let has_listed_controller = listed_controller(object).is_some();
 
     // Other controllers, such as Argo Rollouts, keep their earlier revisions as empty ReplicaSets.
     let is_old_revision = resource.kind == "ReplicaSet" && object["spec"]["replicas"] == 0;

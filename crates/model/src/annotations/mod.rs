@@ -9,6 +9,7 @@ pub mod refresh;
 pub mod report;
 pub mod rotation;
 pub mod server;
+pub mod sessions;
 pub(crate) mod time;
 
 /// The label of the Secrets that Coffer keeps for itself. Its value says what one holds.

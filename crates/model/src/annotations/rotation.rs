@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::credentials::{self, Credentials};
 use super::server::{EmergencyObstacle, Revocation};
+use super::sessions::Client;
 use super::{history, time};
 use crate::secret::SecretMap;
 
@@ -254,6 +255,9 @@ pub struct Generation {
     /// When the sessions of earlier users stop delaying its rotation.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub sessions_deadline: Option<Timestamp>,
+    /// The programs that have logged in with it after its last known holder had gone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub clients: Vec<Client>,
     /// When the operator has warned that [`RETIRE_AFTER`] will revoke it.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub warned: Option<Timestamp>,
@@ -329,6 +333,11 @@ impl Generation {
     pub fn has_foreign_credential(&self) -> bool {
         let named = self.credentials().unwrap_or_default();
         self.fate != Fate::Revoked && named.states().any(|name| !self.states.iter().any(|own| own == name))
+    }
+
+    /// The clients whose sessions keep it from being revoked.
+    pub fn holding_clients(&self) -> impl Iterator<Item = &Client> {
+        self.clients.iter().filter(|client| self.fate == Fate::Kept && client.holds_revocation())
     }
 
     /// Whether an undo may put it back.

@@ -4,8 +4,9 @@ use coffer_types::time::rfc3339;
 
 use super::{Owner, STALLED, Shortfall};
 use crate::annotations::login::{DELAYED, EXPIRED, REJECTED, WAITING};
-use crate::annotations::rotation::{HolderName, KEEP_FOR, REVOKE, Rotation, Stage};
+use crate::annotations::rotation::{Generation, HolderName, KEEP_FOR, REVOKE, Rotation, Stage};
 use crate::annotations::server::EmergencyObstacle;
+use crate::annotations::sessions::Client;
 use crate::eso::Condition;
 
 /// The names of the variants are the reasons of the conditions.
@@ -22,6 +23,7 @@ pub(super) enum Reason {
     WorkloadFailed,
     PodHasOldValue,
     CopyHasOldValue,
+    OldLoginInUse,
     RevocationFailed,
     RevocationUnconfirmed,
     EmergencyIncomplete,
@@ -41,6 +43,7 @@ impl Reason {
             _ if record.stuck && stage == Stage::Retiring => Self::RevocationFailed,
             _ if record.stuck && holders().any(HolderName::is_copy) => Self::CopyHasOldValue,
             _ if record.stuck && holders().any(HolderName::is_workload) => Self::PodHasOldValue,
+            _ if record.stuck && holding_client(record).is_some() => Self::OldLoginInUse,
             _ if !record.unconfirmed.is_empty() => Self::RevocationUnconfirmed,
             _ if owner.shortfall.is_some() => Self::EmergencyIncomplete,
             Some(reason) if reason != DELAYED && reason != WAITING => Self::RefreshFailed,
@@ -93,6 +96,10 @@ impl Reason {
                 holders(record)
             ),
             Self::CopyHasOldValue => format!("{} may have an old value; see: {status}", holders(record)),
+            Self::OldLoginInUse => {
+                let client = holding_client(record).map(Client::to_string).unwrap_or_default();
+                format!("{client} still logs in with an old credential; see: {status}")
+            }
             Self::EmergencyIncomplete if *shortfall == Some(Shortfall::StillDelivered) => {
                 format!("a store still delivers the leaked credential, so change it there; see: {status}")
             }
@@ -112,6 +119,10 @@ impl Reason {
             Self::Blocked => format!("the rotation cannot go on by itself; see: {status}"),
         }
     }
+}
+
+fn holding_client(record: &Rotation) -> Option<&Client> {
+    record.previous().iter().flat_map(Generation::holding_clients).next()
 }
 
 /// Names only the holders that are certainly in the same namespace.

@@ -108,10 +108,31 @@ pub trait Holders: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// The addresses of the pods in `namespace` that have not ended, except for those that use their node's.
+    async fn pod_addresses(&self, _namespace: &str) -> Result<Vec<PodAddress>, ApiError> {
+        Ok(Vec::new())
+    }
+
     /// Whether anything but its own pods may have a present or earlier value of `secret`. A failure counts as a copy.
     #[deprecated(note = "the operator calls `inspect` with `Inquiry::is_deleted` instead")]
     async fn has_copies(&self, _secret: &ObjectKey) -> bool {
         true
+    }
+}
+
+/// One address of a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PodAddress {
+    pub(crate) address: String,
+    pub(crate) pod: String,
+    pub(crate) workload: String,
+}
+
+impl PodAddress {
+    /// `workload` is `KIND/NAME` of the item of [`Holders::workloads`] that stands for the pod.
+    pub fn new(address: String, pod: String, workload: String) -> Self {
+        Self { address, pod, workload }
     }
 }
 

@@ -18,6 +18,7 @@ use super::ledger::companion::{self, Companion, Failure};
 use super::ledger::owner::Owner;
 use super::ledger::{self, Ledger};
 use super::plan::by_age::Reserved;
+use super::plan::sessions::SessionFacts;
 use super::plan::when_unused::{self, Refreshes, RotationFacts};
 use super::plan::{self, Observed, Occasion, Plan, history};
 use crate::generated::provenance::Provenance;
@@ -133,10 +134,13 @@ impl Rotator<'_> {
         let subject = |record: &Rotation| searches::subject(owner, record, &values);
         let report =
             self.searches.report(owner, &ledger.companion.record, subject(&ledger.companion.record).as_ref());
-        let sessions = match report.as_ref().is_ok_and(|it| it.proof.is_some()) {
+        let clear_since = report.as_ref().ok().and_then(|it| it.clear_since);
+        let open = match report.as_ref().is_ok_and(|it| it.proof.is_some()) {
             true => Box::pin(owner.open_sessions(&ledger.companion)).await.map_err(Failure::Passing)?,
             false => None,
         };
+        let sessions =
+            SessionFacts { findings: self.searches.session_findings(&object.key, clear_since), open };
         let is_isolated = shared.is_isolated(&object.key.namespace);
         let has_two_slots = policy.keep_for.is_some() && Box::pin(owner.has_two_slots()).await;
         let facts = RotationFacts {
@@ -177,6 +181,9 @@ impl Rotator<'_> {
             }
         }
         self.searches.run(owner, record, subject(record).filter(|_| next.search));
+        let watch =
+            self.searches.watch(owner, &ledger.companion, next.watched, clear_since.filter(|_| next.search));
+        Box::pin(watch).await.map_err(Failure::Passing)?;
         Ok(Step {
             credentials: credentials.unwrap_or_default(),
             terms: ledger.terms(),

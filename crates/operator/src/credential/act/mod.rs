@@ -9,5 +9,6 @@ mod predecessor;
 pub(crate) mod restart;
 pub(crate) mod revoke;
 pub(crate) mod searches;
+mod sessions;
 pub(crate) mod undo;
 pub(crate) mod upkeep;

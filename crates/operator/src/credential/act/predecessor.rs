@@ -48,6 +48,10 @@ impl Owner<'_> {
 
         let number = earlier.number;
         self.record_cut_over(companion, target).await?;
+        // A client gains nothing from a login that the server rejects.
+        for generation in companion.record.generations.iter_mut().filter(|it| it.number == number) {
+            generation.clients.clear();
+        }
         let text = format!("the server rejects generation {number}, so all its holders restart at once");
         self.event(Severity::Warning, "PredecessorRejected", text);
         Ok(None)

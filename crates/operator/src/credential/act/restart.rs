@@ -84,7 +84,7 @@ impl Visit {
 
 impl Visitor {
     async fn run(mut self, inquiry: &Inquiry, publish: &(dyn Fn(&Report) + Sync)) {
-        let (begun, mut clear_since) = (self.clock.monotonic(), None);
+        let begun = self.clock.monotonic();
         let mut report = Report { halt: self.halt.take(), ..Report::default() };
         let (mut rollout, mut stuck_since) = (Rollout::Complete, None);
         let mut first_pinned: Option<Pinned> = None;
@@ -125,7 +125,7 @@ impl Visitor {
                 Sighting::Nobody { .. } | Sighting::Untried => {
                     let (is_in_use, is_untried) =
                         (sighting == Sighting::Nobody { is_in_use: true }, sighting == Sighting::Untried);
-                    let settled = clear_since.get_or_insert(end).saturating_add(self.settling_time);
+                    let settled = report.clear_since.get_or_insert(end).saturating_add(self.settling_time);
                     report.proof = (report.is_clear && settled <= start).then_some(Unheld {
                         at: end,
                         is_in_use,
@@ -140,7 +140,7 @@ impl Visitor {
                 }
                 Sighting::Holders { obstacle, mut names } | Sighting::Stuck { obstacle, mut names } => {
                     names.truncate(MAX_HOLDERS);
-                    (clear_since, report.proof, report.is_clear) = (None, None, false);
+                    (report.clear_since, report.proof, report.is_clear) = (None, None, false);
                     report.holders = Some(names).filter(|names| !names.is_empty()).or(report.holders);
                     report.obstacle = shortened(hindrance.unwrap_or(&obstacle));
                     publish(&report);

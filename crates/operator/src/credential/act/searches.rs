@@ -1,10 +1,11 @@
-//! Keeps one task of restarts and searches running for each rotation that needs one.
+//! Keeps the tasks of each rotation running while it needs them: one for restarts and searches, and one for sessions.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, Rotation};
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::{Urgency, WorkQueue};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -12,10 +13,13 @@ use tokio_util::sync::CancellationToken;
 use super::copies::Follower;
 use super::predecessor::AllChecks;
 use super::restart::{Visit, Visitor};
+use super::sessions::{self, Assignment, Watcher, Watches};
 use crate::credential::holders::{Inquiry, Rotations};
+use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
 use crate::credential::observe::target::SearchValues;
 use crate::credential::plan::findings::Report;
+use crate::credential::plan::sessions::{Finding, WatchedLogin};
 use crate::credential::plan::when_unused::urgency;
 
 pub(crate) const UNCOVERED: &str = "the operator's --rotation-namespaces does not include this namespace, and no --rotation-namespace-selector matches it";
@@ -25,6 +29,7 @@ pub(crate) struct Searches {
     queue: Arc<WorkQueue<ObjectKey, u64>>,
     stop: CancellationToken,
     running: Mutex<HashMap<ObjectKey, Visit>>,
+    watches: Mutex<HashMap<ObjectKey, Watches>>,
     /// They end with the search, because only a credential with holders is checked.
     pub(crate) predecessor_checks: AllChecks,
 }
@@ -34,11 +39,18 @@ pub(crate) type Subject = (u64, Inquiry);
 
 impl Searches {
     pub(crate) fn new(queue: Arc<WorkQueue<ObjectKey, u64>>, stop: CancellationToken) -> Self {
-        Self { queue, stop, running: Mutex::default(), predecessor_checks: Mutex::default() }
+        Self {
+            queue,
+            stop,
+            running: Mutex::default(),
+            watches: Mutex::default(),
+            predecessor_checks: Mutex::default(),
+        }
     }
 
     pub(crate) fn end(&self, owner: &ObjectKey) {
         self.running.lock().remove(owner);
+        self.watches.lock().remove(owner);
         self.predecessor_checks.lock().remove(owner);
     }
 
@@ -91,12 +103,75 @@ impl Searches {
             settling_time: rotations.settling_time,
             halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty() && !inquiry.is_urgent),
         };
-        let (queue, key, lane) = (self.queue.clone(), object.key.clone(), object.lane());
-        let wake = move || queue.add(key.clone(), lane, Urgency::Fresh);
-        let (mut idle, stop) = (shared.idle.subscribe(), self.stop.clone());
-        let interruption = async move { drop(stop.run_until_cancelled(idle.wait_for(|idle| *idle)).await) };
-        let visit = Visit::start(subject, visitor, shared.recorder.clone(), wake, interruption);
+        let recorder = shared.recorder.clone();
+        let visit = Visit::start(subject, visitor, recorder, self.waker(owner), self.interruption(owner));
         self.running.lock().insert(object.key.clone(), visit);
+    }
+
+    /// What the watches have found since the search has been clear. A task from another time is ended.
+    pub(crate) fn session_findings(&self, owner: &ObjectKey, clear_since: Option<Duration>) -> Vec<Finding> {
+        let mut all = self.watches.lock();
+        let watches = all.get(owner).filter(|it| Some(it.subject.clear_since) == clear_since);
+        watches.and_then(Watches::findings).unwrap_or_else(|| {
+            all.remove(owner);
+            Vec::new()
+        })
+    }
+
+    /// Keeps a task running that watches the sessions of `logins`, for as long as the search stays clear.
+    pub(crate) async fn watch(
+        &self,
+        owner: Owner<'_>,
+        companion: &Companion,
+        logins: Vec<WatchedLogin>,
+        clear_since: Option<Duration>,
+    ) -> Result<(), ApiError> {
+        let key = &owner.object.key;
+        let (Some(clear_since), Ok(rotations)) =
+            (clear_since.filter(|_| !logins.is_empty()), settings(owner))
+        else {
+            self.watches.lock().remove(key);
+            return Ok(());
+        };
+        let subject = sessions::Subject { clear_since, logins };
+        if self.watches.lock().get(key).is_some_and(|it| it.subject == subject) {
+            return Ok(());
+        }
+
+        let mut assignments = Vec::new();
+        for login in subject.logins {
+            let generations = companion.record.previous().iter().filter(|it| it.number == login.generation);
+            let clients = generations.flat_map(|it| &it.clients).filter(|it| it.state == login.state);
+            let recorded = clients.cloned().collect();
+            let source = owner.session_source(companion, &login).await?;
+            assignments.push(Assignment { login, source, recorded });
+        }
+
+        let watcher = Watcher {
+            namespace: key.namespace.clone(),
+            holders: rotations.holders.clone(),
+            clock: owner.shared.clock.clone(),
+            settling_time: rotations.settling_time,
+        };
+        let watches =
+            Watches::start(clear_since, assignments, watcher, self.waker(owner), self.interruption(owner));
+        self.watches.lock().insert(key.clone(), watches);
+        Ok(())
+    }
+
+    /// Causes a reconcile of `owner`.
+    fn waker(&self, owner: Owner<'_>) -> impl Fn() + Send + Sync + use<> {
+        let queue = self.queue.clone();
+        let key = owner.object.key.clone();
+        let lane = owner.object.lane();
+        move || queue.add(key.clone(), lane, Urgency::Fresh)
+    }
+
+    /// Ends when the operator stops, or becomes idle.
+    fn interruption(&self, owner: Owner<'_>) -> impl Future<Output = ()> + Send + use<> {
+        let mut idle = owner.shared.idle.subscribe();
+        let stop = self.stop.clone();
+        async move { drop(stop.run_until_cancelled(idle.wait_for(|idle| *idle)).await) }
     }
 }
 

@@ -12,6 +12,8 @@ pub(crate) struct Report {
     pub(crate) has_rolled: bool,
     /// Whether the last search has found nobody.
     pub(crate) is_clear: bool,
+    /// If so, the monotonic time since which every search has.
+    pub(crate) clear_since: Option<Duration>,
     pub(crate) obstacle: String,
     /// `None` until a search has named them or found nobody.
     pub(crate) holders: Option<Vec<String>>,

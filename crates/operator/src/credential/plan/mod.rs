@@ -2,10 +2,11 @@
 //!
 //! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
 //! The two policies say how long a replaced credential is needed: `by_age` and `when_unused`. A rotation also has a
-//! least time (`keep`), a latest time (`deadline`), the findings of surveys (`server`), and a `status`.
+//! least time (`keep`), a latest time (`deadline`), the findings of surveys (`server`), those of `sessions`, and a `status`.
 //! `request` says whether a request of `coffer rotate` may run, and how it has ended.
 
 pub(crate) mod by_age;
+pub(crate) mod clients;
 mod deadline;
 pub(crate) mod expiry;
 pub(crate) mod failing;
@@ -20,6 +21,7 @@ pub mod request;
 pub(crate) mod revocation;
 pub(crate) mod scope;
 mod server;
+pub(crate) mod sessions;
 pub(crate) mod status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -74,7 +74,7 @@ fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
         is_isolated: false,
         has_two_slots: false,
         report: Ok(Report { proof: Some(untried), ..Report::waiting() }),
-        sessions: None,
+        sessions: Default::default(),
         refreshes: &Refreshes::default(),
     };
     let seen =

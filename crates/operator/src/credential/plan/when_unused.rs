@@ -21,6 +21,7 @@ use super::failing::{self, Failing};
 use super::findings::Report;
 use super::hold::Hold;
 use super::revocation::REVOCATION_LIMIT;
+use super::sessions::{self, SessionFacts, WatchedLogin};
 use super::{
     Action, Needs, Observed, Plan, Presence, State, deadline, expiry, forecast, history, keep, server, status,
 };
@@ -34,8 +35,6 @@ use crate::credential::ledger::record::{Record, Retirement};
 const MAX_LIVE: usize = 4;
 /// The time before the end of a credential in which its holders are restarted in any case.
 const LAST_CALL: Duration = Duration::from_secs(900);
-/// How long open sessions delay a revocation. A pooler can keep an idle session for ever.
-const MAX_SESSION_WAIT: Duration = Duration::from_secs(300);
 
 /// What was observed about a rotating ExternalSecret as a whole.
 pub(crate) struct RotationFacts<'a> {
@@ -53,8 +52,7 @@ pub(crate) struct RotationFacts<'a> {
     pub(crate) has_two_slots: bool,
     /// What the search for holders has found for the last generation, or why there can be no search.
     pub(crate) report: Result<Report, String>,
-    /// The open sessions of an earlier user, once the search has found no holder.
-    pub(crate) sessions: Option<String>,
+    pub(crate) sessions: SessionFacts,
     pub(crate) refreshes: &'a Refreshes,
 }
 
@@ -79,6 +77,20 @@ impl RotationFacts<'_> {
         self.object.status.conditions.iter().any(|it| it.reason == REJECTED)
     }
 
+    /// Whether clients are the only known obstacle, if there are any. A new operator has not searched yet.
+    fn has_only_clients(&self, record: &Rotation, evidence: Evidence) -> bool {
+        let has_no_holder = self.report.as_ref().is_ok_and(|it| it.is_clear || *it == Report::waiting());
+        let has_other_cause = record.stuck || matches!(evidence, Evidence::Untried { .. });
+        has_no_holder && !has_other_cause
+    }
+
+    /// Whether the search has its proof. A proof expires between two searches, so a stall of this generation counts too.
+    fn has_settled(&self, record: &Rotation) -> bool {
+        let number = |record: &Rotation| record.current().map(|it| it.number);
+        let has_stalled = self.stored.stuck && number(self.stored) == number(record);
+        has_stalled || self.report.as_ref().is_ok_and(|it| it.proof.is_some())
+    }
+
     /// Whether the operator restarts and searches for this rotation now.
     fn is_running(&self, record: &Rotation) -> bool {
         self.report.is_ok() && !self.policy.pauses(record)
@@ -96,6 +108,8 @@ pub(crate) struct Advance {
     pub(crate) record: Rotation,
     /// Whether holders have to be restarted and searched for.
     pub(crate) search: bool,
+    /// The logins whose sessions are watched while that search finds nobody.
+    pub(crate) watched: Vec<WatchedLogin>,
     /// Why the next refresh has to wait.
     pub(crate) hold: Option<String>,
     /// What a refresh must not retire by age, even if the annotation is gone.
@@ -115,6 +129,8 @@ enum Evidence {
     Untried {
         fallback: u64,
     },
+    /// Nobody holds one, except for the clients that some generations have.
+    OnlyClients,
     Proven,
 }
 
@@ -144,6 +160,9 @@ pub(super) fn advance<'a>(
         return Vec::new();
     }
 
+    next.watched = sessions::watched_logins(record, ledger, facts.policy);
+    sessions::note_clients(record, &next.watched, &facts.sessions.findings);
+
     // No generation lists a credential that was never delivered, that the team has made, or that a predecessor has left.
     let replaced = in_state(ledger, observed, State::Replaced);
     let is_searchable = |name: &String| observed.credentials[name].holder.is_none();
@@ -160,6 +179,10 @@ pub(super) fn advance<'a>(
     let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept && it.kept_until.is_none());
     let needs_proof = !record.is_verified() || has_kept || has_unlisted;
     let evidence = if needs_proof { weigh_search(ledger, facts, now, next) } else { Evidence::Open };
+    if needs_proof && facts.has_only_clients(&next.record, evidence) {
+        let has_settled = facts.has_settled(&next.record);
+        sessions::show_hold(&mut next.record, has_settled, &facts.sessions.findings);
+    }
     next.search = needs_proof && evidence != Evidence::Proven;
     if !next.search {
         next.record.stage = Stage::Finished;
@@ -212,7 +235,6 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
     let record = &mut next.record;
     let has_failed = record.generations.iter().any(|it| it.failed && record.verified <= it.number);
     let fallback = fallback(record);
-    let Some(current) = record.generations.last_mut() else { return Evidence::Open };
     let mut report = match facts.report.clone() {
         Ok(report) => report,
         Err(why) => {
@@ -234,10 +256,10 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
         record.revoked_copies = copies;
         report.is_stuck = false;
     }
-    if let Some(sessions) = &facts.sessions {
-        next.warnings.extend(await_sessions(sessions, current, &mut report, now));
-    }
+    next.warnings.extend(sessions::await_sessions(record, &next.watched, &facts.sessions, &mut report, now));
 
+    let has_clients = sessions::is_held(record);
+    let Some(current) = record.generations.last_mut() else { return Evidence::Open };
     if let Some(halt) = &report.halt {
         // The first generation has replaced nothing, so it is not the cause.
         (record.halt, current.failed) = (halt.clone(), 1 < current.number);
@@ -272,8 +294,14 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
                 format!("no pod has worked with the new value yet, so generation {fallback} is kept");
             return Evidence::Untried { fallback };
         }
+        Some(_) if has_clients => {
+            current.failed = false;
+            record.halt.clear();
+            return Evidence::OnlyClients;
+        }
         Some(_) => {
-            (record.verified, current.failed) = (current.number, false);
+            next.warnings.extend(sessions::warnings(&facts.sessions.findings));
+            (record.verified, current.failed, current.sessions_deadline) = (current.number, false, None);
             (record.halt, record.clear, record.obstacle) = Default::default();
             return Evidence::Proven;
         }
@@ -282,24 +310,6 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
     }
     (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, record.halt.clone());
     Evidence::Open
-}
-
-/// Takes the proof out of `report` for as long as `sessions` delay it. Returns the warning once they no longer do.
-fn await_sessions(
-    sessions: &str,
-    current: &mut Generation,
-    report: &mut Report,
-    now: Timestamp,
-) -> Option<(&'static str, String)> {
-    let latest = now.checked_add(MAX_SESSION_WAIT).unwrap_or(now);
-    let end =
-        *current.sessions_deadline.insert(current.sessions_deadline.map_or(latest, |it| it.min(latest)));
-    if end <= now {
-        return Some(("SessionsRemain", format!("the rotation continues, although {sessions}")));
-    }
-    report.proof = None;
-    report.obstacle = format!("{sessions}; sessions count only until {}", rfc3339(end));
-    None
 }
 
 /// Makes the generations that are no longer needed `Retiring`, and notes how those without a record have ended.
@@ -311,8 +321,8 @@ fn release_generations(
     next: &mut Advance,
 ) {
     let record = &mut next.record;
-    let may_pass_holders =
-        next.search && evidence == Evidence::Open && !facts.is_rejected() && facts.is_running(record);
+    let has_holders = matches!(evidence, Evidence::Open | Evidence::OnlyClients);
+    let may_pass_holders = next.search && has_holders && !facts.is_rejected() && facts.is_running(record);
     let pinned = facts.report.iter().find_map(|it| it.pinned.as_ref()).filter(|_| may_pass_holders);
     let unread = pinned.map(|it| deadline::unread(record, &it.reads)).unwrap_or_default();
     let deadlines =
@@ -328,8 +338,9 @@ fn release_generations(
     let is_released = |generation: &Generation| match evidence {
         _ if generation.states.iter().filter_map(seen).any(|it| it.is_leaked) => true,
         _ if generation.kept_until.is_some() => false,
+        _ if sessions::is_in_use(generation) => deadlines.overdue.contains(&generation.number),
         Evidence::Untried { fallback } => generation.number != fallback,
-        Evidence::Proven => true,
+        Evidence::OnlyClients | Evidence::Proven => true,
         Evidence::Open => {
             deadlines.overdue.contains(&generation.number) || unread.contains(&generation.number)
         }

@@ -143,7 +143,11 @@ impl Setting {
         }
     }
 
-    async fn target(&self, login: &Login, context: &LoginContext<'_>) -> Result<Target, ProviderError> {
+    pub(super) async fn target(
+        &self,
+        login: &Login,
+        context: &LoginContext<'_>,
+    ) -> Result<Target, ProviderError> {
         context.admit(&login.target).await?;
         let context = &context.provider;
         let pem = match &self.authority {

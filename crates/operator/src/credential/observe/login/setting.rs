@@ -107,6 +107,18 @@ impl Setting {
         };
         Ok(Login { target, credential })
     }
+
+    /// The login of the `earlier` values, if the `present` ones have another user. The sessions of two passwords of
+    /// one user look alike.
+    pub(crate) fn replaced_user(
+        &self,
+        earlier: Option<&SecretMap>,
+        present: Option<&SecretMap>,
+    ) -> Option<Login> {
+        let old = self.login(earlier?).ok()?;
+        let new = self.login(present?).ok()?;
+        (old.credential.username != new.credential.username).then_some(old)
+    }
 }
 
 fn value<'a>(values: &'a SecretMap, key: &str) -> Result<&'a SecretBytes, String> {

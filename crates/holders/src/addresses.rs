@@ -1,0 +1,74 @@
+//! Lists the addresses of a namespace's pods, by which a database's client gets a name.
+
+use std::collections::BTreeMap;
+
+use coffer_operator::holders::PodAddress;
+use coffer_runtime::api::ApiError;
+use kube::Client;
+use serde_json::Value as Json;
+
+use crate::workloads::{JOBS, PODS, REPLICA_SETS, for_each, listed_controller};
+
+/// The pods that have not ended, each with its workload as [`crate::workloads`] lists it.
+pub(crate) async fn pod_addresses(client: &Client, namespace: &str) -> Result<Vec<PodAddress>, ApiError> {
+    let mut controllers = BTreeMap::new();
+    for resource in [&REPLICA_SETS, &JOBS] {
+        let note = |object: Json| {
+            let name = format!("{}/{}", resource.kind, name(&object));
+            controllers.extend(listed_controller(&object).map(|controller| (name, controller)));
+        };
+        for_each(client, resource, namespace, note).await?;
+    }
+
+    let mut addresses = Vec::new();
+    for_each(client, &PODS, namespace, |pod| addresses.extend(addresses_of(&pod, &controllers))).await?;
+    Ok(addresses)
+}
+
+fn name(object: &Json) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+/// `controllers` has the controller of each ReplicaSet and Job.
+fn addresses_of(pod: &Json, controllers: &BTreeMap<String, String>) -> Vec<PodAddress> {
+    // A node's address is also that of every pod whose traffic the node masquerades.
+    let has_own_address = pod["spec"]["hostNetwork"] != true;
+    let has_ended = pod["status"]["phase"] == "Succeeded" || pod["status"]["phase"] == "Failed";
+    if !has_own_address || has_ended {
+        return Vec::new();
+    }
+
+    let owner = listed_controller(pod).unwrap_or_else(|| format!("Pod/{}", name(pod)));
+    let workload = controllers.get(&owner).unwrap_or(&owner);
+    let addresses =
+        pod["status"]["podIPs"].as_array().into_iter().flatten().filter_map(|it| it["ip"].as_str());
+    addresses
+        .map(|address| PodAddress::new(address.to_owned(), name(pod).to_owned(), workload.clone()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_running_pod_with_its_own_address_belongs_to_its_outermost_workload() {
+        let controllers = [("ReplicaSet/web-1".to_owned(), "Deployment/web".to_owned())].into();
+        for (api_version, kind, phase, has_host_network, expected) in [
+            ("apps/v1", "ReplicaSet", "Running", false, Some("Deployment/web")),
+            ("apps/v1", "StatefulSet", "Running", false, Some("StatefulSet/web-1")),
+            ("example.com/v1", "Cluster", "Running", false, Some("Pod/web-1-x")),
+            ("apps/v1", "ReplicaSet", "Succeeded", false, None),
+            ("apps/v1", "ReplicaSet", "Running", true, None),
+        ] {
+            let owner = json!({"apiVersion": api_version, "kind": kind, "name": "web-1", "controller": true});
+            let pod = json!({"metadata": {"name": "web-1-x", "ownerReferences": [owner]},
+                "spec": {"hostNetwork": has_host_network}, "status": {"phase": phase, "podIPs": [{"ip": "10.0.0.7"}]}});
+
+            let expected = expected.map(|it| PodAddress::new("10.0.0.7".into(), "web-1-x".into(), it.into()));
+            assert_eq!(addresses_of(&pod, &controllers), Vec::from_iter(expected));
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! What sessions mean for a rotation: which logins are watched, and what delays or holds a revocation. Pure.
+//!
+//! | Found | Effect |
+//! |---|---|
+//! | A client of a login that Coffer would revoke; `clients` says what counts as one. | It holds that generation, and stalls the rotation. |
+//! | A client of a hand-made login, or of one that is kept for a time anyway. | A warning. |
+//! | An open session from before, or a server that cannot be queried. | A delay of at most [`MAX_WAIT`]. |
+
+use std::time::Duration;
+
+use coffer_model::annotations::rotation::{Fate, Generation, RETIRE_AFTER, Rotation};
+use coffer_model::annotations::sessions::Client;
+use coffer_types::time::{Timestamp, rfc3339};
+
+use super::findings::{Report, shortened};
+use crate::credential::ledger::Ledger;
+use crate::credential::ledger::owner::Policy;
+
+/// A pooler can keep an idle session for ever.
+const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// The reason and the message of a warning event.
+type Warning = (&'static str, String);
+
+/// A replaced login whose sessions are watched once the search finds no holder.
+#[derive(Clone, PartialEq)]
+pub(crate) struct WatchedLogin {
+    pub(crate) generation: u64,
+    /// Its GeneratorState, or "" if Coffer has not issued it.
+    pub(crate) state: String,
+    /// Whether Coffer would revoke it now.
+    pub(crate) is_due: bool,
+}
+
+/// What the watch of one login has found. `act::sessions` produces this.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Finding {
+    pub(crate) login: WatchedLogin,
+    pub(crate) clients: Vec<Client>,
+    pub(crate) coverage: Coverage,
+}
+
+/// Whether a watch would have seen a further client.
+#[derive(Clone, PartialEq)]
+pub(crate) enum Coverage {
+    /// It has not lasted for a settling time yet.
+    Partial,
+    /// It has not, and gets no lists for this reason.
+    Blind(String),
+    /// It has, or sessions say nothing about the credential.
+    Complete,
+}
+
+/// What was observed about the sessions of all earlier generations.
+#[derive(Default)]
+pub(crate) struct SessionFacts {
+    /// Empty while no watch runs.
+    pub(crate) findings: Vec<Finding>,
+    /// Describes the open sessions of a generation without clients. They are counted once the search has its proof.
+    pub(crate) open: Option<String>,
+}
+
+/// The logins of `record` that are to be watched. An emergency waits for no session.
+pub(super) fn watched_logins(record: &Rotation, ledger: &Ledger, policy: &Policy) -> Vec<WatchedLogin> {
+    let Some(current) = record.current() else { return Vec::new() };
+    let is_revocable = |state: &&String| {
+        let has_own_record =
+            ledger.records.get(*state).is_some_and(|it| !it.is_copy && it.deadline.is_none());
+        has_own_record && !current.states.contains(state)
+    };
+
+    let mut logins = Vec::new();
+    for earlier in record.previous().iter().filter(|it| it.fate == Fate::Kept && !policy.has_leaked(it)) {
+        let login = |state, is_due| WatchedLogin { generation: earlier.number, state, is_due };
+        if earlier.states.is_empty() && !earlier.has_foreign_credential() {
+            logins.push(login(String::new(), false));
+        }
+        let states = earlier.states.iter().filter(is_revocable);
+        logins.extend(states.map(|state| login(state.clone(), earlier.kept_until.is_none())));
+    }
+    logins
+}
+
+/// Brings the clients of each generation up to date. Those of a login whose watch has not begun stay as they are.
+pub(super) fn note_clients(record: &mut Rotation, logins: &[WatchedLogin], findings: &[Finding]) {
+    let was_held = is_held(record);
+    for generation in &mut record.generations {
+        let own = || logins.iter().filter(|it| it.generation == generation.number);
+        let is_due = |state: &String| own().any(|it| it.state == *state && it.is_due);
+        let stays_recorded = |client: &Client| !client.holds_revocation() || is_due(&client.state);
+
+        for finding in findings.iter().filter(|it| own().any(|login| *login == it.login)) {
+            generation.clients.retain(|it| it.state != finding.login.state);
+            generation.clients.extend(finding.clients.iter().cloned());
+        }
+        generation.clients.retain(stays_recorded);
+    }
+
+    // The sessions that a client leaves behind get their own time.
+    let has_hold_ended = was_held && !is_held(record);
+    if let Some(current) = record.generations.last_mut().filter(|_| has_hold_ended) {
+        current.sessions_deadline = None;
+    }
+}
+
+/// Whether a client holds a generation of `record`.
+pub(super) fn is_held(record: &Rotation) -> bool {
+    record.previous().iter().any(is_in_use)
+}
+
+/// Whether a client holds `generation`.
+pub(crate) fn is_in_use(generation: &Generation) -> bool {
+    generation.holding_clients().next().is_some()
+}
+
+/// Takes the proof out of `report` while the generations without a client may still have one, or have open sessions.
+/// Returns the warning once it no longer waits for that.
+pub(super) fn await_sessions(
+    record: &mut Rotation,
+    logins: &[WatchedLogin],
+    facts: &SessionFacts,
+    report: &mut Report,
+    now: Timestamp,
+) -> Option<Warning> {
+    report.proof.as_ref()?;
+    let is_cut_over = record.current()?.cut_over;
+    let is_undecided = |login: &&WatchedLogin| {
+        login.is_due && !record.previous().iter().any(|it| it.number == login.generation && is_in_use(it))
+    };
+
+    let mut cause = facts.open.clone();
+    for login in logins.iter().filter(is_undecided) {
+        let number = login.generation;
+        let finding = facts.findings.iter().find(|it| it.login == *login);
+        match finding.map_or(&Coverage::Partial, |it| &it.coverage) {
+            Coverage::Partial if cause.is_none() => {
+                report.proof = None;
+                report.obstacle =
+                    format!("the server is being watched for new sessions of generation {number}");
+                return None;
+            }
+            Coverage::Partial => report.proof = None,
+            // After a cut-over, the earlier credential has ended already.
+            Coverage::Blind(why) if !is_cut_over => {
+                cause
+                    .get_or_insert_with(|| format!("the sessions of generation {number} are unknown: {why}"));
+            }
+            Coverage::Blind(_) | Coverage::Complete => {}
+        }
+    }
+
+    let cause = cause?;
+    let current = record.generations.last_mut()?;
+    let latest = now.checked_add(MAX_WAIT).unwrap_or(now);
+    let end =
+        *current.sessions_deadline.insert(current.sessions_deadline.map_or(latest, |it| it.min(latest)));
+    if end <= now && report.proof.is_some() {
+        return Some(("SessionsRemain", format!("the rotation continues, although {cause}")));
+    }
+    report.proof = None;
+    report.obstacle = format!("{cause}; sessions count only until {}", rfc3339(end));
+    None
+}
+
+/// Makes the clients the obstacle of `record`, unless the search has found another holder.
+///
+/// The rotation stalls only once it `has_settled`, because a program that rereads its files may switch until then.
+pub(super) fn show_hold(record: &mut Rotation, has_settled: bool, findings: &[Finding]) {
+    let Some(held) = record.previous().iter().find(|it| is_in_use(it)) else { return };
+    let clients = Vec::from_iter(held.holding_clients());
+    let blindness = findings.iter().find_map(|finding| match &finding.coverage {
+        Coverage::Blind(why) if finding.login.generation == held.number => {
+            Some(format!(". The server cannot be watched now: {why}"))
+        }
+        _ => None,
+    });
+
+    let obstacle = format!(
+        "{} has logged in with generation {} after its last known holder had gone, so it may have saved that login. \
+         Make it use the Secret's present login, or set {RETIRE_AFTER} to go on without it{}",
+        describe(&clients),
+        held.number,
+        blindness.unwrap_or_default()
+    );
+    record.obstacle = shortened(&obstacle);
+    record.clear = false;
+    record.stuck = has_settled;
+}
+
+/// The warnings about the clients that hold nothing, for the step in which a rotation gets its proof.
+pub(super) fn warnings(findings: &[Finding]) -> Vec<Warning> {
+    let warning = |Finding { login, clients, .. }: &Finding| {
+        let outlook = match login.state.is_empty() {
+            true => "Coffer does not end that login; change the client before you do",
+            false => "It will hold the revocation if it still does so when that is due",
+        };
+        let clients = describe(&Vec::from_iter(clients));
+        ("OldLoginInUse", format!("{clients} still logs in with generation {}. {outlook}", login.generation))
+    };
+    findings.iter().filter(|it| !it.login.is_due && !it.clients.is_empty()).map(warning).collect()
+}
+
+/// Names the client that was seen last.
+fn describe(clients: &[&Client]) -> String {
+    let latest = clients.iter().rev().min_by_key(|it| it.quiet_seconds);
+    let latest = latest.map(ToString::to_string).unwrap_or_default();
+    match clients.len() {
+        0 | 1 => latest,
+        count => format!("{latest}, like {} more,", count - 1),
+    }
+}

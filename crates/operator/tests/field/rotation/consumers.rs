@@ -5,7 +5,7 @@ use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
 use super::*;
 use crate::world::generated;
 
-fn deployment(keys: &[&str]) -> Json {
+pub(crate) fn deployment(keys: &[&str]) -> Json {
     let variable =
         |key: &&str| json!({"name": key, "valueFrom": {"secretKeyRef": {"name": NAME, "key": key}}});
     let container = json!({"name": "app", "env": keys.iter().map(variable).collect::<Json>()});

@@ -1,7 +1,8 @@
 //! Credentials that expire, and their rotation.
 
 mod agreement;
-mod consumers;
+pub(crate) mod clients;
+pub(crate) mod consumers;
 mod delay;
 mod deletion;
 mod held;
@@ -13,6 +14,7 @@ pub(crate) mod outside;
 mod released;
 mod selector;
 mod server;
+mod sessions;
 pub(crate) mod site;
 mod status;
 mod surveys;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_operator::holders::{Holders, Inquiry, Inspection, Rollout, Sighting, StaleCopy};
+use coffer_operator::holders::{Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy};
 use coffer_providers::contract::{
     CheckedSurvey, Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError, Relation,
     SecretMap, ValidCredential,
 };
-use coffer_providers::login::{Outcome, Sessions};
+use coffer_providers::login::{Outcome, SessionWatch, Sessions};
 use coffer_runtime::api::ObjectKey;
 use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
@@ -19,6 +19,7 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
+use super::clients::{Clients, SESSIONS, Watch};
 use super::site::{COMPANION, NAME};
 use crate::api::{Fault, Place, Server};
 use crate::generators::STATES;
@@ -53,6 +54,9 @@ pub(crate) enum Mistake {
     HidesAbandonment,
     LosesFailedSurveys,
     LosesRotations,
+    OverlooksConsumers,
+    MissesSessions,
+    CountsOwnSessions,
 }
 
 /// Its times are monotonic, because the server has its own clock.
@@ -94,6 +98,9 @@ pub(crate) struct Outside {
     pub(crate) forgotten_since: Option<i64>,
     /// The open sessions of each user.
     pub(crate) sessions: u64,
+    pub(crate) clients: Clients,
+    /// What a list of the namespace's pods returns.
+    pub(crate) pods: Vec<PodAddress>,
     /// Whether a search finds a holder that needs a person.
     pub(crate) has_unchecked_holder: bool,
     pub(crate) rejects_companion: bool,
@@ -151,7 +158,10 @@ impl Outside {
     pub(crate) fn holder(&self, value: &str) -> Option<&'static str> {
         let has = |it: &Option<String>| it.as_deref() == Some(value);
         let is_in_pod = self.workloads.iter().any(|it| has(&it.running) || has(&it.failing));
-        is_in_pod.then_some("a pod").or(has(&self.copy).then_some("a copy"))
+        let is_in_program =
+            has(&self.clients.program) && number(value).is_some_and(|it| self.leases[it - 1].works);
+        let holders = [(is_in_pod, "a pod"), (has(&self.copy), "a copy"), (is_in_program, "a program")];
+        holders.into_iter().find_map(|(holds, name)| holds.then_some(name))
     }
 
     /// Starts a pod of a workload. The old one stays unless the new one gets ready.
@@ -479,6 +489,23 @@ impl Generator for Services {
         self.call(LOGIN, |outside, _| Some(Sessions::Count(outside.sessions))).await
     }
 
+    async fn watch_sessions(
+        &self,
+        _: &Json,
+        lease: Option<&Json>,
+        successors: &[Json],
+        _: &ProviderContext,
+    ) -> Result<Option<Box<dyn SessionWatch>>, ProviderError> {
+        if !self.outside.lock().clients.are_listed {
+            return Ok(None);
+        }
+        if self.call(SESSIONS, |outside, _| outside.clients.is_crowded).await? {
+            std::future::pending::<()>().await;
+        }
+        let number = |lease: &Json| index(lease) + 1;
+        Ok(Some(Box::new(Watch::new(self, lease.map(number), successors.iter().map(number)))))
+    }
+
     async fn cleanup(
         &self,
         spec: &Json,
@@ -510,7 +537,12 @@ impl Holders for Services {
     }
 
     async fn workloads(&self, _: &str) -> Result<Vec<Json>, coffer_runtime::api::ApiError> {
-        Ok(self.outside.lock().manifests.clone())
+        let is_overlooked = self.mistake == Some(Mistake::OverlooksConsumers);
+        Ok(if is_overlooked { Vec::new() } else { self.outside.lock().manifests.clone() })
+    }
+
+    async fn pod_addresses(&self, _: &str) -> Result<Vec<PodAddress>, coffer_runtime::api::ApiError> {
+        Ok(self.outside.lock().pods.clone())
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {

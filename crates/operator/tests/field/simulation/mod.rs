@@ -4,6 +4,7 @@
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario; the
 //! order of concurrent tasks can still vary.
 
+mod applications;
 pub(crate) mod faults;
 mod life_cycle;
 mod manifests;

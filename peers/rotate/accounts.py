@@ -13,11 +13,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import two_slots
-from database_login import open_session
 from databases import MySQL, Server
 from processes import until
 from relay import Relay
-from team import Team, start_api
+from team import Team, open_session, start_api
 
 
 class Account(Team):

@@ -9,7 +9,6 @@ A failed run keeps its logs.
 import json
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -21,24 +20,16 @@ import leftovers
 import replicas
 import role_settings
 import takeover
+import testimony
 from databases import MANAGER, SERVERS, Server, certify
 from processes import until
 from relay import Relay
-from team import GENERATOR, Team, start_api
+from team import GENERATOR, Team, open_session, start_api
 
 
 def release(team: Team, spec: dict[str, object]) -> None:
     """Has the operator release the credential of a GeneratorState with this spec."""
     team.create("GeneratorState", "late", spec=spec | {"garbageCollectionDeadline": "2000-01-01T00:00:00Z"})
-
-
-def open_session(team: Team, login: dict[str, str]) -> subprocess.Popen[bytes]:
-    command, pipe = team.server.client(login), subprocess.PIPE
-    session = team.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0))
-    assert session.stdin and session.stdout
-    session.stdin.write(b"SELECT 1;\n")
-    assert session.stdout.readline() == b"1\n"
-    return session
 
 
 def turns(api: str, server: Server) -> None:
@@ -286,8 +277,9 @@ def away(api: str, server: Server) -> None:
 CASES = {it.__name__: it for it in [turns, untraced, recreated, held, sessions, pushed, tenants, rights, killed, away]}
 # The cases that exist for only one engine.
 ENGINES = {it.__name__: "postgresql" for it in role_settings.CASES} | {it.__name__: "mysql" for it in replicas.CASES}
-ENGINES["fixed_name"] = "postgresql"
+ENGINES |= testimony.ENGINES
 CASES |= {it.__name__: it for it in [*leftovers.CASES, *role_settings.CASES, *replicas.CASES, *takeover.CASES]}
+CASES |= {it.__name__: it for it in testimony.CASES}
 
 
 def run(name: str, logs: Path, cases: list[str]) -> None:

@@ -9,12 +9,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import roles
-from database_login import open_session
 from databases import MANAGER, SERVERS, Server
 from drivers_tls import present
 from hosted_servers import SuffixPooler, start_pgbouncer, upgrade_to_18
 from processes import until
-from team import Team, start_api
+from team import Team, open_session, start_api
 
 # RDS and Azure publish the same privileges for the first user of a MySQL or MariaDB server.
 DATABASE_PRIVILEGES = [

@@ -40,9 +40,9 @@ class Application(Team):
             "API_TOKEN": OTHER_SECRET,
         }
 
-    def set_up(self, target: str, code: int = 0) -> tuple[str, str]:
+    def set_up(self, target: str, *flags: str, code: int = 0) -> tuple[str, str]:
         """The manifests and the advice, neither of which has a secret value."""
-        command = [COFFER, "setup", target, "-n", self.name]
+        command = [COFFER, "setup", target, "-n", self.name, *flags]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         assert done.returncode == code, done.stderr
         assert not any(it in done.stdout + done.stderr for it in self.passwords)
@@ -131,7 +131,9 @@ def fixed_name(api: str, server: Server) -> None:
         team.create("Secret", "db", stringData=team.values())
         spec = {"replicas": 0, "selector": {"matchLabels": {"app": "web"}}, "template": template({"value": team.role})}
         team.create("Deployment", "web", spec=spec)
-        manifests, advice = team.set_up("secret/db", code=1)
+        # On MySQL, the name changes only with `role`.
+        flags = ["--role"] if server.engine == "mysql" else []
+        manifests, advice = team.set_up("secret/db", *flags, code=1)
         assert "Deployment/web (container web) reads the password" in advice, advice
 
         team.create_administrator(advice)

@@ -185,3 +185,12 @@ class Team(Namespace):
 
     def valid(self) -> list[str]:
         return sorted(self.enabled())
+
+
+def open_session(team: Team, login: dict[str, str]) -> subprocess.Popen[bytes]:
+    command, pipe = team.server.client(login), subprocess.PIPE
+    session = team.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0))
+    assert session.stdin and session.stdout
+    session.stdin.write(b"SELECT 1;\n")
+    assert session.stdout.readline() == b"1\n"
+    return session

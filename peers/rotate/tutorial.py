@@ -13,6 +13,9 @@ def run(postgres: Postgres, logs: Path) -> None:
     environment = os.environ | ADMINISTRATOR
     del environment["PGDATABASE"]
     page = (HERE.parent.parent / "docs/rotation/tutorial.md").read_text().replace("db.example.com", DATABASE["PGHOST"])
+    # The commands before that heading only start the application that a reader would have already.
+    to_revocation = page[page.index("## Set up the rotation") : page.index("revoked generation 2")].count("\n$ ")
+    assert to_revocation <= 10, f"the first revocation takes {to_revocation} commands"
     commands = follow(page, logs / "tutorial", environment)
 
     warnings = ["kubectl", "get", "events", "--field-selector=type=Warning,involvedObject.kind!=Node", "-o=name"]
@@ -20,4 +23,5 @@ def run(postgres: Postgres, logs: Path) -> None:
     log = postgres.log.read_text()
     assert not re.search(r"\[app\w*\] FATAL", log), "a login has failed"
     assert "permission denied" not in log, "a user could not use the table"
-    print(f"passed: tutorial: {commands} commands, two rotations, no warning and no failed login", flush=True)
+    counts = f"{commands} commands, {to_revocation} of them to the first revocation"
+    print(f"passed: tutorial: {counts}, no warning and no failed login", flush=True)

@@ -11,7 +11,7 @@ const PEERS: [(&str, &[&str]); 9] = [
     ("accounts", &["mysqld"]),
     ("applications", &["mysqld", "node-drivers", "postgres-18", "python-drivers"]),
     ("contract", &["meilisearch", "moto", "mysqld", "rabbitmq-server", "weed"]),
-    ("databases", &["mysqld", "postgres-18"]),
+    ("databases", &["mysqld", "pgbouncer", "postgres-18"]),
     ("drivers", &["go-drivers", "jdbc-drivers", "mysqld", "node-drivers", "python-drivers"]),
     ("hosted", &["mysqld", "pgbouncer", "postgres-18"]),
     ("isolation", &["coffer-12a8b946", "moto"]),

@@ -73,6 +73,7 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "release::credentials::every_"),
     // CI rotates logins and a lease on PostgreSQL, and takes over MariaDB's accounts. operator/field has the rules.
     ("coffer/peers", "restart::database_login::logins_outlast_"),
+    ("coffer/peers", "restart::database_login::sessions_testify_"),
     ("coffer/peers", "restart::database_login::two_passwords_"),
     ("coffer/peers", "restart::neighbours::a_synced_copy_"),
     ("coffer/peers", "restart::rotate::a_deletion_"),

@@ -23,6 +23,16 @@ fn the_output_of_setup_takes_a_hand_made_secret_over() {
 }
 
 #[test]
+fn a_new_session_holds_its_login_on_postgresql() {
+    run("database_login.py", &["postgres", "saved_login"]);
+}
+
+#[test]
+fn sessions_testify_on_mariadb() {
+    run("database_login.py", &["mariadb", "saved_login", "bystanders", "without_process", "parsec"]);
+}
+
+#[test]
 fn two_passwords_of_an_account_take_turns() {
     run("accounts.py", &["mariadb", "slots"]);
 }

@@ -67,7 +67,8 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
         credentials: [(stored.key.name.clone(), seen)].into(),
     };
 
-    let mut plan = plan::plan(&Ledger::of([stored.object]), &observed, stored.shared.clock.now());
+    let ledger = Ledger::of(ledger::records([stored.object]));
+    let mut plan = plan::plan(&ledger, &observed, stored.shared.clock.now());
     match plan.actions.remove(&stored.key.name) {
         Some(Action::Keep(hold, notes)) if notes.is_empty() => {
             ending.keep(&hold, saved.as_ref(), surveys).await

@@ -16,7 +16,7 @@ use super::act::searches::{self, Searches};
 use super::act::undo::TargetWriter;
 use super::ledger::companion::{self, Companion, Failure};
 use super::ledger::owner::Owner;
-use super::ledger::{self, Ledger};
+use super::ledger::{self, Ledger, Records};
 use super::plan::by_age::Reserved;
 use super::plan::sessions::SessionFacts;
 use super::plan::when_unused::{self, Refreshes, RotationFacts};
@@ -61,8 +61,8 @@ impl Rotator<'_> {
         self.searches.end(key);
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &key.name)).unwrap_or_default();
         let renewed = credentials.entries.values().filter(|it| it.term.is_some_and(|term| !term.is_final()));
-        let ledger = Ledger::read_named(self.owner, renewed.map(|it| it.state.clone()).collect()).await?;
-        Ok(Step { terms: ledger.terms(), credentials, ..Step::default() })
+        let records = ledger::read_records(self.owner, renewed.map(|it| it.state.clone()).collect()).await?;
+        Ok(Step { terms: ledger::terms(&records), credentials, ..Step::default() })
     }
 
     /// Takes the next step. Unless the owner rotates, it only keeps the record true for as long as that is needed.
@@ -74,7 +74,7 @@ impl Rotator<'_> {
         let result = match existing.as_ref().map(Companion::read).transpose() {
             Ok(None) if !policy.rotates() => return self.without_rotation(target).await,
             Ok(None) if !has_delivered => {
-                self.owner.confirm(&mut Ledger::default(), None, false, &self.refreshes.withheld).await?;
+                self.owner.confirm(&mut Records::new(), None, false, &self.refreshes.withheld).await?;
                 return self.without_rotation(target).await;
             }
             Ok(companion) => {
@@ -115,7 +115,7 @@ impl Rotator<'_> {
         let named = credentials.as_ref();
         let mut ledger = Ledger::read(owner, companion, named).await?;
         owner
-            .confirm(&mut ledger, named, is_followed, &self.refreshes.withheld)
+            .confirm(&mut ledger.records, named, is_followed, &self.refreshes.withheld)
             .await
             .map_err(Failure::Passing)?;
         if !policy.is_annotated
@@ -186,7 +186,7 @@ impl Rotator<'_> {
         Box::pin(watch).await.map_err(Failure::Passing)?;
         Ok(Step {
             credentials: credentials.unwrap_or_default(),
-            terms: ledger.terms(),
+            terms: ledger::terms(&ledger.records),
             record: Some(ledger.companion.record),
             undone,
             deadlines: next.wake.into_iter().chain(next_check).collect(),

@@ -14,7 +14,7 @@ use super::issue::Run;
 use crate::credential::ledger::companion::{self, Companion, Delivered, Failure};
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::{self, Destination, Note, Retirement};
-use crate::credential::ledger::{self, Edit, Ledger};
+use crate::credential::ledger::{self, Edit, Records};
 use crate::generated::provenance::{self, Provenance};
 use crate::generator;
 
@@ -77,7 +77,7 @@ impl Owner<'_> {
         if credential.lease.is_some() && credential.owner == self.object.uid {
             return self.adopt(key, credential).await;
         }
-        Ok(!Ledger::read_named(*self, [credential.state.clone()].into()).await?.records.is_empty())
+        Ok(!ledger::read_records(*self, [credential.state.clone()].into()).await?.is_empty())
     }
 
     /// Creates the GeneratorState of a lease that was issued before the annotation. Returns whether it has one now.
@@ -112,7 +112,7 @@ impl Owner<'_> {
     /// Unless the target `is_followed`, it may have had any but the `withheld` ones.
     pub(crate) async fn confirm(
         &self,
-        ledger: &mut Ledger,
+        records: &mut Records,
         named: Option<&Credentials>,
         is_followed: bool,
         withheld: &[String],
@@ -122,16 +122,16 @@ impl Owner<'_> {
         if !is_followed {
             let run = Run::new(self.shared, self.object.reference(), Destination::target_of(self.object));
             for (index, _) in self.spec.generators() {
-                ledger.records.extend(Ledger::of(&run.states(&index.to_string()).await?).records);
+                records.extend(ledger::records(&run.states(&index.to_string()).await?));
             }
-            for (name, record) in &ledger.records {
+            for (name, record) in records.iter() {
                 let was_interrupted = record.is_saved_first && self.saved(name).await?.is_none();
                 if !was_interrupted && !withheld.contains(name) {
                     names.insert(name.clone());
                 }
             }
         }
-        for (name, record) in &mut ledger.records {
+        for (name, record) in records {
             if record.awaits_confirmation() && names.contains(name) {
                 ledger::write(&self.shared.api, &self.beside(name), &[Edit::Confirm]).await?;
                 Arc::make_mut(record).confirmed = true;

@@ -30,35 +30,19 @@ pub(crate) use self::owner::{is_leaked, leaked};
 use self::record::{GENERATOR_STATES, Record};
 use crate::context::view::View;
 
-/// The credentials of one owner, living or deleted.
-#[derive(Default)]
+/// Records by the names of their GeneratorStates.
+pub(crate) type Records = BTreeMap<String, Arc<Record>>;
+
+/// What the plan decides about. [`Ledger::read`] and [`Ledger::of`] are the only ways to build one.
 pub(crate) struct Ledger {
-    /// By the names of their GeneratorStates.
-    pub(crate) records: BTreeMap<String, Arc<Record>>,
+    pub(crate) records: Records,
     /// It is empty unless a rotation has read the ledger.
     pub(crate) companion: Companion,
 }
 
 impl Ledger {
-    pub(crate) fn new(records: impl IntoIterator<Item = (String, Record)>) -> Self {
-        Self {
-            records: records.into_iter().map(|(name, it)| (name, Arc::new(it))).collect(),
-            ..Self::default()
-        }
-    }
-
-    /// The ledger of a credential that this refresh has just issued. Whether or not its GeneratorState `name` has been
-    /// written, it is no copy and has no deadline.
-    pub(crate) fn of_new_credential(name: &str) -> Self {
-        Self::new([(name.to_owned(), Record::default())])
-    }
-
-    /// The ledger of these GeneratorStates.
-    pub(crate) fn of<'a>(states: impl IntoIterator<Item = &'a Object>) -> Self {
-        Self::new(states.into_iter().filter_map(|it| Some((it.metadata.name.clone()?, Record::of(it)))))
-    }
-
-    /// The credentials that [belong to](Record::belongs_to) `owner`. `named` is what its target records.
+    /// For the rotation of a living `owner`: its companion, and all credentials that [belong to](Record::belongs_to)
+    /// it. `named` is what its target records.
     pub(crate) async fn read(
         owner: Owner<'_>,
         companion: Companion,
@@ -70,28 +54,40 @@ impl Ledger {
         let live = companion.record.generations.iter().filter(|it| !it.fate.has_ended());
         names.extend(live.flat_map(|it| it.states.clone()));
         names.extend(named.into_iter().flat_map(Credentials::states).map(str::to_owned));
-        Ok(Self { companion, ..Self::read_named(owner, BTreeSet::from_iter(names)).await? })
+
+        Ok(Self { records: read_records(owner, BTreeSet::from_iter(names)).await?, companion })
     }
 
-    /// Reads past the cache where that lacks a state or its confirmation. An absent state counts as ended, and an
-    /// undelivered credential is revoked without a search for its values.
-    pub(crate) async fn read_named(owner: Owner<'_>, names: BTreeSet<String>) -> Result<Self, ApiError> {
-        let mut ledger = Self::default();
-        for name in names.into_iter().filter(|it| !it.is_empty()) {
-            let key = owner.beside(&name);
-            let record = match owner.shared.caches.generator_states.get(&key) {
-                Some(cached) if !cached.awaits_confirmation() => Some(cached),
-                _ => get(owner.shared, &key).await?.map(|it| Arc::new(Record::of(&it))),
-            };
-            ledger.records.extend(record.map(|it| (name, it)));
-        }
-        Ok(ledger)
+    /// For credentials without a rotation: their owner is deleted, retires them by age, or has not delivered them.
+    pub(crate) fn of(records: Records) -> Self {
+        Self { records, companion: Companion::default() }
     }
+}
 
-    /// The lifetimes of its leases.
-    pub(crate) fn terms(&self) -> BTreeMap<String, Term> {
-        self.records.iter().filter_map(|(name, record)| Some((name.clone(), record.term?))).collect()
+/// The records of these GeneratorStates.
+pub(crate) fn records<'a>(states: impl IntoIterator<Item = &'a Object>) -> Records {
+    let named = |state: &Object| Some((state.metadata.name.clone()?, Arc::new(Record::of(state))));
+    states.into_iter().filter_map(named).collect()
+}
+
+/// Reads past the cache where that lacks a state or its confirmation. An absent state counts as ended, and an
+/// undelivered credential is revoked without a search for its values.
+pub(crate) async fn read_records(owner: Owner<'_>, names: BTreeSet<String>) -> Result<Records, ApiError> {
+    let mut records = Records::new();
+    for name in names.into_iter().filter(|it| !it.is_empty()) {
+        let key = owner.beside(&name);
+        let record = match owner.shared.caches.generator_states.get(&key) {
+            Some(cached) if !cached.awaits_confirmation() => Some(cached),
+            _ => get(owner.shared, &key).await?.map(|it| Arc::new(Record::of(&it))),
+        };
+        records.extend(record.map(|it| (name, it)));
     }
+    Ok(records)
+}
+
+/// The lifetimes of the leases among `records`.
+pub(crate) fn terms(records: &Records) -> BTreeMap<String, Term> {
+    records.iter().filter_map(|(name, record)| Some((name.clone(), record.term?))).collect()
 }
 
 /// Reads one GeneratorState past the cache.

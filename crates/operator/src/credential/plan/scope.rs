@@ -9,7 +9,7 @@ use coffer_model::annotations::rotation::{Fate, Generation, Rotation};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_types::time::Timestamp;
 
-use crate::credential::ledger::Ledger;
+use crate::credential::ledger::{self, Records};
 
 /// What a rotation revokes, and what it cannot.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -75,15 +75,15 @@ impl Scope {
         record: Option<&Rotation>,
         states: &[Object],
     ) -> Result<Self, NotRevocable> {
-        let ledger = Ledger::of(states);
-        if lost_record(owner, named, &ledger).is_some() {
+        let records = ledger::records(states);
+        if lost_record(owner, named, &records).is_some() {
             return Err(NotRevocable::LostRecord);
         }
 
         let mut scope = Self::of_rotation(named, record);
         let foreign = record.iter().flat_map(|it| it.previous()).filter(|it| it.has_foreign_credential());
         scope.unrevocable.extend(foreign.map(|it| format!("generation {}", it.number)));
-        for (name, own) in ledger.records.into_iter().filter(|(_, it)| it.belongs_to(owner)) {
+        for (name, own) in records.into_iter().filter(|(_, it)| it.belongs_to(owner)) {
             if own.is_copy {
                 scope.revokes.remove(&name);
                 scope.unrevocable.push(format!("GeneratorState/{name}"));
@@ -133,12 +133,12 @@ fn restored_generation(
 pub(super) fn lost_record<'a>(
     owner: &ExternalSecret,
     named: &'a Credentials,
-    ledger: &Ledger,
+    records: &Records,
 ) -> Option<&'a str> {
     let is_lost = |credential: &&Credential| {
         // The operator records a lease from before the annotation when it accepts the request.
         let gets_record = credential.lease.is_some() && credential.owner == owner.uid;
-        let has_record = ledger.records.get(&credential.state).is_some_and(|it| !it.is_copy);
+        let has_record = records.get(&credential.state).is_some_and(|it| !it.is_copy);
         !credential.state.is_empty() && !gets_record && !has_record
     };
     named.entries.values().find(is_lost).map(|it| it.state.as_str())

@@ -86,7 +86,7 @@ pub(super) fn emergency_obstacle(
     wake: &mut Vec<Timestamp>,
     now: Timestamp,
 ) -> Option<EmergencyObstacle> {
-    if let Some(name) = facts.named.and_then(|named| lost_record(facts.object, named, ledger)) {
+    if let Some(name) = facts.named.and_then(|named| lost_record(facts.object, named, &ledger.records)) {
         return Some(EmergencyObstacle::LostRecord(name.to_owned()));
     }
     for failure in surveyors(ledger, facts).into_iter().filter_map(|(_, it)| it.survey.failure.as_ref()) {

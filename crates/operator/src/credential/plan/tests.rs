@@ -59,7 +59,8 @@ fn an_emergency_and_a_deadline_override_holders_but_not_the_destination() {
 fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
     let generations = json!([{"number": 1, "fate": "kept", "states": ["a1", "b1"]},
         {"number": 2, "fate": "kept", "states": ["a2", "b1"]}, {"number": 3, "states": ["a3", "b3"]}]);
-    let mut ledger = Ledger::new(["a1", "a2", "a3", "b1", "b3"].map(|it| (it.to_owned(), Record::default())));
+    let mut ledger =
+        Ledger::of(["a1", "a2", "a3", "b1", "b3"].map(|it| (it.to_owned(), Record::default().into())).into());
     ledger.companion.record = serde_json::from_value(json!({"generations": generations})).unwrap();
     let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
     let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();

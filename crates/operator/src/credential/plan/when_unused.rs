@@ -26,10 +26,10 @@ use super::{
     Action, Needs, Observed, Plan, Presence, State, deadline, expiry, forecast, history, keep, server, status,
 };
 use crate::context::schedule;
-use crate::credential::ledger::Ledger;
 use crate::credential::ledger::companion::{fallback, is_listed};
 use crate::credential::ledger::owner::Policy;
 use crate::credential::ledger::record::{Record, Retirement};
+use crate::credential::ledger::{self, Ledger};
 
 /// The generations with a valid credential at which a refresh waits.
 const MAX_LIVE: usize = 4;
@@ -432,8 +432,8 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
         now,
     );
     let named = facts.named.cloned().unwrap_or_default();
-    record.next =
-        forecast::next_issue((facts.object, facts.spec), &named, &ledger.terms(), facts.refreshes.last);
+    let terms = ledger::terms(&ledger.records);
+    record.next = forecast::next_issue((facts.object, facts.spec), &named, &terms, facts.refreshes.last);
 
     status::of(facts.object, record, now).note_in(record);
 }

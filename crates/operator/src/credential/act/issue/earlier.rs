@@ -10,7 +10,7 @@ use coffer_runtime::lease::within_term;
 use super::{Issued, Run};
 use crate::context::schedule;
 use crate::credential::ledger::record::{self, Destination};
-use crate::credential::ledger::{self, Edit, Ledger};
+use crate::credential::ledger::{self, Edit, Ledger, Records};
 use crate::credential::observe::pushed::Copies;
 use crate::credential::observe::readers::Readers;
 use crate::credential::observe::target::has_secret;
@@ -176,22 +176,18 @@ impl Run {
             *destination == self.destination || destination.secret().is_some_and(is_deleted)
         };
 
-        let mut earlier = Earlier {
-            issue,
-            ledger: Ledger::default(),
-            has_successor: new.is_some(),
-            undecided: BTreeMap::new(),
-        };
+        let mut records = Records::new();
+        let mut undecided = BTreeMap::new();
         for key in keys {
             if let Some((version, record)) = caches.generator_states.get_versioned(&key)
-                && earlier.issue.may_retire(&key.name, &record)
+                && issue.may_retire(&key.name, &record)
                 && record.destination.as_ref().is_none_or(is_replaced)
             {
-                earlier.undecided.insert(key.name.clone(), version);
-                earlier.ledger.records.insert(key.name, record);
+                undecided.insert(key.name.clone(), version);
+                records.insert(key.name, record);
             }
         }
-        earlier
+        Earlier { issue, ledger: Ledger::of(records), has_successor: new.is_some(), undecided }
     }
 }
 

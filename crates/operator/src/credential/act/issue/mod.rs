@@ -33,7 +33,7 @@ use crate::context::schedule;
 use crate::context::shared::Shared;
 use crate::credential::ledger::record::{self, Destination, Note, Record, Retirement};
 use crate::credential::ledger::saved::Saved;
-use crate::credential::ledger::{self, Edit, Ledger};
+use crate::credential::ledger::{self, Edit, Ledger, Records};
 use crate::credential::observe::readers::Place;
 use crate::credential::plan::by_age::Reserved;
 use crate::credential::plan::expiry::{self, Share};
@@ -342,7 +342,7 @@ impl Run {
     /// Has the credentials of `key` revoked now, or once their readers have let go. The caller has recorded those, and
     /// removed the credentials from all destinations.
     pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
-        let ledger = self.pushed_earlier(key).await?;
+        let ledger = Ledger::of(self.pushed_earlier(key).await?);
         let seen = |record: &Record| Seen {
             holder: (!record.readers.is_empty()).then_some(Hold::Readers),
             ..Seen::default()
@@ -356,7 +356,7 @@ impl Run {
 
     /// Exempts the earlier credentials of `key` from retirement, because a former destination keeps one.
     pub(crate) async fn leave(&self, key: &str) -> Result<(), ApiError> {
-        for name in self.pushed_earlier(key).await?.records.keys() {
+        for name in self.pushed_earlier(key).await?.keys() {
             self.edit(name, &[Edit::LeftInStore]).await?;
         }
         Ok(())
@@ -385,15 +385,15 @@ impl Run {
     }
 
     /// The credentials of `key` that are neither this run's, nor left in a store, nor already retired.
-    async fn pushed_earlier(&self, key: &str) -> Result<Ledger, ApiError> {
-        let mut ledger = Ledger::of(&self.states(key).await?);
+    async fn pushed_earlier(&self, key: &str) -> Result<Records, ApiError> {
+        let mut records = ledger::records(&self.states(key).await?);
         let own =
             self.undelivered.issued.get(key).filter(|issued| !issued.exposed).and_then(Issued::state_name);
         let owner_key = record::owner_key(&self.owner, key);
-        ledger.records.retain(|name, it| {
+        records.retain(|name, it| {
             it.owner_key == owner_key && !it.left && it.deadline.is_none() && Some(name.as_str()) != own
         });
-        Ok(ledger)
+        Ok(records)
     }
 
     async fn issue(&mut self, resolved: &Resolved, key: &str) -> Result<Issued, Error> {
@@ -523,7 +523,10 @@ impl Run {
     async fn try_discard(&self, issued: &Issued) -> bool {
         let Some(state) = &issued.state else { return true };
         let name = issued.state_name().unwrap_or_default();
-        let ledger = Ledger::of_new_credential(name);
+        // Its GeneratorState may not have been written, so the record comes from the manifest.
+        let manifest: Object = serde_json::from_value(state.clone()).unwrap_or_default();
+        let ledger = Ledger::of([(name.to_owned(), Arc::new(Record::of(&manifest)))].into());
+
         // The controller of a recorded one looks for its twin.
         let mark = record::mark(&state["spec"]["state"]);
         let mut twins = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {

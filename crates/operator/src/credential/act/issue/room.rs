@@ -123,7 +123,7 @@ impl Run {
             objects.iter().find(|it| it.spec["state"] == *credential && !Record::of(it).is_copy)
         }));
         let has_leftover = recorded.len() < valid.len();
-        let ledger = Ledger::of(recorded);
+        let ledger = Ledger::of(ledger::records(recorded));
 
         let copies = Copies::read(&self.shared, namespace).await?;
         let mut credentials = BTreeMap::new();

@@ -4,7 +4,7 @@ use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{
     Fate, Generation, RETIRE, RETIRE_AFTER, Rotation, Stage, WHEN_UNUSED,
 };
-use coffer_operator::rotation_requests::request::Remainder;
+use coffer_operator::rotation_requests::request::{Position, Progress, Remainder};
 use coffer_trace::text::{count, printable, span};
 use coffer_types::time::{Timestamp, rfc3339};
 
@@ -108,12 +108,15 @@ pub(crate) struct Display {
 }
 
 impl Display {
-    /// An obstacle that `is_routine` is left out.
-    pub(crate) fn update(&mut self, rotation: &Rotation, is_routine: bool) -> Vec<String> {
-        let ended = Stage::ALL.into_iter().filter(|it| (self.stage..rotation.stage).contains(it));
+    /// While it `is_early`, an obstacle that every request meets is left out.
+    pub(crate) fn update(&mut self, progress: &Progress, is_early: bool) -> Vec<String> {
+        let Progress { rotation, position, .. } = progress;
+        let ended = Stage::ALL.into_iter().filter(|it| (self.stage..position.stage).contains(it));
         let mut lines = Vec::from_iter(ended.filter_map(|stage| ended_line(stage, rotation)));
-        self.stage = rotation.stage;
-        lines.extend(self.waiting(if is_routine || rotation.stuck { "" } else { &rotation.obstacle }));
+        self.stage = position.stage;
+
+        let is_quiet = position.is_stuck || position.is_routine && is_early;
+        lines.extend(self.waiting(if is_quiet { "" } else { &position.obstacle }));
         lines
     }
 
@@ -195,14 +198,15 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
 /// The generations and the result. `remainder` is `None` if a finished record is not what was asked for.
 pub(crate) fn report(
     rotation: &Rotation,
+    position: &Position,
     remainder: Option<&Remainder>,
     missing_check: Option<&Untested>,
     now: Timestamp,
 ) -> String {
-    let mut text = match (rotation.stage, remainder) {
+    let mut text = match (position.stage, remainder) {
         (Stage::Finished, None) => return generations(rotation, now),
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
-        (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&rotation.obstacle)),
+        (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&position.obstacle)),
     };
     if rotation.isolated {
         text += "\nNot checked: hand-made copies in other namespaces, because this one is isolated. \
@@ -321,7 +325,13 @@ mod tests {
 
             let progress =
                 Follower::of_status(&object, None, true).observe(&object, Some(&companion), &SearchRules);
-            let text = report(&progress.rotation, Some(&progress.remainder), None, Timestamp::UNIX_EPOCH);
+            let text = report(
+                &progress.rotation,
+                &progress.position,
+                Some(&progress.remainder),
+                None,
+                Timestamp::UNIX_EPOCH,
+            );
             assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");
         }
     }

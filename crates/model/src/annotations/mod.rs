@@ -5,6 +5,7 @@ pub mod history;
 pub mod key_changes;
 pub mod login;
 pub mod names;
+pub mod receipt;
 pub mod refresh;
 pub mod report;
 pub mod rotation;

@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::{self, Credentials};
+use super::receipt::Receipt;
 use super::server::{EmergencyObstacle, Revocation};
 use super::sessions::Client;
 use super::{history, time};
@@ -420,6 +421,9 @@ pub struct Rotation {
     /// The message of the Rotation if that needs a person although no stage is stuck, for those who read only this record.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stalled: String,
+    /// The last request for a refresh. Earlier releases have not recorded that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<Receipt>,
     /// The latest rotations, from the oldest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<history::Entry>,

@@ -17,6 +17,7 @@ pub use self::emergency::{Emergency, Shortfall};
 use self::reason::Reason;
 pub use self::verdict::Verdict;
 use crate::annotations::credentials::Leftover;
+use crate::annotations::receipt::Receipt;
 use crate::annotations::rotation::{Fate, Generation, Rotation, Stage};
 use crate::annotations::{history, time};
 use crate::eso::Condition;
@@ -60,6 +61,9 @@ pub struct Status {
     /// The credentials that the server accepts for this namespace, and that have no record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<ListedLeftover>,
+    /// The last request for a refresh, and what has become of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<Receipt>,
     /// The last 20 rotations, from the oldest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<history::Entry>,
@@ -151,6 +155,7 @@ impl Status {
             last: record.current().and_then(Generation::created),
             next: record.next,
             credentials,
+            request: record.request.clone(),
             history: record.history.clone(),
             detail: Detail {
                 reason,

@@ -12,11 +12,14 @@ mod watch;
 
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
 use coffer_model::rotation_status::Question;
-use coffer_operator::rotation_requests::request::{Companion, Follower, Outcome, Progress, Remainder};
+use coffer_operator::rotation_requests::request::{
+    Companion, Follower, Outcome, Position, Progress, Remainder,
+};
 use coffer_operator::rotation_status;
 use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
 use serde::Serialize;
+use serde_json::{Value as Json, json};
 
 pub(crate) use self::plan::Plan;
 use self::subject::Subject;
@@ -35,12 +38,30 @@ use crate::{put, say};
 struct Report<'a> {
     namespace: &'a str,
     external_secret: &'a str,
+    /// The fields of the record, and those of the request's position.
     #[serde(flatten)]
-    rotation: &'a Rotation,
+    state: Json,
     #[serde(flatten)]
     remainder: &'a Remainder,
     /// Present if the new values have passed no login check.
     untested: Option<&'a Untested>,
+}
+
+/// The record as JSON. Its `stage`, `obstacle` and `stuck` are those of the request, which the record can lag behind.
+fn state(record: &Rotation, position: &Position) -> Json {
+    let mut state = json!(record);
+    state["stage"] = json!(position.stage);
+    state["obstacle"] = printable(&position.obstacle).into();
+    state["stuck"] = position.is_stuck.into();
+
+    if let Some(fields) = state.as_object_mut() {
+        fields.retain(|name, _| match name.as_str() {
+            "obstacle" => !position.obstacle.is_empty(),
+            "stuck" => position.is_stuck,
+            _ => true,
+        });
+    }
+    state
 }
 
 pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
@@ -178,7 +199,7 @@ async fn report(
     subject: &Subject,
     progress: &Progress,
 ) -> Result<(), Failure> {
-    let Progress { rotation, remainder, outcome, failure, .. } = progress;
+    let Progress { rotation, position, remainder, outcome, failure, .. } = progress;
     let has_succeeded = matches!(outcome, Some(Outcome::Finished | Outcome::Delivered));
 
     let mut untested = None;
@@ -196,9 +217,15 @@ async fn report(
     let key = &subject.object.key;
     put(&match global.output {
         Output::Table if has_no_rotation => print::generations(rotation, now),
-        Output::Table => print::report(rotation, has_succeeded.then_some(remainder), untested, now),
+        Output::Table => print::report(rotation, position, has_succeeded.then_some(remainder), untested, now),
         format => document(
-            &Report { namespace: &key.namespace, external_secret: &key.name, rotation, remainder, untested },
+            &Report {
+                namespace: &key.namespace,
+                external_secret: &key.name,
+                state: state(rotation, position),
+                remainder,
+                untested,
+            },
             format,
         )?,
     })?;

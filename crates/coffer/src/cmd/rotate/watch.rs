@@ -95,11 +95,8 @@ impl<'a> Watch<'a> {
     async fn show(&mut self, mut progress: Progress) -> Option<Outcome> {
         let clock = &self.subject.clock;
         let now = clock.monotonic();
-        // It can quote a condition, which anybody with access to the status may have written.
-        progress.rotation.obstacle = printable(&progress.rotation.obstacle);
 
-        let lines =
-            self.display.update(&progress.rotation, progress.is_routine && now < self.began + REACTION);
+        let lines = self.display.update(&progress, now < self.began + REACTION);
         if self.shows_steps && !progress.outcome.as_ref().is_some_and(Outcome::is_without_rotation) {
             lines.iter().for_each(|line| say(line));
         }
@@ -108,7 +105,10 @@ impl<'a> Watch<'a> {
         if progress.outcome == Some(Outcome::Stuck) && now < confirmed_at {
             progress.outcome = None;
             if self.last.is_none() {
-                say(&format!("coffer: waiting for the operator to confirm: {}", progress.rotation.obstacle));
+                say(&format!(
+                    "coffer: waiting for the operator to confirm: {}",
+                    printable(&progress.position.obstacle)
+                ));
             }
         }
 

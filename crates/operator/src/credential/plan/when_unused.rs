@@ -20,6 +20,7 @@ use super::by_age::Reserved;
 use super::failing::{self, Failing};
 use super::findings::Report;
 use super::hold::Hold;
+use super::request::receipt;
 use super::revocation::REVOCATION_LIMIT;
 use super::sessions::{self, SessionFacts, WatchedLogin};
 use super::{
@@ -435,7 +436,9 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
     let terms = ledger::terms(&ledger.records);
     record.next = forecast::next_issue((facts.object, facts.spec), &named, &terms, facts.refreshes.last);
 
-    status::of(facts.object, record, now).note_in(record);
+    let status = status::of(facts.object, record, now);
+    status.note_in(record);
+    record.request = receipt::of(facts.object, record, &status);
 }
 
 /// Like [`remainder`], while the server lists a credential that was revoked.

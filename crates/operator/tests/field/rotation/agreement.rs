@@ -102,6 +102,13 @@ impl Site {
         assert_eq!((self.condition().as_str(), title, needs_person), views);
     }
 
+    /// The outcome of the last request in the Rotation, which has to have that request's ID.
+    fn receipt(&self) -> Json {
+        let mut receipt = self.world.api.get("rotations", "ns", NAME).unwrap()["status"]["request"].take();
+        assert_eq!(receipt["id"], self.object().annotations[FORCE_SYNC]);
+        receipt["outcome"].take()
+    }
+
     /// A finished first generation with a password and a host from a store.
     async fn reading_store() -> Self {
         let object = rotated(external_secret("store", "24h", &["token=token", "host=host"]));
@@ -120,6 +127,24 @@ impl Site {
 async fn finished() {
     let site = Site::surveyed(leased("24h")).await;
     site.check(site.send_rotation(true), (Outcome::Finished, Success), ROTATED).await;
+    assert_eq!(site.receipt(), "Finished");
+}
+
+#[tokio::test]
+async fn a_receipt_outlasts_the_operator_and_a_later_rotation() {
+    let mut site = Site::surveyed(leased("1h")).await;
+    site.weather().outage = Some(SERVER);
+    site.annotate(FORCE_SYNC, "release-7".into());
+    site.pass(5).await;
+    assert_eq!(site.receipt(), "Pending");
+
+    site.weather().outage = None;
+    site.start().await;
+    site.pass(100).await;
+    site.pin(true);
+    site.pass(3600).await;
+    assert_eq!((site.record().current().unwrap().number, site.record().is_at_rest()), (3, false));
+    assert_eq!(site.receipt(), "Finished");
 }
 
 #[tokio::test]
@@ -127,6 +152,7 @@ async fn delivered_and_unfinished() {
     let site = Site::surveyed(leased("24h")).await;
     site.check(site.send_rotation(false), (Outcome::Delivered, Success), IN_PROGRESS).await;
     site.check(site.follow_status(false), (Outcome::Unfinished, Problem), IN_PROGRESS).await;
+    assert_eq!(site.receipt(), "Delivered");
 }
 
 #[tokio::test]
@@ -169,11 +195,13 @@ async fn halted_and_undone() {
     site.outside().workloads[0].is_broken = true;
     let views = ("Stalled WorkloadFailed", "rotation stuck", true);
     site.check(site.send_rotation(true), (Outcome::Halted { needs_eviction: false }, Problem), views).await;
+    assert_eq!(site.receipt(), "Stalled");
 
     site.outside().workloads[0].is_broken = false;
     let undo = Coverage::of_undo(&site.object(), &site.record(), None, site.world.clock.now()).unwrap();
     site.check(site.send(&undo, true), (Outcome::Finished, Success), ROTATED).await;
     site.check(site.follow_status(false), (Outcome::Undone, Problem), ROTATED).await;
+    assert_eq!(site.receipt(), "Undone");
 }
 
 #[tokio::test]
@@ -275,6 +303,7 @@ async fn no_earlier_value_unchanged_and_doubtful() {
     let site = Site::reading_store().await;
     site.check(site.follow_status(false), (Outcome::NoEarlierValue, Undetermined), ROTATED).await;
     site.check(site.send_rotation(true), (Outcome::Unchanged, Undetermined), ROTATED).await;
+    assert_eq!(site.receipt(), "Unchanged");
 
     site.world.remote.set("host", "two.example");
     site.pass(10).await;

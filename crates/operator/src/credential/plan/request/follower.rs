@@ -1,9 +1,10 @@
-//! Matches the records with one request. The operator's [`Status`] then gives the outcome.
+//! Waits for the [`Receipt`] of one request, and says what it and the operator's [`Status`] mean for the caller.
 
 use std::time::Duration;
 
 use coffer_model::Object;
 use coffer_model::annotations::credentials::FailedRevocation;
+use coffer_model::annotations::receipt::{Receipt, RequestOutcome};
 use coffer_model::annotations::rotation::{
     FORCE_SYNC, Generation, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
 };
@@ -15,6 +16,7 @@ use super::Companion;
 use super::coverage::Coverage;
 use super::outcome::Outcome;
 use super::pending::Pending;
+use super::receipt;
 use super::remainder::{Before, Remainder, ValueRules};
 use crate::credential::plan::status;
 
@@ -29,8 +31,8 @@ pub struct Follower {
     /// Whether the caller waits for the end of the rotation, and not only for the delivery.
     waits: bool,
     before: Before,
-    /// The generation that the request has led to.
-    accepted: Option<u64>,
+    /// Present once the record reflects the request.
+    receipt: Option<Receipt>,
     /// Whether the last record was that of an ExternalSecret whose annotation is gone.
     is_leaving: bool,
 }
@@ -62,13 +64,12 @@ struct SentRotation {
 /// How far a request has come.
 #[derive(Clone)]
 pub struct Progress {
-    /// The record without its digests. Until that reflects the request, it has the request's own stage and obstacle.
+    /// The record without its digests. It is that of an earlier rotation until it reflects the request.
     pub rotation: Rotation,
+    pub position: Position,
     pub remainder: Remainder,
     /// `None` while the caller should wait.
     pub outcome: Option<Outcome>,
-    /// Whether the obstacle is one that every request meets.
-    pub is_routine: bool,
     /// Why the ExternalSecret is not ready, unless the obstacle says so.
     pub failure: Option<String>,
 }
@@ -77,7 +78,47 @@ impl Progress {
     /// Makes the lack of an operator the obstacle, unless the request has ended anyway.
     pub fn note_missing_operator(&mut self, description: &str) {
         if matches!(self.outcome, None | Some(Outcome::Unfinished)) {
-            self.rotation.obstacle = format!("{description} (last state: {})", self.rotation.obstacle);
+            self.position.obstacle = format!("{description} (last state: {})", self.position.obstacle);
+        }
+    }
+}
+
+/// The stage of a request, and what that waits for.
+#[derive(Clone, Default)]
+pub struct Position {
+    pub stage: Stage,
+    /// It can quote text from the cluster.
+    pub obstacle: String,
+    /// Whether the obstacle needs a person.
+    pub is_stuck: bool,
+    /// Whether the obstacle is one that every request meets.
+    pub is_routine: bool,
+}
+
+impl Position {
+    /// The position of the rotation in `record`.
+    pub fn of(record: &Rotation) -> Self {
+        Self {
+            stage: record.stage,
+            obstacle: record.obstacle.clone(),
+            is_stuck: record.stuck,
+            is_routine: false,
+        }
+    }
+
+    /// The position of a request that `record` does not reflect yet.
+    fn before_record(pending: &Pending, object: &ExternalSecret, record: &Rotation) -> Self {
+        let obstacle = match (pending, record.kept_until) {
+            (Pending::EarlierRotation(_), Some(end)) => format!(
+                "the refresh waits for a credential that is kept until {end} at the latest; to go on, shorten {KEEP_FOR}"
+            ),
+            _ => pending.to_string(),
+        };
+        Self {
+            stage: pending.stage(),
+            obstacle,
+            is_stuck: pending.is_blocked() && record.stuck_refresh == object.synced_version(None),
+            is_routine: pending.is_routine(),
         }
     }
 }
@@ -116,7 +157,7 @@ impl Follower {
     }
 
     fn new(request: Request, before: Before, waits: bool) -> Self {
-        Self { request, waits, before, accepted: None, is_leaving: false }
+        Self { request, waits, before, receipt: None, is_leaving: false }
     }
 
     /// The generation that the awaited rotation replaces, if that is known.
@@ -142,7 +183,7 @@ impl Follower {
 
     /// Whether an emergency waits for revocations, so that the caller has to call [`Self::note_states`].
     pub fn awaits_revocations(&self) -> bool {
-        matches!(&self.request, Request::Rotation(sent) if self.accepted.is_some() && !sent.unrevoked.is_empty())
+        matches!(&self.request, Request::Rotation(sent) if self.receipt.is_some() && !sent.unrevoked.is_empty())
     }
 
     /// Notes which GeneratorStates still exist, and returns the failures of those that an emergency awaits.
@@ -174,10 +215,15 @@ impl Follower {
         self.is_leaving |= record.leaving;
         // No answer depends on the time.
         let status = status::of(object, &record, Timestamp::UNIX_EPOCH);
-        let mut rotation = record.without_digests();
+        let rotation = record.without_digests();
 
         let has_undo_request = companion.is_some_and(|it| it.has_undo_request);
         let pending = self.pending(object, &rotation, has_undo_request);
+        let position = match &pending {
+            Some(pending) => Position::before_record(pending, object, &rotation),
+            None => Position::of(&rotation),
+        };
+
         let is_requested = [ROTATE, RETIRE].iter().any(|name| object.annotations.contains_key(*name));
         let outcome = match &pending {
             _ if self.is_rejected(object) => Some(Outcome::Rejected),
@@ -185,8 +231,9 @@ impl Follower {
             _ if self.is_status() && rotation.generations.is_empty() && !is_requested => {
                 Some(Outcome::Dropped)
             }
-            Some(pending) => self.while_pending(pending, object, &mut rotation),
-            None => match self.once_recorded(&rotation, &status) {
+            Some(_) if position.is_stuck => Some(stuck_or_halted(&rotation)),
+            Some(_) => (self.is_status() && !self.waits).then_some(Outcome::Unfinished),
+            None => match self.once_recorded(object, &rotation, &status) {
                 Some(Outcome::Finished | Outcome::Delivered) if remainder.is_doubtful => {
                     Some(Outcome::Doubtful)
                 }
@@ -195,13 +242,7 @@ impl Follower {
         };
 
         let failure = Pending::of_sync(object).filter(|it| it.is_blocked() && pending.is_none());
-        Progress {
-            rotation,
-            remainder,
-            outcome,
-            is_routine: pending.is_some_and(|it| it.is_routine()),
-            failure: failure.map(|it| it.to_string()),
-        }
+        Progress { rotation, position, remainder, outcome, failure: failure.map(|it| it.to_string()) }
     }
 
     fn is_status(&self) -> bool {
@@ -211,7 +252,7 @@ impl Follower {
     fn is_rejected(&self, object: &ExternalSecret) -> bool {
         let Request::Rotation(sent) = &self.request else { return false };
         let is_taken = !object.annotations.contains_key(ROTATE);
-        self.accepted.is_none() && is_taken && object.annotations.get(FORCE_SYNC) == sent.forced.as_ref()
+        self.receipt.is_none() && is_taken && object.annotations.get(FORCE_SYNC) == sent.forced.as_ref()
     }
 
     fn remainder(
@@ -242,7 +283,7 @@ impl Follower {
         rotation: &Rotation,
         has_undo_request: bool,
     ) -> Option<Pending> {
-        if self.accepted.is_some() {
+        if self.receipt.is_some() {
             return None;
         }
         if has_undo_request {
@@ -266,56 +307,53 @@ impl Follower {
             Request::Rotation(_) => Pending::of_sync(object),
         };
 
-        unsynced.or_else(|| match rotation.stage {
-            Stage::Delivering => Some(Pending::Delivery(rotation.obstacle.clone())),
-            Stage::Issuing => Some(Pending::Record),
-            _ if rotation.synced != object.status.synced => Some(Pending::Record),
-            _ => None,
-        })
+        unsynced.or_else(|| Pending::of_record(object, rotation))
     }
 
-    /// The record is still that of an earlier rotation, so `shown` gets the request's own stage and obstacle.
-    fn while_pending(
-        &self,
-        pending: &Pending,
-        object: &ExternalSecret,
-        shown: &mut Rotation,
-    ) -> Option<Outcome> {
-        shown.stage = pending.stage();
-        shown.stuck = pending.is_blocked() && shown.stuck_refresh == object.synced_version(None);
-        shown.obstacle = match (pending, shown.kept_until) {
-            (Pending::EarlierRotation(_), Some(end)) => format!(
-                "the refresh waits for a credential that is kept until {end} at the latest; to go on, shorten {KEEP_FOR}"
-            ),
-            _ => pending.to_string(),
+    /// The operator's receipt for this request. Without one, the follower keeps its own by the same rule.
+    fn receipt(&self, object: &ExternalSecret, rotation: &Rotation, status: &Status) -> Receipt {
+        let id =
+            self.receipt.as_ref().map_or_else(|| receipt::id(object).unwrap_or_default(), |it| it.id.clone());
+        let replaced = match &self.request {
+            Request::Rotation(sent) => {
+                let is_own = |receipt: &&Receipt| receipt.id == id && receipt.generation.is_some();
+                if let Some(recorded) = rotation.request.as_ref().filter(is_own) {
+                    return recorded.clone();
+                }
+                sent.replaced
+            }
+            // Neither causes a refresh, so each is about whichever generation it finds.
+            Request::Status { .. } | Request::Undo(_) => 0,
         };
 
-        if shown.stuck {
-            Some(stuck_or_halted(shown))
-        } else if self.is_status() && !self.waits {
-            Some(Outcome::Unfinished)
-        } else {
-            None
-        }
+        let mut own = self.receipt.clone().unwrap_or_else(|| receipt::open(id, replaced));
+        receipt::advance(&mut own, rotation, status);
+        own
     }
 
     /// The outcome once the record reflects the request. The first row that applies counts.
-    fn once_recorded(&mut self, rotation: &Rotation, status: &Status) -> Option<Outcome> {
+    fn once_recorded(
+        &mut self,
+        object: &ExternalSecret,
+        rotation: &Rotation,
+        status: &Status,
+    ) -> Option<Outcome> {
         let current = rotation.current()?;
-        let is_first_record = self.accepted.is_none();
-        let accepted = *self.accepted.get_or_insert(current.number);
+        let is_first_record = self.receipt.is_none();
+        let receipt = self.receipt(object, rotation, status);
+        self.receipt = Some(receipt.clone());
 
         let is_finished = rotation.stage == Stage::Finished;
-        let was_undone = current.number < accepted || accepted < current.number && current.restores.is_some();
+        let is_unchanged = receipt.outcome == RequestOutcome::Unchanged;
         let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
 
         let outcome = match &self.request {
             // The record may not show the rotation that was requested.
-            Request::Status { after } if Some(accepted) <= *after => Outcome::Dropped,
+            Request::Status { after } if receipt.generation <= *after => Outcome::Dropped,
             Request::Undo(number) if is_first_record && current.restores != Some(*number) => {
                 Outcome::UndoRefused
             }
-            _ if was_undone => Outcome::Undone,
+            _ if receipt.outcome == RequestOutcome::Undone => Outcome::Undone,
             _ if status.shortfall() == Some(&Shortfall::StillDelivered) => {
                 Outcome::Shortfall(Shortfall::StillDelivered)
             }
@@ -323,10 +361,8 @@ impl Follower {
                 Outcome::LeaseUnrecorded
             }
             Request::Rotation(sent) if !sent.unrevoked.is_empty() => return None,
-            Request::Rotation(sent) if accepted <= sent.replaced && rotation.stuck => {
-                stuck_or_halted(rotation)
-            }
-            Request::Rotation(sent) if accepted <= sent.replaced => Outcome::Unchanged,
+            Request::Rotation(_) if is_unchanged && rotation.stuck => stuck_or_halted(rotation),
+            Request::Rotation(_) if is_unchanged => Outcome::Unchanged,
             Request::Status { .. } if is_finished && current.restores.is_some() => Outcome::Undone,
             Request::Status { .. } if is_finished && rotation.previous().is_empty() => {
                 Outcome::NoEarlierValue
@@ -460,7 +496,7 @@ mod tests {
                 companion("finished", json!([{"number": 1}])).as_ref(),
                 &OnlyPasswords,
             );
-            assert_eq!((progress.rotation.stage, progress.outcome), (Stage::Issuing, None));
+            assert_eq!((progress.position.stage, progress.outcome), (Stage::Issuing, None));
         }
         let synced = object(true, "True");
         assert_eq!(follower.outcome(&synced, None), None);
@@ -480,6 +516,17 @@ mod tests {
         assert_eq!(follower.outcome(&synced, companion("rolling", json!([{"number": 2}]))), None);
         let undone = follower.outcome(&synced, companion("finished", json!([{"number": 3, "restores": 1}])));
         assert_eq!(undone, Some(Outcome::Undone));
+    }
+
+    #[test]
+    fn the_receipt_of_the_operator_counts_only_for_its_own_request() {
+        // A scheduled refresh has delivered generation 2 between the command's read and its request.
+        for (id, expected) in [("now", Outcome::Unchanged), ("earlier", Outcome::Finished)] {
+            let mut companion = companion("finished", json!([{"number": 2}])).unwrap();
+            let receipt = json!({"id": id, "replaced": 2, "generation": 2, "outcome": "Unchanged"});
+            companion.record.request = serde_json::from_value(receipt).unwrap();
+            assert_eq!(rotation(&[], true).outcome(&object(true, "True"), Some(companion)), Some(expected));
+        }
     }
 
     #[test]

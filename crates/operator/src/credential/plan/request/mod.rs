@@ -4,23 +4,25 @@
 //! |---|---|
 //! | May the request run, and what does it cover? | `coverage` |
 //! | Why do the records not reflect it yet? | `pending` |
-//! | How has it ended? | `follower`, with the table in `outcome` |
+//! | What does the operator record about it? | `receipt` |
+//! | What does that mean for the caller? | `follower`, with the table in `outcome` |
 //! | What has it left unchanged? | `remainder` |
 //!
-//! They read only records that every release has written, so the command also works with an earlier operator. This
-//! module is for that command alone, and can change with any release.
+//! An earlier operator stores no receipt, so the follower then keeps one with the same function. This module is for
+//! that command alone, and can change with any release.
 
 mod coverage;
 mod follower;
 mod outcome;
 mod pending;
+pub(crate) mod receipt;
 mod remainder;
 
 use coffer_model::annotations::rotation::{COMPANION_TYPE, Rotation, UNDO};
 use coffer_model::secret::{Secret, SecretMap};
 
 pub use self::coverage::{Coverage, Refusal, refreshable, rotatable};
-pub use self::follower::{Follower, Progress};
+pub use self::follower::{Follower, Position, Progress};
 pub use self::outcome::{Completion, Outcome};
 pub use self::pending::Pending;
 pub use self::remainder::{Before, Remainder, ValueRules};

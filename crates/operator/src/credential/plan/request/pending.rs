@@ -1,7 +1,7 @@
 //! Why the records do not reflect a request yet.
 
 use coffer_model::annotations::login::{DELAYED, WAITING};
-use coffer_model::annotations::rotation::Stage;
+use coffer_model::annotations::rotation::{Rotation, Stage};
 use coffer_model::eso::Condition;
 use coffer_resolver::spec::ExternalSecret;
 
@@ -39,6 +39,16 @@ impl Pending {
             Some(ready) if !ready.holds() => Some(Self::Readiness(ready.message.clone())),
             Some(_) if !is_edited => None,
             _ => Some(Self::Sync),
+        }
+    }
+
+    /// Why `record` does not reflect the last sync of `object`, unless it does.
+    pub(super) fn of_record(object: &ExternalSecret, record: &Rotation) -> Option<Self> {
+        match record.stage {
+            Stage::Delivering => Some(Self::Delivery(record.obstacle.clone())),
+            Stage::Issuing => Some(Self::Record),
+            _ if record.synced != object.status.synced => Some(Self::Record),
+            _ => None,
         }
     }
 

@@ -163,6 +163,10 @@ impl Inspection for Work {
         self.search.stale_copies.clone()
     }
 
+    fn failed_workload(&self) -> Option<String> {
+        self.restarts.failed_workload.clone()
+    }
+
     fn on_restart(&mut self, listener: RestartListener) {
         self.restarts.options.on_restart = Some(listener);
     }

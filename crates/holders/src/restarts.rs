@@ -2,10 +2,9 @@
 
 use std::collections::HashMap;
 
-use coffer_model::annotations::rotation;
 use coffer_operator::holders::{Inquiry, Rollout};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::restart::{self, Action, Reports, Request};
+use coffer_trace::restart::{self, Action, Reports, Request, Step};
 use coffer_trace::text::printable;
 use coffer_trace::{Input, InputKind, Options, Outlook};
 use futures::future::join_all;
@@ -26,9 +25,30 @@ pub(crate) struct Restarts {
     request: Request,
     /// The failed workloads that the restarts go past.
     tolerance: usize,
-    urgent_failures: HashMap<ObjectKey, (Rollout, Outlook)>,
+    urgent_failures: HashMap<ObjectKey, Attempt>,
     is_paced: bool,
     trouble: Trouble,
+    /// The workload that has failed in the last run.
+    pub(crate) failed_workload: Option<String>,
+}
+
+/// The result of restarting the consumers of one Secret.
+#[derive(Clone)]
+struct Attempt {
+    rollout: Rollout,
+    outlook: Outlook,
+    /// `KIND/NAME` of the workload that `rollout` is about.
+    workload: Option<String>,
+}
+
+impl Attempt {
+    fn new(rollout: Rollout, outlook: Outlook) -> Self {
+        Self { rollout, outlook, workload: None }
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.rollout, Rollout::Failed(_))
+    }
 }
 
 impl Restarts {
@@ -53,31 +73,36 @@ impl Restarts {
             urgent_failures: HashMap::new(),
             is_paced: inquiry.is_paced(),
             trouble: Trouble::default(),
+            failed_workload: None,
         }
     }
 
     pub(crate) async fn run(&mut self, progress: &mut (dyn FnMut(&str) + Send)) -> Rollout {
         let mut worst = self.attempt(self.secret.clone(), progress).await;
         // The Secret's own workloads try the value first. One that needs a person would keep the copies waiting.
-        let has_rolled =
-            matches!(worst, (Rollout::Complete, _) | (Rollout::Incomplete(_), Outlook::NeedsPerson));
+        let has_rolled = matches!(
+            (&worst.rollout, worst.outlook),
+            (Rollout::Complete, _) | (Rollout::Incomplete(_), Outlook::NeedsPerson)
+        );
         for copy in self.copies.clone() {
-            let has_failed = matches!(worst.0, Rollout::Failed(_));
+            let has_failed = worst.has_failed();
             if self.is_paced && (has_failed || !has_rolled) {
                 break;
             }
             let locate = |text: &str| format!("{text} (for the copy {copy})");
-            match self.attempt(copy.clone(), &mut |line: &str| progress(&locate(line))).await {
+            let attempt = self.attempt(copy.clone(), &mut |line: &str| progress(&locate(line))).await;
+            match &attempt.rollout {
                 _ if has_failed => {}
-                (Rollout::Failed(why), outlook) => worst = (Rollout::Failed(locate(&why)), outlook),
-                (Rollout::Incomplete(why), outlook) if worst.1 <= outlook => {
-                    worst = (Rollout::Incomplete(locate(&why)), outlook);
+                Rollout::Failed(why) => worst = Attempt { rollout: Rollout::Failed(locate(why)), ..attempt },
+                Rollout::Incomplete(why) if worst.outlook <= attempt.outlook => {
+                    worst = Attempt { rollout: Rollout::Incomplete(locate(why)), ..attempt };
                 }
                 _ => {}
             }
         }
 
-        let (rollout, outlook) = worst;
+        let Attempt { rollout, outlook, workload } = worst;
+        self.failed_workload = workload.filter(|_| matches!(rollout, Rollout::Failed(_)));
         match (rollout, self.trouble.is_stuck(outlook, self.options.clock.monotonic())) {
             (Rollout::Incomplete(why), true) => Rollout::Stuck(why),
             (rollout, _) => rollout,
@@ -93,11 +118,7 @@ impl Restarts {
     }
 
     /// An urgent rollout goes past some failed workloads, so repeating it would give a bad value to all.
-    async fn attempt(
-        &mut self,
-        secret: ObjectKey,
-        progress: &mut (dyn FnMut(&str) + Send),
-    ) -> (Rollout, Outlook) {
+    async fn attempt(&mut self, secret: ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> Attempt {
         if let Some(failure) = self.urgent_failures.get(&secret) {
             return failure.clone();
         }
@@ -106,39 +127,44 @@ impl Restarts {
         result
     }
 
-    fn note(&mut self, secret: ObjectKey, result: &(Rollout, Outlook)) {
-        if 0 < self.tolerance && matches!(result.0, Rollout::Failed(_)) {
+    fn note(&mut self, secret: ObjectKey, result: &Attempt) {
+        if 0 < self.tolerance && result.has_failed() {
             self.urgent_failures.insert(secret, result.clone());
         }
     }
 
-    async fn roll_silently(&self, secret: &ObjectKey) -> (Rollout, Outlook) {
+    async fn roll_silently(&self, secret: &ObjectKey) -> Attempt {
         self.roll(secret, &mut |_| {}).await
     }
 
-    async fn roll(&self, secret: &ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> (Rollout, Outlook) {
+    async fn roll(&self, secret: &ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> Attempt {
         let mut request = self.request.clone();
         request.namespace.clone_from(&secret.namespace);
         request.inputs = Some(vec![Input::new(InputKind::Secret, &secret.name)]);
 
-        let mut failure = None;
+        let mut failure: Option<Attempt> = None;
         loop {
             let mut reports = match restart::roll(&self.client, &request, &self.options, progress).await {
                 Ok(reports) => reports,
-                Err(error) => return (Rollout::Incomplete(ApiError::from(error).message), Outlook::Open),
+                Err(error) => {
+                    return Attempt::new(Rollout::Incomplete(ApiError::from(error).message), Outlook::Open);
+                }
             };
             reports.culprits.retain(|it| !request.excluded.contains(it));
             let is_tolerated =
                 0 < self.tolerance && request.excluded.len() + reports.culprits.len() <= self.tolerance;
-            let (rollout, outlook) = rollout(&reports);
-            match rollout {
-                Rollout::Complete => return (failure.map_or(Rollout::Complete, Rollout::Failed), outlook),
+            let attempt = evaluate(&reports);
+            match &attempt.rollout {
+                Rollout::Complete => {
+                    let outlook = attempt.outlook;
+                    return Attempt { outlook, ..failure.unwrap_or(attempt) };
+                }
                 // A halt would end the restarts for good.
                 Rollout::Failed(why) if is_tolerated && reports.culprits.is_empty() => {
-                    return (Rollout::Incomplete(why), outlook);
+                    return Attempt::new(Rollout::Incomplete(why.clone()), attempt.outlook);
                 }
-                rollout if !is_tolerated || reports.culprits.is_empty() => return (rollout, outlook),
-                Rollout::Failed(why) => failure = failure.or(Some(why)),
+                _ if !is_tolerated || reports.culprits.is_empty() => return attempt,
+                Rollout::Failed(_) => failure = failure.or(Some(attempt)),
                 _ => {}
             }
             request.excluded.append(&mut reports.culprits);
@@ -146,22 +172,23 @@ impl Restarts {
     }
 }
 
-fn rollout(reports: &Reports) -> (Rollout, Outlook) {
-    let step = |actions: &[Action]| {
-        let step =
-            reports.items.iter().flat_map(|it| &it.workloads).find(|it| actions.contains(&it.action))?;
-        Some(printable(&rotation::about_workload(&step.name, &step.message)))
+/// The first of the worst obstacles in `reports`.
+fn evaluate(reports: &Reports) -> Attempt {
+    let obstacle = |why: &str, outlook| {
+        let rollout = if reports.has_failed { Rollout::Failed } else { Rollout::Incomplete };
+        Attempt::new(rollout(printable(why)), outlook)
     };
-    let problem = reports.items.iter().flat_map(|it| &it.problems).next().map(|it| printable(it));
-    let obstacles = [
-        (step(&[Action::Failed]).or(problem), Outlook::Open),
-        (step(&[Action::Manual]), Outlook::NeedsPerson),
-        (reports.hindrance.as_deref().map(printable), Outlook::Open),
-        (step(&[Action::Blocked]), Outlook::Passing),
-    ];
-    match obstacles.into_iter().find_map(|(why, outlook)| Some((why?, outlook))) {
-        Some((why, outlook)) if reports.has_failed => (Rollout::Failed(why), outlook),
-        Some((why, outlook)) => (Rollout::Incomplete(why), outlook),
-        None => (Rollout::Complete, Outlook::Passing),
-    }
+    let step = |action, outlook| {
+        let mut steps = reports.items.iter().flat_map(|report| &report.workloads);
+        let Step { name, message, .. } = steps.find(|step| step.action == action)?;
+        Some(Attempt { workload: Some(printable(name)), ..obstacle(&format!("{name}: {message}"), outlook) })
+    };
+    let problem = reports.items.iter().flat_map(|report| &report.problems).next();
+
+    step(Action::Failed, Outlook::Open)
+        .or_else(|| Some(obstacle(problem?, Outlook::Open)))
+        .or_else(|| step(Action::Manual, Outlook::NeedsPerson))
+        .or_else(|| Some(obstacle(reports.hindrance.as_ref()?, Outlook::Open)))
+        .or_else(|| step(Action::Blocked, Outlook::Passing))
+        .unwrap_or_else(|| Attempt::new(Rollout::Complete, Outlook::Passing))
 }

@@ -66,11 +66,6 @@ pub fn is_paused(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(PAUSED).is_some_and(|value| value == "true")
 }
 
-/// The stored form of a `reason` that concerns the workload `KIND/NAME`. [`Rotation::halted_kind`] reads it.
-pub fn about_workload(workload: &str, reason: &str) -> String {
-    format!("{workload}: {reason}")
-}
-
 /// An item of [`Rotation::holders`], which is stored as `[NAMESPACE:]KIND/NAME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -363,10 +358,12 @@ pub struct Rotation {
     /// What that stage waits for, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub obstacle: String,
-    /// Why the operator restarts nothing more for the current generation, or "". If a workload is the cause, it has the
-    /// form of [`about_workload`].
+    /// Why the operator restarts nothing more for the current generation, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub halt: String,
+    /// `KIND/NAME` of the workload whose failure has caused the halt, or "". Earlier releases have not recorded that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_workload: Option<String>,
     /// Whether the rotation cannot end until a person acts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
@@ -466,9 +463,11 @@ impl Rotation {
         self.stage == Stage::Finished || self.stage == Stage::Retiring && self.kept_until.is_some()
     }
 
-    /// The kind of the workload that has caused the halt. It is meaningless if the halt has another cause.
-    pub fn halted_kind(&self) -> Option<&str> {
-        Some(self.halt.split_once('/')?.0)
+    /// `KIND/NAME` of the workload that has caused the halt, if one has.
+    pub fn halted_by(&self) -> Option<&str> {
+        // Up to 0.1.1, only the start of the halt named it.
+        let released = || Some(self.halt.split_once(": ")?.0).filter(|start| !start.contains(' '));
+        self.failed_workload.as_deref().or_else(released).filter(|name| !name.is_empty())
     }
 
     /// When the first generation that is not verified was delivered.

@@ -153,6 +153,11 @@ pub trait Inspection: Send {
         Vec::new()
     }
 
+    /// After [`Rollout::Failed`], `KIND/NAME` of the workload that has failed, if it is known.
+    fn failed_workload(&self) -> Option<String> {
+        None
+    }
+
     /// Has `listener` called for each restart that it begins.
     fn on_restart(&mut self, _listener: RestartListener) {}
 

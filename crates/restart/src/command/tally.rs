@@ -245,10 +245,13 @@ impl<'a> Tally<'a> {
             };
             if !is_quiet && self.shown.get(object) != Some(&line) {
                 let namespace = object.namespace.as_ref().filter(|_| self.request.namespace.is_empty());
-                progress(&format!(
-                    "{}{object}: {line}",
-                    namespace.map(|it| format!("{it}:")).unwrap_or_default()
-                ));
+                let prefix = namespace.map(|it| format!("{it}:")).unwrap_or_default();
+                // A rotation shows the last line as what it waits for, which a workload that is done is not.
+                if self.options.is_rotation && decision.status == Status::Idle {
+                    progress(&format!("{prefix}{object} has restarted, and the others are being checked"));
+                } else {
+                    progress(&format!("{prefix}{object}: {line}"));
+                }
                 self.shown.insert(object.clone(), line);
             }
         }

@@ -170,11 +170,6 @@ impl Visitor {
         }
 
         let mut progress = |line: &str| {
-            // A workload that is done is not what the rotation waits for.
-            let line = &line.strip_suffix(": done").map_or_else(
-                || line.to_owned(),
-                |it| format!("{it} has restarted, and the others are being checked"),
-            );
             (report.has_rolled, report.obstacle) = (false, shortened(line));
             report.has_resumed |= report.halt.take().is_some();
             publish(report);
@@ -183,6 +178,7 @@ impl Visitor {
         report.has_rolled = rollout == Rollout::Complete;
         if let Rollout::Failed(why) = &rollout {
             report.halt = Some(shortened(why));
+            report.failed_workload = Some(self.inspection.failed_workload().unwrap_or_default());
         }
         if let Some(why) = hindrance(&rollout).filter(|_| !report.is_stuck) {
             report.obstacle = shortened(why);

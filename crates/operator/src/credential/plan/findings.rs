@@ -19,6 +19,8 @@ pub(crate) struct Report {
     pub(crate) holders: Option<Vec<String>>,
     /// Why a restart has failed.
     pub(crate) halt: Option<String>,
+    /// The workload of that restart, or "". It is `None` while the halt is one that an earlier task has found.
+    pub(crate) failed_workload: Option<String>,
     /// Whether the restarts have continued since a halt.
     pub(crate) has_resumed: bool,
     /// Whether the obstacle has needed a person for a settling time.

@@ -264,6 +264,7 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
     if let Some(halt) = &report.halt {
         // The first generation has replaced nothing, so it is not the cause.
         (record.halt, current.failed) = (halt.clone(), 1 < current.number);
+        record.failed_workload = report.failed_workload.clone().or(record.failed_workload.take());
     } else if report.has_resumed {
         record.halt.clear();
     }
@@ -398,6 +399,9 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
             record.stage = Stage::Retiring;
             record.obstacle = format!("{KEEP_FOR} keeps a replaced credential valid until {}", rfc3339(end));
         }
+    }
+    if record.halt.is_empty() {
+        record.failed_workload = None;
     }
     record.emergency_obstacle = server::emergency_obstacle(ledger, facts, &mut next.wake, now);
     if record.keep_for != facts.stored.keep_for || record.begun != facts.stored.begun {

@@ -6,7 +6,7 @@ use coffer_model::Object;
 use coffer_model::annotations::credentials::FailedRevocation;
 use coffer_model::annotations::receipt::{Receipt, RequestOutcome};
 use coffer_model::annotations::rotation::{
-    FORCE_SYNC, Generation, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
+    FORCE_SYNC, Generation, HolderName, KEEP_FOR, RETIRE, ROTATE, Rotation, Stage,
 };
 use coffer_model::rotation_status::{Question, Shortfall, Status};
 use coffer_resolver::spec::ExternalSecret;
@@ -393,7 +393,8 @@ fn stuck_or_halted(rotation: &Rotation) -> Outcome {
     if rotation.halt.is_empty() {
         return Outcome::Stuck;
     }
-    Outcome::Halted { needs_eviction: rotation.halted_kind() == Some("StatefulSet") }
+    let kind = rotation.halted_by().map(|workload| HolderName::parse(workload).kind);
+    Outcome::Halted { needs_eviction: kind == Some("StatefulSet") }
 }
 
 #[cfg(test)]
@@ -614,13 +615,17 @@ mod tests {
 
     #[test]
     fn only_a_failed_stateful_set_needs_an_eviction() {
-        for (halt, needs_eviction) in [
-            ("StatefulSet/db: pod db-0 crashes", true),
-            ("Deployment/web: it awaits StatefulSet/db", false),
-            ("no list", false),
+        for (workload, halt, needs_eviction) in [
+            (Some("StatefulSet/db"), "a pod crashes", true),
+            (Some(""), "StatefulSet/db: it was deleted", false),
+            // The records of 0.1.1.
+            (None, "StatefulSet/db: pod db-0 crashes", true),
+            (None, "Deployment/web: it awaits StatefulSet/db", false),
+            (None, "no list", false),
         ] {
             let mut companion = companion("rolling", json!([{"number": 1}, {"number": 2}])).unwrap();
             companion.record.halt = halt.to_owned();
+            companion.record.failed_workload = workload.map(str::to_owned);
             let outcome = status(None, false).outcome(&object(true, "True"), Some(companion));
             assert_eq!(outcome, Some(Outcome::Halted { needs_eviction }), "{halt}");
         }

@@ -137,10 +137,12 @@ fn change(snapshot: &Snapshot<'_>, plan: &Plan, input: &Input, options: &Options
         let Some(phase) = plan.record.phase(input, &member.name) else { continue };
         let recorded = snapshot.observed.record.queues.get(input).and_then(|it| it.get(&member.name));
         let obstacle = recorded.and_then(|it| Some((it.phase, it.obstacle.clone()?)));
+        let is_next = obstacle.is_none()
+            && matches!(decision.status, Status::Waiting(Wait::Delay(_)) | Status::Start(_));
         let (phase, message) = match (&decision.status, obstacle) {
             _ if phase == Phase::Done => (phase, "it has the change".to_owned()),
             (Status::Waiting(_) | Status::Start(_) | Status::Evict { .. }, Some(obstacle)) => obstacle,
-            (Status::Waiting(Wait::Delay(_)) | Status::Start(_), None) => (Phase::Waiting, NEXT.to_owned()),
+            _ if is_next => (Phase::Waiting, NEXT.to_owned()),
             (Status::Evict { progress, .. }, None) => (phase, progress.clone()),
             _ => (phase, decision.describe()),
         };
@@ -149,22 +151,27 @@ fn change(snapshot: &Snapshot<'_>, plan: &Plan, input: &Input, options: &Options
             member.lacking().any(|it| (it.input == input || halted.contains(&it.input)) && it.is_updated);
         let needs_eviction = member.controller.obstacle.is_some()
             || matches!(decision.status, Status::Evict { .. } | Status::Stuck(Hindrance::Reverted, _));
-        rows.push((WorkloadStatus { name: member.name.clone(), phase, message }, decision, needs_eviction));
+        rows.push((
+            WorkloadStatus { name: member.name.clone(), phase, message },
+            decision,
+            needs_eviction,
+            is_next,
+        ));
     }
-    let (worst, decision, needs_eviction) =
-        rows.iter().rev().max_by_key(|(row, it, _)| (row.phase, it.status.awaited().is_none()))?;
-    let culprits = BTreeSet::from_iter(rows.iter().filter_map(|(_, it, _)| culprit(it)));
+    let (worst, decision, needs_eviction, is_next) =
+        rows.iter().rev().max_by_key(|(row, it, ..)| (row.phase, it.status.awaited().is_none()))?;
+    let culprits = BTreeSet::from_iter(rows.iter().filter_map(|(_, it, ..)| culprit(it)));
     // The value that has failed can be in another object than the one that has changed.
     let mut inputs: BTreeSet<Input> = match culprits.is_empty() {
         true => [input.clone()].into(),
-        false => rows.iter().flat_map(|(_, it, _)| it.status.halted_inputs()).cloned().collect(),
+        false => rows.iter().flat_map(|(_, it, ..)| it.status.halted_inputs()).cloned().collect(),
     };
     let mut flags = Vec::from_iter(culprits.into_iter().flat_map(|it| ["--exclude".to_owned(), it]));
     let helps = match worst.phase {
         Phase::Halted | Phase::Failed => !flags.is_empty(),
         Phase::Blocked => *needs_eviction && !matches!(decision.status, Status::Stuck(Hindrance::OnlyPod, _)),
         // A command would pass a window, or the trial in another namespace.
-        Phase::Waiting => worst.message == NEXT || *needs_eviction && decision.status.is_action(),
+        Phase::Waiting => *is_next || *needs_eviction && decision.status.is_action(),
         Phase::Done | Phase::Restarting => false,
     };
     flags.extend((flags.is_empty() && *needs_eviction).then(|| "--evict".to_owned()));

@@ -51,19 +51,20 @@ pub use coffer_inventory::words::{Confidence, names_credential};
 pub use coffer_restart::RestartListener;
 
 pub use self::course::Course;
-pub use self::evaluate::facts::{FindingDetail, Trace, Traces};
+pub use self::evaluate::facts::{FindingDetail, FindingKind, Trace, Traces};
 pub use self::evaluate::problem::{Problem, ProblemKind};
 pub use self::evaluate::totals::summarize;
-pub use self::evaluate::under_way::UnderWay;
+pub use self::evaluate::under_way::{ChangeKind, UnderWay};
 pub use self::output::links::Link;
 pub use self::output::standing::{Outlook, Standing};
+pub use self::output::summary::Summary;
 pub use self::output::waiver::{Waived, Waiver};
 pub use self::output::{
     AtRest, Finding, Life, Overview, Part, Row, SecretFacts, Severity, ValueCopy, Workload,
 };
 pub use self::report::age::Age;
 pub use self::report::overview::{listing, overview};
-pub use self::report::row::{ListedRotation, ListedSecret, Listing};
+pub use self::report::row::{FindingSubject, ListedRotation, ListedSecret, Listing};
 pub use self::report::{gather, monitor};
 pub use self::search::copies::TracedCopy;
 pub use self::search::copies::isolation::Isolation;

@@ -1,5 +1,3 @@
 //! Makes text from the cluster safe for terminals and shells.
 
 pub use coffer_inventory::text::{count, printable, quote, span};
-
-pub use crate::output::summary::NOT_CHECKED;

@@ -30,12 +30,11 @@ export function assess({ report, links }) {
 }
 
 /**
- * The reason why the restarts have halted, or "". It names the failed workload.
+ * Whether a failed workload has halted the restarts.
  * @param {Trace} report
  */
-export function haltOf({ rotations, underWay }) {
-  const restart = underWay.find((change) => change.title === "restart halted");
-  return rotations.find((rotation) => rotation.halt)?.halt ?? restart?.message ?? "";
+export function isHalted({ rotations, underWay }) {
+  return rotations.some((rotation) => rotation.halt) || underWay.some(({ kind }) => kind === "restartHalted");
 }
 
 /**
@@ -80,7 +79,7 @@ function ofSource(link, report) {
 /** @param {Trace} report */
 function hasValueFailed(report) {
   const halted = report.rotations.find((rotation) => rotation.halt);
-  return halted ? halted.generations.at(-1)?.failed : haltOf(report) !== "";
+  return halted ? halted.generations.at(-1)?.failed : isHalted(report);
 }
 
 /**
@@ -147,7 +146,7 @@ function valueOfUse({ state, verdict, certain, evidence, workload }, report) {
         return { tone: "inProgress", label: "in progress" };
       }
       if (!certain) return { tone: "possiblyStale", label: "possibly stale" };
-      return { tone: "behind", label: haltOf(report) ? "held back" : "stale" };
+      return { tone: "behind", label: isHalted(report) ? "held back" : "stale" };
     default:
       return { tone: verdict, label: verdict };
   }
@@ -158,7 +157,7 @@ function valueOfUse({ state, verdict, certain, evidence, workload }, report) {
  * @param {Trace} report
  */
 function hasHalted(workload, report) {
-  return ` ${haltOf(report)}`.includes(` ${workload}: `);
+  return report.underWay.some((change) => change.failedWorkloads.includes(workload));
 }
 
 /**

@@ -326,7 +326,7 @@ function ageOfValue(row) {
 function findings(row) {
   const isChange = (/** @type {Problem} */ { kind }) => /^(rotation|restart)/.test(kind);
   const isInText = (/** @type {Problem} */ { object }) =>
-    row.findings.some((text) => text.startsWith(`${object} `));
+    row.findingSubjects.some((subject) => typeof subject === "object" && subject.object === object);
   const named = problems(row).filter((it) => it.object && !isChange(it) && !isInText(it));
   const line = (/** @type {Problem} */ problem) =>
     h(
@@ -346,12 +346,10 @@ function findings(row) {
 
 /** @param {Row} row */
 function remarks(row) {
-  const isVerdict = (/** @type {string} */ text) =>
-    row.underWay.some((it) => it.standing === "stale" && it.title === text);
-  return row.findings.filter((finding) => !isVerdict(finding)).map((finding, index) => [
+  const all = row.findings.map((text, index) => ({ text, subject: row.findingSubjects[index] }));
+  return all.filter(({ subject }) => subject !== "stuckChange").map(({ text, subject }, index) => [
     index > 0 && "; ",
-    // A row has only the text of its findings. This one comes from `certificate` in trace/src/evaluate/judge.
-    finding.startsWith("the certificate expires") ? badge("warning", finding) : prose(finding),
+    subject === "expiringCertificate" ? badge("warning", text) : prose(text),
   ]);
 }
 

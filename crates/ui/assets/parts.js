@@ -73,11 +73,11 @@ export function badge(verdict, label) {
  * @param {UnderWay[]} changes
  */
 export function distinct(changes) {
-  const isRotation = (/** @type {UnderWay} */ it) => it.title.startsWith("rotation");
-  const isHalted = changes.some((it) => it.title === "restart halted");
+  const isRotation = (/** @type {UnderWay} */ it) => it.kind.startsWith("rotation");
+  const isHalted = changes.some((it) => it.kind === "restartHalted");
   const rotations = changes.filter(isRotation)
     // The stage, with which a message starts, has its own place on each page.
-    .map((it) => ({ ...it, message: it.message.replace(/^\w+; /, "") }))
+    .map((it) => ({ ...it, message: it.obstacle }))
     .map((it) => isHalted && it.standing === "stale" ? { ...it, title: "rotation halted" } : it);
   const restarts = changes.filter((it) => !rotations.some(({ standing }) => standing === it.standing));
   return [...rotations, ...restarts];

@@ -156,7 +156,7 @@ function headline(trace) {
   const stalled = distinct(trace.underWay).find((change) => change.standing === "stale");
   if (stalled) return badge("stale", stalled.title);
 
-  const summary = muted(trace.summary.split(" Not checked:")[0]);
+  const summary = muted(`${trace.result}.`);
   const isOnlyBehind = trace.standing === "stale" && ownFindings(trace).every(({ tone }) => tone !== "stale");
   return [
     isOnlyBehind ? badge("behind", "stale") : badge(trace.standing, STANDINGS[trace.standing]),
@@ -188,15 +188,15 @@ function progress(links) {
  * The findings that do not repeat a change under way, from the source to the consumers.
  * @param {Trace} trace
  */
-function ownFindings({ findings, findingStandings, underWay }) {
-  /** @type {(message: string, standing: Tone) => Tone} */
-  const tone = (message, standing) => {
-    // A finding has no kind. These words come from `Replacement` in trace/src/evaluate/cause.rs.
-    if (standing === "stale" && message.includes(") holds an older value")) return "behind";
+function ownFindings({ findings, findingStandings, findingDetails }) {
+  /** @type {(index: number) => Tone} */
+  const tone = (index) => {
+    const standing = findingStandings[index];
+    if (standing === "stale" && findingDetails[index].kind === "oldValue") return "behind";
     return standing === "current" ? "warning" : standing;
   };
-  return findings.map((it, index) => ({ ...it, tone: tone(it.message, findingStandings[index]) }))
-    .filter((it) => !underWay.some(({ title }) => it.message.startsWith(title)));
+  return findings.map((finding, index) => ({ ...finding, tone: tone(index) }))
+    .filter((_, index) => findingDetails[index].kind !== "stuckChange");
 }
 
 /**

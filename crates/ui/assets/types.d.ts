@@ -32,8 +32,18 @@ export interface Search {
 
 export interface UnderWay {
   standing: Standing;
+  kind:
+    | "rotationInProgress"
+    | "rotationPaused"
+    | "rotationStuck"
+    | "rotationStalled"
+    | "restartInProgress"
+    | "restartBlocked"
+    | "restartHalted";
   title: string;
   message: string;
+  obstacle: string;
+  failedWorkloads: string[];
   fix: string;
 }
 
@@ -66,6 +76,7 @@ export interface Row {
   owner: string;
   sync: string;
   findings: string[];
+  findingSubjects: ("stuckChange" | "expiringCertificate" | "other" | { object: string })[];
 }
 
 export interface Listing {
@@ -234,6 +245,8 @@ export interface Trace {
   workloads: { name: string; restarting: boolean }[];
   findings: Finding[];
   findingStandings: Standing[];
+  findingDetails: { kind: "stuckChange" | "oldValue" | "other" }[];
+  result: string;
   notChecked: string[];
   references: { object: string; namespace: string; usage: string; missing: string }[];
   copies: { object: string; namespace: string; kind: string; verdict: Verdict; message: string }[];

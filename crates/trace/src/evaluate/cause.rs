@@ -1,7 +1,6 @@
 //! The causes of findings, and their sentences. No verdict or hold depends on a sentence.
 //!
-//! Before you reword one, search for it in `ui/assets`: `secret.js`, `overview.js`, `parts.js` and `health.js` choose
-//! colours and hide repetitions by some messages and titles. `From<Life> for Trace` also reads two of them.
+//! Only `From<Life> for Trace` reads two of them, through the constants from which they are rendered.
 
 use std::fmt;
 

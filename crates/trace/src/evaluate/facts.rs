@@ -24,7 +24,7 @@ use serde::Serialize;
 use super::under_way::{self, UnderWay};
 use crate::csi::Mount;
 use crate::output::standing::{Outlook, Standing};
-use crate::output::summary::OLD_VALUE_NOT_FOUND;
+use crate::output::summary::{OLD_VALUE_NOT_FOUND, Summary};
 use crate::output::waiver::Waiver;
 use crate::output::{AtRest, Finding, Life, SecretFacts, Severity, Workload};
 use crate::search::copies::values::ValueSearch;
@@ -111,18 +111,34 @@ pub(crate) struct Conclusion {
     pub(crate) outlooks: Vec<Outlook>,
     pub(crate) copies: Vec<TracedCopy>,
     pub(crate) not_checked: Vec<String>,
+    pub(crate) has_unread_source: bool,
     pub(crate) verdict: Verdict,
-    pub(crate) summary: String,
+    pub(crate) result: String,
 }
 
 /// What a caller may decide by, for which a [`Finding`] has only words.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct FindingDetail {
+    /// What the finding is about.
+    pub kind: FindingKind,
     /// The acknowledgement that lets a wait pass the finding, if there is one.
+    #[serde(skip)]
     pub waiver: Option<Waiver>,
-    /// Whether the finding repeats an item of [`Trace::under_way`] that needs a person.
-    pub is_stuck_change: bool,
+}
+
+/// The findings that reports show in a way of their own.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum FindingKind {
+    /// It repeats an item of [`Trace::under_way`] that needs a person.
+    StuckChange,
+    /// A pod holds an older value, or may.
+    OldValue,
+    /// Any other finding.
+    #[default]
+    Other,
 }
 
 /// The report on one Secret or ConfigMap: a [`Life`], and the typed facts for which that has no field.
@@ -143,8 +159,10 @@ pub struct Trace {
     #[serde(skip)]
     pub outlooks: Vec<Outlook>,
     /// The typed facts about each item of `life.findings`.
-    #[serde(skip)]
+    #[serde(rename = "findingDetails")]
     pub details: Vec<FindingDetail>,
+    /// The start of `life.summary`, without the parts that were not checked.
+    pub result: String,
     /// Its unfinished rotations and restarts.
     #[serde(rename = "underWay")]
     pub under_way: Vec<UnderWay>,
@@ -182,6 +200,9 @@ pub struct Trace {
     kinds: Vec<UseKind>,
     #[serde(skip)]
     verify: bool,
+    /// Whether it has a source whose value was not compared with it.
+    #[serde(skip)]
+    pub(crate) has_unread_source: bool,
     /// Whether an old value from a file has been found nowhere.
     #[serde(skip)]
     pub(super) has_unfound_value: bool,
@@ -200,10 +221,12 @@ impl Trace {
             details,
             copies,
             not_checked,
+            has_unread_source,
             verdict,
             standing,
-            summary,
+            result,
         } = conclusion;
+        let summary = Summary::new(&result, &not_checked).to_string();
         let restarts = Vec::from_iter(facts.decisions.iter().map(|it| facts.restart_of(it.workload)));
         let lines = |severity: Severity| {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
@@ -267,6 +290,8 @@ impl Trace {
             finding_standings,
             outlooks,
             details,
+            result,
+            has_unread_source,
             under_way: facts.under_way,
             stale_reads,
             copies,
@@ -293,11 +318,12 @@ impl Trace {
         let (Some(search), life) = (search, &mut self.life) else { return self };
         #[expect(deprecated, reason = "released fields stay filled")]
         let lists = [&mut life.broken, &mut life.undetermined, &mut life.warnings, &mut life.not_checked];
-        let mut texts = Vec::from_iter(lists.into_iter().flatten().chain([&mut life.summary]));
+        let mut texts =
+            Vec::from_iter(lists.into_iter().flatten().chain([&mut life.summary, &mut self.result]));
         texts.extend(life.findings.iter_mut().flat_map(|it| [&mut it.message, &mut it.fix]));
         texts.extend(life.references.iter_mut().flat_map(|it| [&mut it.usage, &mut it.missing]));
         texts.extend(self.details.iter_mut().filter_map(|it| Some(&mut it.waiver.as_mut()?.name)));
-        texts.extend(self.under_way.iter_mut().map(|it| &mut it.message));
+        texts.extend(self.under_way.iter_mut().flat_map(|it| [&mut it.message, &mut it.obstacle]));
         texts.extend(self.unchecked_holders.iter_mut().map(|it| &mut it.usage));
         for it in &mut life.copies {
             texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.fix]));
@@ -360,6 +386,7 @@ impl From<Life> for Trace {
             standing: Standing::of(life.verdict, true),
             finding_standings,
             details,
+            result: life.summary.trim_end_matches('.').to_owned(),
             has_unfound_value,
             life,
             kinds,

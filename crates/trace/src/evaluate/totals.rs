@@ -5,12 +5,18 @@ use coffer_inventory::text::count;
 
 use super::facts::{Trace, Traces};
 use crate::csi::Mount;
+use crate::output::Life;
 use crate::output::standing::Standing;
-use crate::output::{Life, summary};
+use crate::output::summary::{self, Summary};
 
 impl Traces {
     /// The result of all reports in one line.
     pub fn summary(&self) -> String {
+        self.summary_in_parts().to_string()
+    }
+
+    /// The parts of that line.
+    pub fn summary_in_parts(&self) -> Summary {
         let number = |kind| self.items.iter().filter(|trace| trace.kind == kind).count();
         let [secrets, maps] = InputKind::ALL.map(number);
         let kinds = [(secrets, "Secret"), (maps, "ConfigMap"), (self.csi_mounts.len(), "CSI mount")];
@@ -25,10 +31,10 @@ impl Traces {
 /// The result of several reports in one line.
 pub fn summarize(lives: &[Life]) -> String {
     let traces = Vec::from_iter(lives.iter().cloned().map(Trace::from));
-    summarize_all(&count(lives.len(), "Secret"), &traces, &[])
+    summarize_all(&count(lives.len(), "Secret"), &traces, &[]).to_string()
 }
 
-fn summarize_all(objects: &str, traces: &[Trace], mounts: &[Mount]) -> String {
+fn summarize_all(objects: &str, traces: &[Trace], mounts: &[Mount]) -> Summary {
     let mut not_checked = Vec::new();
     for part in traces.iter().flat_map(|it| &it.life.not_checked) {
         if !not_checked.contains(part) {
@@ -44,5 +50,5 @@ fn summarize_all(objects: &str, traces: &[Trace], mounts: &[Mount]) -> String {
 
     let has_unfound_value = traces.iter().any(|it| it.has_unfound_value);
     let result = summary::qualified(summary::of_several(objects, &standings), has_unfound_value);
-    summary::with_gaps(&result, &not_checked)
+    Summary { result, not_checked }
 }

@@ -22,10 +22,17 @@ use crate::search::options::Options;
 pub struct UnderWay {
     /// In progress, or stale if it cannot go on without a person. Current for a stalled rotation that has finished.
     pub standing: Standing,
-    /// What it is, such as "rotation in progress" or "restart halted".
+    /// What it is.
+    pub kind: ChangeKind,
+    /// The same in words, such as "rotation in progress" or "restart halted".
     pub title: &'static str,
     /// How far it has come, and what it waits for.
     pub message: String,
+    /// What it waits for: `message` without a rotation's stage, unless that is all.
+    pub obstacle: String,
+    /// `KIND/NAME` of the workloads that have failed with the value.
+    #[serde(rename = "failedWorkloads")]
+    pub failed_workloads: Vec<String>,
     /// The command that shows the details and the way on, or "".
     pub fix: String,
     #[serde(skip)]
@@ -33,6 +40,42 @@ pub struct UnderWay {
     /// If it needs a person.
     #[serde(skip)]
     pub(crate) problem: Option<Problem>,
+}
+
+/// The kind and the state of an [`UnderWay`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum ChangeKind {
+    /// The operator is at work on a stage.
+    #[default]
+    RotationInProgress,
+    /// A stage is left, and a person has paused the ExternalSecret.
+    RotationPaused,
+    /// A stage cannot end until a person acts.
+    RotationStuck,
+    /// A person has to act on something that holds no stage.
+    RotationStalled,
+    /// Workloads are restarting, or wait for their turn.
+    RestartInProgress,
+    /// A workload cannot be restarted.
+    RestartBlocked,
+    /// A workload has failed with the value.
+    RestartHalted,
+}
+
+impl ChangeKind {
+    fn title(self) -> &'static str {
+        match self {
+            Self::RotationInProgress => "rotation in progress",
+            Self::RotationPaused => "rotation paused",
+            Self::RotationStuck => "rotation stuck",
+            Self::RotationStalled => "rotation stalled",
+            Self::RestartInProgress => "restart in progress",
+            Self::RestartBlocked => "restart blocked",
+            Self::RestartHalted => "restart halted",
+        }
+    }
 }
 
 /// The workloads that an [`UnderWay`] restarts.
@@ -52,21 +95,26 @@ pub(crate) const UNREAD: &str = "the restarts under way";
 impl UnderWay {
     pub(crate) fn restart(change: Change, options: &Options) -> Self {
         let status = || options.command("coffer restart", &change.namespace, &["--status"]);
-        let kind = if change.phase == Phase::Blocked {
+        let kind = match change.phase {
+            Phase::Blocked => ChangeKind::RestartBlocked,
+            Phase::Halted | Phase::Failed => ChangeKind::RestartHalted,
+            _ => ChangeKind::RestartInProgress,
+        };
+        let failed = change.workloads.iter().filter(|workload| workload.phase == Phase::Failed);
+        let problem = if change.phase == Phase::Blocked {
             ProblemKind::RestartBlocked
         } else {
             ProblemKind::RestartHalted
         };
         Self {
-            problem: change.phase.needs_person().then(|| Problem::new(kind, None, None)),
+            problem: change.phase.needs_person().then(|| Problem::new(problem, None, None)),
             standing: standing(change.phase).unwrap_or(Standing::InProgress),
-            title: match change.phase {
-                Phase::Blocked => "restart blocked",
-                Phase::Halted | Phase::Failed => "restart halted",
-                _ => "restart in progress",
-            },
+            kind,
+            title: kind.title(),
+            failed_workloads: failed.map(|workload| workload.name.clone()).collect(),
             // The change's own command would overrule a halt or a window, which a report must not advise.
             fix: if change.phase == Phase::Restarting { String::new() } else { status() },
+            obstacle: change.message.clone(),
             message: change.message,
             restarts: Restarts::These(change.workloads.into_iter().map(|it| (it.name, it.phase)).collect()),
         }
@@ -77,20 +125,23 @@ impl UnderWay {
         let Companion { target, owner, rotation, .. } = companion;
         let Rotation { stage, obstacle, stalled, .. } = rotation;
         let in_progress = Self {
+            kind: ChangeKind::RotationInProgress,
             standing: Standing::InProgress,
-            title: "rotation in progress",
+            obstacle: if obstacle.is_empty() { stage.to_string() } else { obstacle.clone() },
+            failed_workloads: rotation.halted_by().map(str::to_owned).into_iter().collect(),
             message: if obstacle.is_empty() { stage.to_string() } else { format!("{stage}; {obstacle}") },
             restarts: if *stage == Stage::Rolling { Restarts::All } else { Restarts::None },
             ..Self::default()
         };
 
-        Some(match RotationVerdict::of(rotation) {
+        let change = match RotationVerdict::of(rotation) {
             RotationVerdict::Ready => return None,
-            RotationVerdict::Paused => Self { title: "rotation paused", ..in_progress },
+            RotationVerdict::Paused => Self { kind: ChangeKind::RotationPaused, ..in_progress },
             // The cause is not an old value in some pod, so it changes no verdict of trace.
             RotationVerdict::Stalled => Self {
                 standing: if rotation.is_at_rest() { Standing::Current } else { Standing::InProgress },
-                title: "rotation stalled",
+                kind: ChangeKind::RotationStalled,
+                obstacle: stalled.clone(),
                 message: stalled.clone(),
                 ..in_progress
             },
@@ -100,7 +151,7 @@ impl UnderWay {
                     rotation.started().filter(|_| Stage::Delivering < *stage).map(|it| it.as_second());
                 Self {
                     standing: Standing::Stale,
-                    title: "rotation stuck",
+                    kind: ChangeKind::RotationStuck,
                     fix: options.command(
                         "coffer rotate",
                         &target.namespace,
@@ -111,7 +162,8 @@ impl UnderWay {
                 }
             }
             _ => in_progress,
-        })
+        };
+        Some(Self { title: change.kind.title(), ..change })
     }
 
     /// False for a rotation that has finished, and is listed only because it is stalled.

@@ -368,7 +368,7 @@ mod tests {
         {
             paths("", &report, &mut found);
         }
-        let conditions = json!({"underWay": [crate::evaluate::under_way::UnderWay::default()], "ownerConditions": [crate::search::owner::OwnerCondition::default()], "uncheckedHolders": [crate::search::holders::unchecked::UncheckedHolder::default()]});
+        let conditions = json!({"findingDetails": [crate::evaluate::facts::FindingDetail::default()], "underWay": [crate::evaluate::under_way::UnderWay::default()], "ownerConditions": [crate::search::owner::OwnerCondition::default()], "uncheckedHolders": [crate::search::holders::unchecked::UncheckedHolder::default()]});
         paths("", &conditions, &mut found);
         paths(
             "",

@@ -1,11 +1,11 @@
 //! The last line of a report.
 
+use std::fmt;
+
 use coffer_inventory::text::count;
 
 use super::standing::Standing;
 
-/// Separates the result in a summary from the list of the parts that were not checked.
-pub const NOT_CHECKED: &str = " Not checked: ";
 /// A finished rotation and a wrong file look the same, so this does not affect the verdict.
 pub(crate) const OLD_VALUE_NOT_FOUND: &str = "the given old value was found nowhere";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
@@ -39,9 +39,9 @@ pub(crate) fn of_several(objects: &str, standings: &[Standing]) -> String {
     format!("{objects}: {}", Vec::from_iter(parts).join(", "))
 }
 
-/// The whole line for a listing of Secrets.
-pub(crate) fn of_listing(standings: &[Standing], not_checked: &[String]) -> String {
-    with_gaps(&of_several(&count(standings.len(), "Secret"), standings), not_checked)
+/// The result for a listing of Secrets.
+pub(crate) fn of_listing(standings: &[Standing]) -> String {
+    of_several(&count(standings.len(), "Secret"), standings)
 }
 
 /// Keeps a wrong file from looking like a clean `result`.
@@ -49,10 +49,62 @@ pub(crate) fn qualified(result: String, has_unfound_value: bool) -> String {
     if has_unfound_value { format!("{result}, but {OLD_VALUE_NOT_FOUND}. {CHECK_FILE}") } else { result }
 }
 
-/// Appends the parts that were not checked to `result`.
-pub(crate) fn with_gaps(result: &str, not_checked: &[String]) -> String {
-    match not_checked {
-        [] => format!("{result}."),
-        parts => format!("{result}.{NOT_CHECKED}{}.", parts.join(", ")),
+/// The two parts of a report's last line. `Display` gives the whole line.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// What was found, without a final period.
+    pub result: String,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+}
+
+impl Summary {
+    /// `result` has no final period.
+    pub fn new(result: &str, not_checked: &[String]) -> Self {
+        Self { result: result.to_owned(), not_checked: not_checked.to_vec() }
+    }
+
+    /// The line with the unchecked parts that fit into `width` bytes, and at least one.
+    pub fn shortened(&self, width: usize, hint: &str) -> String {
+        let whole = self.to_string();
+        let all = self.not_checked.len();
+        if whole.len() <= width {
+            return whole;
+        }
+
+        let line = |shown: usize| {
+            let parts = self.not_checked[..shown].join(", ");
+            self.with_gaps(&format!("{parts} and {} more; {hint}", all - shown))
+        };
+        let shown = (1..all).rfind(|shown| *shown == 1 || line(*shown).len() <= width);
+        shown.map_or(whole, line)
+    }
+
+    fn with_gaps(&self, gaps: &str) -> String {
+        format!("{}. Not checked: {gaps}.", self.result)
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.not_checked.as_slice() {
+            [] => write!(out, "{}.", self.result),
+            parts => out.write_str(&self.with_gaps(&parts.join(", "))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortened_line_counts_parts_and_not_commas() {
+        let parts = ["pods", "the source of a, b and c", "copies"].map(str::to_owned);
+        assert_eq!(
+            Summary::new("Fine", &parts).shortened(40, "see -v"),
+            "Fine. Not checked: pods and 2 more; see -v."
+        );
     }
 }

@@ -4,10 +4,10 @@ pub(crate) mod overview;
 
 use std::cmp::Reverse;
 
-use coffer_trace::text::{NOT_CHECKED, count, printable, span};
+use coffer_trace::text::{count, printable, span};
 use coffer_trace::{
-    AtRest, Entry, InputKind, Life, Locations, Part, SearchResult, Severity, Source, Standing, Trace, Traces,
-    UnderWay, UseKind, Verdict,
+    AtRest, Entry, FindingKind, InputKind, Life, Locations, Part, SearchResult, Severity, Source, Standing,
+    Summary, Trace, Traces, UnderWay, UseKind, Verdict,
 };
 use jiff::Timestamp;
 
@@ -44,7 +44,7 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool)
         page.searched(life);
     }
     page.line("");
-    page.summary(trace.standing, &life.summary, verbose);
+    page.summary(trace.standing, &Summary::new(&trace.result, &life.not_checked), verbose);
     page.text
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint, verbose
     match (traces.items.len(), traces.csi_mounts.len()) {
         (0, 0) => page.line("No Secret is used."),
         (1, 0) => {}
-        _ => page.summary(Standing::Unknown, &traces.summary(), verbose),
+        _ => page.summary(Standing::Unknown, &traces.summary_in_parts(), verbose),
     }
     page.text
 }
@@ -85,25 +85,12 @@ pub(crate) fn locations(found: &Locations, paint: Paint, verbose: bool) -> Strin
     if !page.text.is_empty() {
         page.line("");
     }
-    page.summary(Standing::of(found.verdict, true), &found.summary, verbose);
+    page.summary(
+        Standing::of(found.verdict, true),
+        &Summary::new(&found.result, &found.not_checked),
+        verbose,
+    );
     page.text
-}
-
-/// Keeps those of the unchecked parts that fit on one line, and at least one.
-fn shortened(summary: &str) -> String {
-    let Some((result, list)) = summary.split_once(NOT_CHECKED).filter(|_| LINE < summary.len()) else {
-        return summary.to_owned();
-    };
-    let parts = Vec::from_iter(list.split(", "));
-    let line = |shown: usize| {
-        format!(
-            "{result}{NOT_CHECKED}{} and {} more; see -v.",
-            parts[..shown].join(", "),
-            parts.len() - shown
-        )
-    };
-    let shown = (1..parts.len()).rfind(|shown| *shown == 1 || line(*shown).len() <= LINE);
-    shown.map_or_else(|| summary.to_owned(), line)
 }
 
 fn cells(texts: &[&str]) -> Vec<String> {
@@ -141,13 +128,13 @@ impl Page {
     }
 
     /// Red means that a person has to act.
-    fn summary(&mut self, standing: Standing, summary: &str, verbose: bool) {
+    fn summary(&mut self, standing: Standing, summary: &Summary, verbose: bool) {
         let colour = match standing {
             Standing::Current => Verdict::Current,
             Standing::Stale => Verdict::Stale,
             _ => Verdict::Unknown,
         };
-        self.painted(colour, &if verbose { summary.to_owned() } else { shortened(summary) });
+        self.painted(colour, &if verbose { summary.to_string() } else { summary.shortened(LINE, "see -v") });
     }
 
     fn finding(&mut self, standing: Standing, line: &str) {
@@ -217,7 +204,8 @@ impl Page {
         trace.under_way.iter().for_each(|change| self.change("", change));
         let all = trace.life.findings.iter().zip(&trace.finding_standings).zip(&trace.details);
         // A change that needs a person is a finding too.
-        let mut findings = Vec::from_iter(all.filter(|(_, detail)| !detail.is_stuck_change).map(|it| it.0));
+        let mut findings =
+            Vec::from_iter(all.filter(|(_, detail)| detail.kind != FindingKind::StuckChange).map(|it| it.0));
         findings.sort_by_key(|(_, standing)| Reverse(**standing));
         findings.into_iter().for_each(|(finding, standing)| self.finding(*standing, &finding.to_string()));
         if trace.needs_verification() {

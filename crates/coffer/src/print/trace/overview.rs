@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use coffer_trace::text::{count, span};
-use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Verdict};
+use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Summary, Verdict};
 use jiff::Timestamp;
 
 use super::{Page, cells};
@@ -51,7 +51,7 @@ pub(crate) fn render(listing: &Listing, layout: &Layout, options: &Options) -> S
     // A failed list lowers the verdict without a row.
     let least = Standing::of(listing.verdict.min(Verdict::Unknown), true);
     let worst = secrets.first().map_or(least, |it| it.standing().max(least));
-    page.summary(worst, &listing.summary, layout.is_verbose);
+    page.summary(worst, &Summary::new(&listing.result, &listing.not_checked), layout.is_verbose);
     page.text
 }
 

@@ -14,7 +14,7 @@ use coffer_inventory::verdict::Verdict;
 
 pub(crate) use self::secret::certificate;
 use super::cause::Cause;
-use super::facts::{Conclusion, Facts, FindingDetail};
+use super::facts::{Conclusion, Facts, FindingDetail, FindingKind};
 use super::remedy::Remedy;
 use crate::output::standing::{Outlook, Standing};
 use crate::output::{Finding, Part, Severity, summary};
@@ -22,7 +22,7 @@ use crate::search::copies::TracedCopy;
 use crate::search::holders::unchecked::Gap;
 use crate::search::options::Options;
 
-pub(crate) const SOURCE_VALUE: &str = "the source's value";
+const SOURCE_VALUE: &str = "the source's value";
 pub(crate) const AT_REST: &str = "encryption at rest";
 
 pub(crate) struct Judge<'a> {
@@ -48,6 +48,7 @@ struct Findings<'a> {
     all: Vec<TypedFinding<'a>>,
     copies: Vec<TracedCopy>,
     not_checked: Vec<String>,
+    has_unread_source: bool,
 }
 
 impl<'a> Findings<'a> {
@@ -68,6 +69,11 @@ impl<'a> Findings<'a> {
         self.add(Severity::Undetermined, Cause::List(cause)).remedy = waiver.map(Remedy::AcceptGap);
     }
 
+    fn skipped_source(&mut self) {
+        self.has_unread_source = true;
+        self.skipped(SOURCE_VALUE);
+    }
+
     fn skipped(&mut self, part: &str) {
         if !self.not_checked.iter().any(|known| known == part) {
             self.not_checked.push(part.to_owned());
@@ -77,7 +83,7 @@ impl<'a> Findings<'a> {
 
 impl<'a> Judge<'a> {
     pub(crate) fn conclude(&self, facts: &'a Facts<'a>) -> Conclusion {
-        let Findings { all, copies, mut not_checked, .. } = self.find(facts);
+        let Findings { all, copies, mut not_checked, has_unread_source, .. } = self.find(facts);
         not_checked.extend(facts.not_checked.iter().cloned());
         not_checked.extend(list::unsearched(&facts.searched));
 
@@ -91,7 +97,6 @@ impl<'a> Judge<'a> {
         let finding_standings = Vec::from_iter(all.iter().map(|it| it.standing));
         let standing = finding_standings.iter().copied().fold(self.standing_of_changes(facts), Standing::max);
         let result = summary::of_one(standing, &finding_standings, not_checked.is_empty());
-        let summary = summary::with_gaps(&summary::qualified(result, facts.has_unfound_value), &not_checked);
 
         Conclusion {
             findings: all.iter().map(|it| self.render(it)).collect(),
@@ -101,8 +106,9 @@ impl<'a> Judge<'a> {
             standing,
             copies,
             not_checked,
+            has_unread_source,
             verdict,
-            summary,
+            result: summary::qualified(result, facts.has_unfound_value),
         }
     }
 
@@ -164,8 +170,10 @@ impl<'a> Judge<'a> {
 }
 
 fn detail(finding: &TypedFinding<'_>) -> FindingDetail {
-    FindingDetail {
-        waiver: finding.remedy.as_ref().and_then(Remedy::waiver).cloned(),
-        is_stuck_change: matches!(finding.cause, Cause::StuckChange(_)),
-    }
+    let kind = match &finding.cause {
+        Cause::StuckChange(_) => FindingKind::StuckChange,
+        Cause::StaleUse(..) => FindingKind::OldValue,
+        _ => FindingKind::Other,
+    };
+    FindingDetail { kind, waiver: finding.remedy.as_ref().and_then(Remedy::waiver).cloned() }
 }

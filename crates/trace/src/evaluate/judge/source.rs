@@ -7,7 +7,7 @@ use coffer_inventory::references::Usage;
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 
-use super::{Findings, Judge, SOURCE_VALUE};
+use super::{Findings, Judge};
 use crate::evaluate::cause::{Cause, OwnerCause, SyncCause};
 use crate::evaluate::facts::Facts;
 use crate::evaluate::remedy::Remedy;
@@ -60,7 +60,7 @@ impl<'a> Judge<'a> {
         }
 
         if source.verdict == Verdict::Unknown {
-            found.skipped(SOURCE_VALUE);
+            found.skipped_source();
         }
         if source.entries.iter().any(|entry| entry.generated) {
             found.skipped("generated values");
@@ -94,7 +94,7 @@ impl<'a> Judge<'a> {
         let owner = facts.owner.as_ref().filter(|it| it.has_source).map(|it| &it.object);
         if secret.kind == InputKind::ConfigMap {
             if owner.is_some() {
-                found.skipped(SOURCE_VALUE);
+                found.skipped_source();
             }
             return;
         }
@@ -114,7 +114,7 @@ impl<'a> Judge<'a> {
             (Some(owner), _) => OwnerCause::SourceUnreadable { owner },
             (None, _) => return,
         };
-        found.skipped(SOURCE_VALUE);
+        found.skipped_source();
         if self.options.source.is_some() {
             found.add(Undetermined, Cause::Owner(cause));
         }
@@ -127,7 +127,7 @@ impl<'a> Judge<'a> {
                 found.add(Problem, Cause::OriginDiffers(description));
             }
             Some((Verdict::Unknown, description)) => {
-                found.skipped(SOURCE_VALUE);
+                found.skipped_source();
                 if self.options.source.is_some() {
                     found.add(Undetermined, Cause::OriginUnknown(description));
                 }

@@ -11,7 +11,6 @@ use coffer_runtime::api::{ApiError, ObjectKey};
 use kube::Error;
 
 use super::tracer::Tracer;
-use crate::evaluate::judge::SOURCE_VALUE;
 use crate::search::copies::{follow, remote, values};
 use crate::search::holders::unchecked::Acknowledged;
 
@@ -77,11 +76,11 @@ impl Tracer<'_> {
                 continue;
             }
 
-            let life = self.life_of_other(&subject, &Inventory::default(), Acknowledged::default()).await;
-            if let Some(obstacle) = life.obstacle() {
-                return found(life.verdict, &format!("where {obstacle}"));
+            let trace = self.trace_of_other(&subject, &Inventory::default(), Acknowledged::default()).await;
+            if let Some(obstacle) = trace.life.obstacle() {
+                return found(trace.life.verdict, &format!("where {obstacle}"));
             }
-            if life.not_checked.iter().any(|it| it == SOURCE_VALUE) {
+            if trace.has_unread_source {
                 return found(Verdict::Unknown, "whose store was not read");
             }
             pending.extend(self.suppliers(&subject));

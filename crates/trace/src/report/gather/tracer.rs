@@ -205,18 +205,18 @@ impl<'a> Tracer<'a> {
     }
 
     /// The report on another object than the traced Secret: on its source, and on the pods that `local` has.
-    pub(super) async fn life_of_other(
+    pub(super) async fn trace_of_other(
         &self,
         subject: &Subject,
         local: &Inventory,
         acknowledged: Acknowledged,
-    ) -> Life {
+    ) -> Trace {
         let facts = Facts { acknowledged, is_copy: true, ..self.delivery(subject, local).await };
 
         // The stored copies are those of the traced Secrets, which can have the same names.
         let options = &Options { at_rest: BTreeMap::new(), ..self.options.clone() };
         let conclusion = Judge { subject, inventory: local, options }.conclude(&facts);
-        Trace::new(subject, facts, conclusion).life
+        Trace::new(subject, facts, conclusion)
     }
 }
 
@@ -228,8 +228,8 @@ impl EvaluateCopy for Tracer<'_> {
         options: &'a Options,
         acknowledged: &'a Acknowledged,
     ) -> BoxFuture<'a, Life> {
-        Box::pin(
-            async move { Tracer { options, ..*self }.life_of_other(copy, local, acknowledged.clone()).await },
-        )
+        Box::pin(async move {
+            Tracer { options, ..*self }.trace_of_other(copy, local, acknowledged.clone()).await.life
+        })
     }
 }

@@ -23,7 +23,8 @@ use self::closer_look::Draft;
 use super::row::{ListedSecret, Listing, Records, row};
 use crate::evaluate::judge;
 use crate::evaluate::under_way::{self, UnderWay};
-use crate::output::{Overview, summary};
+use crate::output::Overview;
+use crate::output::summary::{self, Summary};
 use crate::search::copies::lag::{Mirroring, Mirrors};
 use crate::search::holders::unchecked::{self, Acknowledged, Gap};
 use crate::search::holders::{self, Matches};
@@ -192,8 +193,7 @@ fn conclude(
     not_checked.extend(unchecked::phrase(holders.collect::<BTreeSet<_>>()));
     not_checked.extend(list::unsearched(&searched).into_iter().chain(matches.gaps));
     let mut verdict = secrets.iter().map(|it| it.row.verdict).max().unwrap_or(Verdict::Current);
-    let mut summary =
-        summary::of_listing(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)), &not_checked);
+    let mut result = summary::of_listing(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)));
     let acknowledged = Acknowledged::new(options, namespace, None);
     let mut gaps = acknowledged.failures(&searched, options.mode().waits());
     if options.mode().waits() {
@@ -205,10 +205,11 @@ fn conclude(
             .map(|it| format!("; to pass without that, add {}", it.flag()))
             .unwrap_or_default();
         verdict = verdict.max(Verdict::Unknown);
-        summary = format!("Unknown: {cause}{remedy}. {summary}");
+        result = format!("Unknown: {cause}{remedy}. {result}");
     }
     searched.extend(matches.searched);
-    Listing { verdict, summary, not_checked, searched, secrets, unread_stores: 0 }
+    let summary = Summary::new(&result, &not_checked).to_string();
+    Listing { verdict, summary, result, not_checked, searched, secrets, unread_stores: 0 }
 }
 
 #[cfg(test)]

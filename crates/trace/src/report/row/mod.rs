@@ -47,6 +47,9 @@ pub struct Listing {
     pub verdict: Verdict,
     /// The result in one line.
     pub summary: String,
+    /// The start of `summary`, without the parts that were not checked. It is "" if this was an [`Overview`].
+    #[serde(skip)]
+    pub result: String,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
     /// The list requests.
@@ -92,12 +95,30 @@ pub struct ListedSecret {
     pub restarting_pods: usize,
     /// The number of the unknown pods whose files the kubelet is about to update.
     pub updating_pods: usize,
+    /// The subject of each item of `row.findings`.
+    pub finding_subjects: Vec<FindingSubject>,
     /// What a person has to look at, with the causes first.
     pub problems: Vec<Problem>,
     /// `None` if no key has a date.
     pub age: Option<Age>,
     /// `None` unless this crate has built the row.
     standing: Option<Standing>,
+}
+
+/// What a finding of a [`ListedSecret`] is about, so that a page can style it and avoid repeating it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum FindingSubject {
+    /// It is the title of a change that needs a person.
+    StuckChange,
+    /// The certificate is about to expire.
+    ExpiringCertificate,
+    /// It describes the problem of this object, which is given as `KIND/NAME`.
+    Object(String),
+    /// Anything else.
+    #[default]
+    Other,
 }
 
 /// The rotation of a [`ListedSecret`].
@@ -167,7 +188,7 @@ impl From<Overview> for Listing {
     fn from(Overview { verdict, summary, not_checked, searched, secrets }: Overview) -> Self {
         let secrets =
             secrets.into_iter().map(|row| ListedSecret { row, ..ListedSecret::default() }).collect();
-        Self { verdict, summary, not_checked, searched, secrets, unread_stores: 0 }
+        Self { verdict, summary, not_checked, searched, secrets, ..Self::default() }
     }
 }
 
@@ -209,6 +230,9 @@ pub(crate) fn row(
             change.standing,
             change.title,
         );
+        if change.standing == Standing::Stale {
+            listed.set_subject(FindingSubject::StuckChange);
+        }
     }
     let sync = listed.check_sync(inventory, key, secret);
     listed.row.sync = sync.map_or("", SyncState::name);
@@ -234,6 +258,7 @@ pub(crate) fn row(
         listed.row.sync =
             if listed.row.sync == SyncState::Failed.name() { listed.row.sync } else { state.name() };
         listed.note(Verdict::Stale, format!("{} {problem}", referrer.object));
+        listed.set_subject(FindingSubject::Object(referrer.object.to_string()));
         listed.report(state.problem(), Some(referrer.object), None);
     }
     let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
@@ -250,11 +275,15 @@ pub(crate) fn row(
             listed.note(Verdict::Unknown, vacancy.to_string());
             listed.report(ProblemKind::Unverified, Some(vacancy.workload), None);
         }
+        listed.set_subject(FindingSubject::Object(vacancy.workload.to_string()));
     }
     if let Some(expiry) = secret.and_then(|secret| secret.certificate_expiry) {
         listed.row.certificate_expires = text::time(expiry);
         if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
             listed.note(verdict, finding);
+            if verdict == Verdict::Current {
+                listed.set_subject(FindingSubject::ExpiringCertificate);
+            }
             match verdict {
                 Verdict::Stale => listed.report(ProblemKind::Expired, None, Some(expiry)),
                 _ if secret.is_some_and(|it| it.awaits_renewal(inventory.now, options.expiry_warning)) => {}
@@ -346,7 +375,15 @@ impl ListedSecret {
         let row = &mut self.row;
         (row.verdict, row.certain) = (row.verdict, row.certain).max((verdict, certain));
         row.findings.push(finding.into());
+        self.finding_subjects.push(FindingSubject::Other);
         self.standing = self.standing.max(Some(standing));
+    }
+
+    /// Says what the last finding is about.
+    fn set_subject(&mut self, subject: FindingSubject) {
+        if let Some(last) = self.finding_subjects.last_mut() {
+            *last = subject;
+        }
     }
 
     fn report(&mut self, kind: ProblemKind, subject: Option<&ObjectRef>, since: Option<i64>) {
@@ -411,6 +448,7 @@ impl ListedSecret {
             let more =
                 if needed.is_empty() { String::new() } else { format!(" (and {} more)", needed.len()) };
             self.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
+            self.set_subject(FindingSubject::Object(object.to_string()));
         } else if self.missing {
             self.note(Verdict::Stale, "the Secret does not exist");
             if self.problems.is_empty() {
@@ -418,6 +456,7 @@ impl ListedSecret {
             }
         } else if let Some((object, what)) = unneeded.first() {
             self.note(Verdict::Current, format!("{object} is missing {what}, which no pod needs now"));
+            self.set_subject(FindingSubject::Object(object.to_string()));
         } else if timeline.is_none() {
             self.note(Verdict::Current, "does not exist");
         }
@@ -453,6 +492,7 @@ impl ListedSecret {
                 Some((_, state, problem)) => {
                     sync = Some(state);
                     self.note(Verdict::Stale, format!("{} {problem}", external.object));
+                    self.set_subject(FindingSubject::Object(external.object.to_string()));
                     let since = match state {
                         SyncState::Edited => secret.and_then(|it| it.written),
                         _ => external.refreshed(),
@@ -487,6 +527,7 @@ impl ListedSecret {
             },
         };
         self.note(Verdict::Stale, format!("{} {problem}: {cause}", external.object));
+        self.set_subject(FindingSubject::Object(external.object.to_string()));
 
         let mut problem =
             Problem::new(ProblemKind::SyncFailed, Some(&external.object), external.failing_since());

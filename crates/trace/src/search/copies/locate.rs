@@ -21,7 +21,7 @@ use super::manifests::{self, LAST_APPLIED};
 use super::scan::{self, HELM_RELEASE, Objects, Rest};
 use super::values::{HIDDEN, Value};
 use super::views::{self, Views};
-use crate::output::summary;
+use crate::output::summary::{self, Summary};
 use crate::search::holders;
 use crate::search::holders::literals::{self, Parts};
 use crate::search::options::Options;
@@ -35,6 +35,9 @@ pub struct Locations {
     pub verdict: Verdict,
     /// The result in one line.
     pub summary: String,
+    /// The start of `summary`, without the parts that were not checked.
+    #[serde(skip)]
+    pub result: String,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
     /// The list requests.
@@ -130,7 +133,8 @@ pub fn locate<'a>(
         let not_checked: Vec<String> = unread.into_iter().chain(not_checked).chain(always).collect();
         Locations {
             verdict,
-            summary: summary::with_gaps(&result, &not_checked),
+            summary: Summary::new(&result, &not_checked).to_string(),
+            result,
             not_checked,
             searched,
             locations,

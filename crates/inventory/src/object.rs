@@ -96,6 +96,35 @@ impl Object {
     }
 }
 
+/// One condition of an object. Each field is empty if the object lacks it. Times are Unix seconds.
+#[derive(Clone, Copy)]
+pub(crate) struct Condition<'a> {
+    pub(crate) is_present: bool,
+    pub(crate) status: &'a str,
+    pub(crate) reason: &'a str,
+    pub(crate) message: &'a str,
+    pub(crate) last_transition: Option<i64>,
+    pub(crate) last_update: Option<i64>,
+}
+
+impl<'a> Condition<'a> {
+    pub(crate) fn of(object: &'a Object, kind: &str) -> Self {
+        let condition = object.condition(kind);
+        Self {
+            is_present: !condition.is_null(),
+            status: string(&condition["status"]),
+            reason: string(&condition["reason"]),
+            message: string(&condition["message"]),
+            last_transition: second(&condition["lastTransitionTime"]),
+            last_update: second(&condition["lastUpdateTime"]),
+        }
+    }
+
+    pub(crate) fn holds(&self) -> bool {
+        self.status == "True"
+    }
+}
+
 /// A string, or "".
 pub fn string(json: &Json) -> &str {
     json.as_str().unwrap_or_default()

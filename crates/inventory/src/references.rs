@@ -345,10 +345,11 @@ impl Finder<'_> {
         if is_covered || object.has_finished() {
             return;
         }
-        let wanted = replicas::wanted_pods(self.kind, object);
-        let is_updating = CONTROLLERS.iter().any(|it| owner_kind(it) == self.kind)
-            && replicas::Replicas::of(self.kind, object).may_be_outdated();
-        let all = uses::of_kinds(&object.template()["spec"], inputs, |_| None);
+        let replicas = replicas::Replicas::of(self.kind, object);
+        let wanted = replicas.wanted;
+        let is_updating =
+            CONTROLLERS.iter().any(|it| owner_kind(it) == self.kind) && replicas.may_be_outdated();
+        let all = uses::of_template(&object.template()["spec"], inputs);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
             let keys = usage.named_keys().collect();
             let later = is_updating.then(|| usage.later_parts().cloned().collect());

@@ -225,6 +225,25 @@ mod tests {
     use crate::cluster::Inventory;
 
     #[test]
+    fn a_field_of_another_type_hides_no_other_use() {
+        let import = json!({"name": "app", "envFrom": [7, {"secretRef": {"name": "db"}}], "env": "none"});
+        let spec = json!({"containers": [null, import], "volumes": {"a": 1}, "nodeName": 5});
+        let status = json!({"containerStatuses": [{"name": "app", "state": []}], "conditions": true});
+        let metadata = json!({"name": "odd", "namespace": "ns"});
+        let pod = json!({"metadata": metadata, "spec": spec, "status": status});
+        let workload = json!({"metadata": metadata, "status": "fine",
+            "spec": {"replicas": "two", "strategy": [], "template": {"spec": spec}}});
+
+        let mut inventory = Inventory::with_all_uses();
+        inventory.add(&kinds::PODS, &serde_json::from_value(pod).unwrap());
+        inventory.add(&kinds::DEPLOYMENTS, &serde_json::from_value(workload).unwrap());
+
+        assert_eq!(inventory.users(&ObjectKey::new("ns", "db")).len(), 1);
+        let controller = inventory.controllers.values().next().unwrap();
+        assert_eq!((controller.wanted, controller.uses.as_ref().map(Vec::len)), (0, Some(1)));
+    }
+
+    #[test]
     fn a_guessed_annotation_is_neither_kept_nor_expected() {
         let resource = Resource::namespaced("networking.k8s.io", "v1", "ingresses", "Ingress");
         let annotations = json!({"example.com/client-secret": "0a1b", "checksum/auth-secret": "2c3d",

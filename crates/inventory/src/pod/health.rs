@@ -6,10 +6,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde_json::Value as Json;
-
+use super::spec::PodSpec;
+use super::status::{ContainerStatus, PodStatus, State, Termination};
 use super::uses::UseKind;
-use crate::object::{Object, filled, items, second, string};
 use crate::verdict::Verdict;
 
 /// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
@@ -37,17 +36,17 @@ pub struct Exit {
 }
 
 impl Exit {
-    fn new(status: &Json, serves: bool) -> Option<Self> {
-        let present = &status["state"]["terminated"];
-        let counts = present.is_object() && (present["exitCode"] != 0 || serves && was_restarted(status));
-        let run = if counts { present } else { &status["lastState"]["terminated"] };
-        let finished = second(&run["finishedAt"])?;
+    /// A container that `serves` is not meant to end, so even its clean exit counts once it has been restarted.
+    fn new(status: &ContainerStatus<'_>, serves: bool) -> Option<Self> {
+        let counts = |run: &Termination| !run.is_clean() || serves && status.was_restarted();
+        let run = status.termination().filter(counts).or(status.last_termination)?;
+        let finished = run.finished?;
         Some(Self {
             // The runtime reports the year 1970 for a program that it could not start.
-            started: second(&run["startedAt"]).filter(|time| 0 < *time).unwrap_or(finished),
+            started: run.started.filter(|time| 0 < *time).unwrap_or(finished),
             finished,
-            container: string(&status["name"]).to_owned(),
-            restarts: status["restartCount"].as_i64().unwrap_or_default(),
+            container: status.name.to_owned(),
+            restarts: status.restart_count,
         })
     }
 
@@ -84,31 +83,37 @@ pub enum Trouble {
 }
 
 impl Health {
-    /// `pod` has not finished and is not terminating.
-    pub fn new(pod: &Object) -> Self {
-        let serves = matches!(string(&pod.spec["restartPolicy"]), "" | "Always");
-        let (mut symptoms, mut exits) = (Vec::new(), Vec::new());
-        for (statuses, specs) in
-            [("initContainerStatuses", "initContainers"), ("containerStatuses", "containers")]
-        {
-            for status in items(&pod.status[statuses]) {
-                let spec = items(&pod.spec[specs]).iter().find(|it| it["name"] == status["name"]);
-                let unprobed = !spec.is_some_and(|it| it["readinessProbe"].is_object());
-                let policy = spec.and_then(|it| filled(&it["restartPolicy"]));
-                let serves = policy.map_or(serves && specs == "containers", |it| it == "Always");
-                let exit = Exit::new(status, serves);
-                let loops = serves && was_restarted(status) && exit.as_ref().is_some_and(Exit::is_short);
-                let name = || string(&status["name"]).to_owned();
-                symptoms.extend(trouble(status, unprobed, loops).map(|it| Symptom::Container(name(), it)));
+    /// For a pod that has not finished and is not terminating.
+    pub(super) fn new(spec: &PodSpec<'_>, status: &PodStatus<'_>) -> Self {
+        let pod_serves = matches!(spec.restart_policy, None | Some("Always"));
+        let mut symptoms = Vec::new();
+        let mut exits = Vec::new();
+
+        for (statuses, specs, serves_by_default) in [
+            (&status.init_containers, &spec.init_containers, false),
+            (&status.containers, &spec.containers, pod_serves),
+        ] {
+            for container in statuses {
+                let spec = specs.iter().find(|it| it.name == container.name);
+                let is_unprobed = !spec.is_some_and(|it| it.has_readiness_probe);
+                let policy = spec.and_then(|it| it.restart_policy);
+                let serves = policy.map_or(serves_by_default, |it| it == "Always");
+
+                let exit = Exit::new(container, serves);
+                let loops = serves && container.was_restarted() && exit.as_ref().is_some_and(Exit::is_short);
+                if let Some(trouble) = trouble(container, is_unprobed, loops) {
+                    symptoms.push(Symptom::Container(container.name.to_owned(), trouble));
+                }
                 exits.extend(exit);
             }
         }
-        let containers = items(&pod.status["containerStatuses"]);
+
         // A Job's pod is no longer ready once one of its containers has completed.
-        let completing = !serves && containers.iter().any(|it| it["state"]["terminated"]["exitCode"] == 0);
-        if containers.is_empty() {
+        let mut terminations = status.containers.iter().filter_map(ContainerStatus::termination);
+        let is_completing = !pod_serves && terminations.any(Termination::is_clean);
+        if status.containers.is_empty() {
             symptoms.push(Symptom::NotStarted);
-        } else if !completing && filled(&pod.condition("Ready")["status"]).is_some_and(|it| it != "True") {
+        } else if !is_completing && !matches!(status.ready.status, "" | "True") {
             symptoms.push(Symptom::NotReady);
         }
         symptoms.shrink_to_fit();
@@ -165,25 +170,23 @@ impl Health {
     }
 }
 
-fn was_restarted(status: &Json) -> bool {
-    Some(0) < status["restartCount"].as_i64()
-}
-
 /// If the container `loops`, even a clean exit is a failure.
-fn trouble(status: &Json, unprobed: bool, loops: bool) -> Option<Trouble> {
-    let (state, last) = (&status["state"], &status["lastState"]["terminated"]);
-    let exit_code = last["exitCode"].as_i64();
-    if let Some(waiting) = state.get("waiting") {
-        let reason = string(&waiting["reason"]).to_owned();
-        return (reason != NO_RUNTIME).then_some(Trouble::Waiting { reason, exit_code });
-    }
-    if let Some(code) = state["terminated"]["exitCode"].as_i64() {
-        return (code != 0 || loops).then_some(Trouble::Exited(code));
-    }
-    let started = second(&state["running"]["startedAt"])?;
-    let lasted = second(&last["finishedAt"]).zip(second(&last["startedAt"])).map(|(end, start)| end - start);
+fn trouble(status: &ContainerStatus<'_>, unprobed: bool, loops: bool) -> Option<Trouble> {
+    let last = status.last_termination.unwrap_or_default();
+    let started = match status.state? {
+        State::Waiting { reason: NO_RUNTIME } => return None,
+        State::Waiting { reason } => {
+            return Some(Trouble::Waiting { reason: reason.to_owned(), exit_code: last.exit_code });
+        }
+        State::Terminated(run) => {
+            return run.exit_code.filter(|code| *code != 0 || loops).map(Trouble::Exited);
+        }
+        State::Running { started } => started?,
+    };
+
+    let lasted = last.finished.zip(last.started).map(|(end, start)| end - start);
     // One clean exit is how some programs reload.
-    let failed = exit_code.filter(|code| *code != 0 || Some(1) < status["restartCount"].as_i64());
+    let failed = last.exit_code.filter(|code| *code != 0 || 1 < status.restart_count);
     match (failed, lasted) {
         (Some(exit_code), Some(lasted @ ..LONG_RUN)) => {
             Some(Trouble::Restarted { exit_code, until: started + lasted + RECOVERY })
@@ -259,7 +262,7 @@ pub const PROBATION: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value as Json, json};
 
     use super::*;
     use crate::text::time;
@@ -270,7 +273,7 @@ mod tests {
     fn verdict(policy: &str, ready: &str, containers: &[Json]) -> Verdict {
         let pod = json!({"spec": {"restartPolicy": policy, "containers": [{"name": "probed", "readinessProbe": {}}]},
             "status": {"conditions": [{"type": "Ready", "status": ready}], "containerStatuses": containers}});
-        let health = Health::new(&serde_json::from_value(pod).unwrap());
+        let health = crate::pod::Pod::new(&serde_json::from_value(pod).unwrap(), &[]).health;
         health.worst(UseKind::File, NOW, Duration::from_secs(10)).map_or(Current, |(verdict, _)| verdict)
     }
 

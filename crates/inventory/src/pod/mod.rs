@@ -1,17 +1,20 @@
 //! The facts about a pod that decide which values it holds. Times are Unix seconds.
 
 pub mod health;
+pub(crate) mod spec;
+mod status;
 pub mod uses;
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::report::{self, ConsumerKind, Report};
-use serde_json::Value as Json;
 
 use self::health::Health;
+use self::spec::PodSpec;
+use self::status::{ContainerStatus, PodStatus, State};
 use self::uses::{Use, UseKind};
 use crate::input::InputKind;
 use crate::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS};
-use crate::object::{Object, filled, items, members, second, string};
+use crate::object::{Condition, Object, filled, second};
 
 #[derive(Clone)]
 pub struct Pod {
@@ -63,32 +66,28 @@ pub enum Run {
 impl Pod {
     /// Only the uses of `inputs` are kept.
     pub fn new(object: &Object, inputs: &[InputKind]) -> Self {
-        let (metadata, status) = (&object.metadata, &object.status);
+        let metadata = &object.metadata;
+        let spec = PodSpec::of(&object.spec);
+        let status = PodStatus::of(object);
+
         let workload = object.controller().unwrap_or_else(|| object.reference(PODS.kind));
         let deployment = filled(&metadata.labels["pod-template-hash"])
             .filter(|_| workload.kind == REPLICA_SETS.kind)
             .and_then(|hash| workload.name.strip_suffix(hash)?.strip_suffix('-'));
+
         // The node controller clears Ready, but not ContainersReady, on the pods of a lost node.
-        let lost = object.condition("Ready")["status"] == "False"
-            && object.condition("ContainersReady")["status"] == "True"
-            && object.condition("Ready")["reason"] != "ReadinessGatesNotReady";
+        let lost = status.ready.status == "False"
+            && status.containers_ready.holds()
+            && status.ready.reason != "ReadinessGatesNotReady";
         // Annotations are copied with manifests. Only a node sets the condition.
-        let reporting = object.condition(report::CONDITION);
-        let report = filled(&metadata.annotations[report::ANNOTATION]).filter(|_| !reporting.is_null());
-        let lists = [
-            ("containerStatuses", false),
-            ("initContainerStatuses", true),
-            ("ephemeralContainerStatuses", false),
-        ];
-        let containers = lists.into_iter().flat_map(|(list, is_init)| {
-            items(&status[list])
-                .iter()
-                .filter_map(move |it| Some((string(&it["name"]).to_owned(), run(it, is_init)?)))
-        });
-        let containers: Vec<(String, Run)> = containers.collect();
+        let reporting = Condition::of(object, report::CONDITION);
+        let report = filled(&metadata.annotations[report::ANNOTATION]).filter(|_| reporting.is_present);
+
+        let containers = runs(&status);
         let run = |container: &str| containers.iter().find(|(name, _)| name == container).map(|it| it.1);
-        let uses = uses::of_kinds(&object.spec, inputs, run);
-        let finished = matches!(string(&status["phase"]), "Succeeded" | "Failed");
+        let uses = uses::of_kinds(&spec, inputs, &run);
+
+        let finished = matches!(status.phase, "Succeeded" | "Failed");
         let terminating = !metadata.deletion_timestamp.is_null();
         Self {
             namespace: metadata.namespace.clone(),
@@ -96,20 +95,19 @@ impl Pod {
             uid: metadata.uid.clone(),
             revision: metadata.resource_version.parse().ok(),
             birth: None,
-            node: string(&object.spec["nodeName"]).to_owned(),
+            node: spec.node_name.to_owned(),
             deployment: deployment.map(|name| ObjectRef::new(DEPLOYMENTS.kind, &metadata.namespace, name)),
             workload,
             created: second(&metadata.creation_timestamp).unwrap_or_default(),
-            first_started: first_started(object),
-            readiness_changed: second(&object.condition("Ready")["lastTransitionTime"]),
+            first_started: first_started(&status),
+            readiness_changed: status.ready.last_transition,
             finished,
-            succeeded: status["phase"] == "Succeeded",
+            succeeded: status.phase == "Succeeded",
             terminating,
             deadline: second(&metadata.deletion_timestamp),
-            health: if finished || terminating { Health::default() } else { Health::new(object) },
+            health: if finished || terminating { Health::default() } else { Health::new(&spec, &status) },
             restarted_at: second(&metadata.annotations[RESTARTED_AT]),
-            silence: (lost || reporting["status"] == "Unknown")
-                .then(|| "its node no longer reports".to_owned()),
+            silence: (lost || reporting.status == "Unknown").then(|| "its node no longer reports".to_owned()),
             containers,
             uses,
             ignored_secrets: Vec::new(),
@@ -180,28 +178,37 @@ impl Pod {
 }
 
 /// The kubelet mounts all volumes before it creates the sandbox or a container.
-fn first_started(pod: &Object) -> Option<i64> {
-    let sandbox = pod.condition("PodReadyToStartContainers");
-    if sandbox["status"] == "True" {
-        return second(&sandbox["lastTransitionTime"]);
+fn first_started(status: &PodStatus<'_>) -> Option<i64> {
+    if status.sandbox_ready.holds() {
+        return status.sandbox_ready.last_transition;
     }
-    let statuses = ["initContainerStatuses", "containerStatuses"].map(|list| items(&pod.status[list]));
-    let statuses = statuses.into_iter().flatten();
-    if statuses.clone().any(|it| Some(0) < it["restartCount"].as_i64()) {
+
+    let containers = status.init_containers.iter().chain(&status.containers);
+    if containers.clone().any(ContainerStatus::was_restarted) {
         return None;
     }
-    statuses.flat_map(|it| members(&it["state"])).filter_map(|(_, state)| second(&state["startedAt"])).min()
+    containers.filter_map(ContainerStatus::started).min()
 }
 
-fn run(status: &Json, is_init: bool) -> Option<Run> {
-    let state = &status["state"];
-    if let Some(running) = state.get("running") {
-        return second(&running["startedAt"]).map(Run::Running);
+/// The state of each container that its node has reported.
+fn runs(status: &PodStatus<'_>) -> Vec<(String, Run)> {
+    let lists =
+        [(&status.containers, false), (&status.init_containers, true), (&status.ephemeral_containers, false)];
+    let mut runs = Vec::new();
+    for (containers, are_init) in lists {
+        for container in containers {
+            let run = match container.state {
+                None => None,
+                Some(State::Running { started }) => started.map(Run::Running),
+                Some(State::Terminated(run)) if are_init && run.is_clean() => {
+                    run.started.map(Run::Initialized)
+                }
+                Some(State::Waiting { .. } | State::Terminated(_)) => Some(Run::Stopped),
+            };
+            runs.extend(run.map(|run| (container.name.to_owned(), run)));
+        }
     }
-    if is_init && state["terminated"]["exitCode"] == 0 {
-        return second(&state["terminated"]["startedAt"]).map(Run::Initialized);
-    }
-    state.get("waiting").or(state.get("terminated")).map(|_| Run::Stopped)
+    runs
 }
 
 /// The pod template annotation that `kubectl rollout restart` sets.

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use coffer_runtime::api::Resource;
 use serde_json::Value as Json;
 
 use super::Run;
+pub use super::spec::csi_class;
+use super::spec::{Container, PodSpec, Source, Volume, VolumeMount};
 use crate::input::{Input, InputKind};
-use crate::object::{filled, items, members, string};
 
 /// How a pod uses a Secret.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -92,13 +93,12 @@ pub struct Part {
 pub type OtherKeys = BTreeMap<(&'static str, String), Vec<String>>;
 
 impl Part {
-    fn new(resource: &'static Resource, source: &Json, key: Option<&Json>, target: &Json) -> Self {
-        let name = filled(&source["name"]).or(filled(&source["secretName"]));
+    fn new(source: Source<'_>, key: Option<&str>, target: &str) -> Self {
         Self {
-            from: name.map(|name| (resource, name.to_owned())),
-            key: key.map(|key| string(key).to_owned()),
-            target: string(target).to_owned(),
-            optional: source["optional"] == true,
+            from: source.name.map(|name| (source.resource, name.to_owned())),
+            key: key.map(str::to_owned),
+            target: target.to_owned(),
+            optional: source.is_optional,
         }
     }
 
@@ -306,34 +306,44 @@ fn clean(path: &str) -> String {
 
 /// Every use of a Secret in a pod spec.
 pub fn of(spec: &Json) -> Vec<Use> {
-    of_kinds(spec, &[InputKind::Secret], |_| None)
+    of_template(spec, &[InputKind::Secret])
+}
+
+/// Every use of these kinds in the spec of a pod that has not run.
+pub(crate) fn of_template(spec: &Json, kinds: &[InputKind]) -> Vec<Use> {
+    of_kinds(&PodSpec::of(spec), kinds, &|_| None)
 }
 
 /// Every use of these kinds in a pod. `run` returns the state of a container.
-pub(crate) fn of_kinds(spec: &Json, kinds: &[InputKind], run: impl Fn(&str) -> Option<Run>) -> Vec<Use> {
+pub(super) fn of_kinds(
+    spec: &PodSpec<'_>,
+    kinds: &[InputKind],
+    run: &dyn Fn(&str) -> Option<Run>,
+) -> Vec<Use> {
     let mut uses = Vec::new();
-    kinds.iter().for_each(|from| add(spec, &Use { from: *from, ..Use::default() }, &run, &mut uses));
+    for from in kinds {
+        add(spec, &Use { from: *from, ..Use::default() }, run, &mut uses);
+    }
     uses.shrink_to_fit();
     uses
 }
 
-fn add(spec: &Json, base: &Use, run: impl Fn(&str) -> Option<Run>, uses: &mut Vec<Use>) {
-    let lists = ["containers", "initContainers", "ephemeralContainers"];
-    let containers: Vec<&Json> = lists.iter().flat_map(|list| items(&spec[*list])).collect();
-    for container in &containers {
-        let base = Use { container: string(&container["name"]).to_owned(), ..base.clone() };
-        split(&base, &variables(container), uses);
+fn add(spec: &PodSpec<'_>, base: &Use, run: &dyn Fn(&str) -> Option<Run>, uses: &mut Vec<Use>) {
+    let containers = spec.containers.iter().chain(&spec.init_containers).chain(&spec.ephemeral_containers);
+    for container in containers.clone() {
+        split(&Use { container: container.name.to_owned(), ..base.clone() }, &variables(container), uses);
     }
+
     // Of the programs that read a file only once, the oldest has the oldest value.
-    let mut containers = Vec::from_iter(containers.into_iter().map(|it| (it, run(string(&it["name"])))));
+    let mut containers = Vec::from_iter(containers.map(|it| (it, run(it.name))));
     containers
         .sort_by_key(|(_, run)| if let Some(Run::Running(started)) = run { *started } else { i64::MAX });
-    for volume in items(&spec["volumes"]) {
+    for volume in &spec.volumes {
         volume_uses(base, volume, &containers, uses);
     }
-    for reference in items(&spec["imagePullSecrets"]) {
-        let base = Use { kind: UseKind::PullCredential, ..base.clone() };
-        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
+
+    for secret in &spec.image_pull_secrets {
+        split(&Use { kind: UseKind::PullCredential, ..base.clone() }, &[Part::new(*secret, None, "")], uses);
     }
 }
 
@@ -355,62 +365,52 @@ fn split(base: &Use, parts: &[Part], uses: &mut Vec<Use>) {
     }
 }
 
-fn variables(container: &Json) -> Vec<Part> {
-    let imports = items(&container["envFrom"]).iter().map(|source| match source.get("secretRef") {
-        Some(secret) => Part::new(&SECRETS, secret, None, &source["prefix"]),
-        None => Part::new(&CONFIG_MAPS, &source["configMapRef"], None, &source["prefix"]),
-    });
-    let single = items(&container["env"]).iter().map(|variable| {
-        let (from, name) = (&variable["valueFrom"], &variable["name"]);
-        let mut part = match from.get("secretKeyRef") {
-            Some(secret) => Part::new(&SECRETS, secret, Some(&secret["key"]), name),
-            None => {
-                Part::new(&CONFIG_MAPS, &from["configMapKeyRef"], Some(&from["configMapKeyRef"]["key"]), name)
-            }
-        };
+fn variables(container: &Container<'_>) -> Vec<Part> {
+    let mut parts = Vec::from_iter(container.env_from.iter().map(|it| Part::new(it.source, None, it.prefix)));
+    for variable in &container.env {
+        let mut part = Part::new(variable.source, Some(variable.key), variable.name);
         // A variable that expands its earlier definition still has that value.
-        part.optional |= string(&variable["value"]).contains(&format!("$({})", part.target));
-        part
-    });
-    imports.chain(single).collect()
-}
-
-fn files(volume: &Json) -> Vec<Part> {
-    let class = csi_class(volume).map(|name| Part::whole(InputKind::ProviderClass, name));
-    let mut parts = Vec::from_iter(class);
-    for (kind, source) in [volume].into_iter().chain(items(&volume["projected"]["sources"])).flat_map(members)
-    {
-        let resource: &'static Resource = if kind == "secret" { &SECRETS } else { &CONFIG_MAPS };
-        let file = |item: &Json| Part::new(resource, source, Some(&item["key"]), &item["path"]);
-        match (kind.as_str(), items(&source["items"])) {
-            ("secret" | "configMap", []) => parts.push(Part::new(resource, source, None, &Json::Null)),
-            ("secret" | "configMap" | "downwardAPI", listed) => parts.extend(listed.iter().map(file)),
-            ("serviceAccountToken" | "clusterTrustBundle" | "podCertificate", _) => parts.push(file(source)),
-            _ => {}
-        }
+        part.optional |= variable.value.contains(&format!("$({})", variable.name));
+        parts.push(part);
     }
     parts
 }
 
-fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], uses: &mut Vec<Use>) {
-    let base = Use { kind: UseKind::File, volume: string(&volume["name"]).to_owned(), ..base.clone() };
-    let drivers =
-        members(volume).flat_map(|(_, source)| [&source["secretRef"], &source["nodePublishSecretRef"]]);
-    for reference in drivers.chain([&volume["azureFile"]]).filter(|reference| reference.is_object()) {
-        let base = Use { kind: UseKind::VolumeCredential, ..base.clone() };
-        split(&base, &[Part::new(&SECRETS, reference, None, &Json::Null)], uses);
+fn files(volume: &Volume<'_>) -> Vec<Part> {
+    let class = volume.csi_class.map(|name| Part::whole(InputKind::ProviderClass, name));
+    class
+        .into_iter()
+        .chain(volume.projections.iter().map(|it| Part::new(it.source, it.key, it.path)))
+        .collect()
+}
+
+fn volume_uses(
+    base: &Use,
+    volume: &Volume<'_>,
+    containers: &[(&Container<'_>, Option<Run>)],
+    uses: &mut Vec<Use>,
+) {
+    let base = Use { kind: UseKind::File, volume: volume.name.to_owned(), ..base.clone() };
+    for secret in &volume.credentials {
+        split(
+            &Use { kind: UseKind::VolumeCredential, ..base.clone() },
+            &[Part::new(*secret, None, "")],
+            uses,
+        );
     }
-    let (parts, mut whole, mut mounts) = (files(volume), None, Vec::new());
+
+    let parts = files(volume);
+    let mut mounts = Vec::new();
+    let mut whole = None;
     // An init container may have passed on the files that the others see updated.
     let mut initialized = None;
     for (container, run) in containers {
-        for mount in items(&container["volumeMounts"]).iter().filter(|mount| mount["name"] == volume["name"])
-        {
-            let expression = filled(&mount["subPathExpr"]);
+        for mount in container.volume_mounts.iter().filter(|mount| mount.name == volume.name) {
+            let expression = mount.sub_path_expression;
             let mounted = Use {
-                container: string(&container["name"]).to_owned(),
-                mount_path: string(&mount["mountPath"]).to_owned(),
-                sub_path: expression.unwrap_or(string(&mount["subPath"])).to_owned(),
+                container: container.name.to_owned(),
+                mount_path: mount.mount_path.to_owned(),
+                sub_path: expression.unwrap_or(mount.sub_path).to_owned(),
                 is_expression: expression.is_some() || base.from == InputKind::ProviderClass,
                 ..base.clone()
             };
@@ -437,18 +437,12 @@ fn volume_uses(base: &Use, volume: &Json, containers: &[(&Json, Option<Run>)], u
 }
 
 /// The paths of a container's mounts that are inside `directory`, relative to it.
-fn mount_points_below(container: &Json, directory: &str) -> Box<[String]> {
+fn mount_points_below(container: &Container<'_>, directory: &str) -> Box<[String]> {
     let directory = clean(directory);
-    let inside = |mount: &Json| {
-        let path = clean(string(&mount["mountPath"]));
+    let inside = |mount: &VolumeMount<'_>| {
+        let path = clean(mount.mount_path);
         let relative = Path::new(&path).strip_prefix(&directory).ok()?.to_str()?;
         (!relative.is_empty()).then(|| relative.to_owned())
     };
-    items(&container["volumeMounts"]).iter().filter_map(inside).collect()
-}
-
-/// The SecretProviderClass that a pod's volume mounts through the Secrets Store CSI driver.
-pub fn csi_class(volume: &Json) -> Option<&str> {
-    filled(&volume["csi"]["volumeAttributes"]["secretProviderClass"])
-        .filter(|_| volume["csi"]["driver"] == "secrets-store.csi.k8s.io")
+    container.volume_mounts.iter().filter_map(inside).collect()
 }

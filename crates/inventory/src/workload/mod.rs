@@ -1,5 +1,6 @@
 //! What a rollout needs to know about a Deployment, StatefulSet, DaemonSet or Argo Rollout. Pure.
 
+mod manifest;
 pub mod partition;
 pub mod refusal;
 pub mod reloader;
@@ -15,14 +16,16 @@ use coffer_runtime::events;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use self::manifest::{Amount, WorkloadSpec, WorkloadStatus};
 use self::partition::Partition;
 use self::reloader::Policy;
 use self::replicas::Replicas;
 use self::schedule::Schedule;
 use crate::input::{Input, InputKind};
 use crate::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
-use crate::object::{Object, filled, items, members, second, string, strings_with};
+use crate::object::{Object, items, second, string, strings_with};
 use crate::pod::RESTARTED_AT;
+use crate::pod::spec::{PodSpec, Volume};
 use crate::pod::uses::{self, Use};
 
 /// The annotation in which restarts note their progress on a workload.
@@ -112,31 +115,38 @@ impl Controller {
 
     /// Only the uses of `inputs` are kept.
     pub fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
-        let (metadata, spec) = (&object.metadata, &object.spec);
+        let metadata = &object.metadata;
+        let spec = WorkloadSpec::of(object);
+        let status = WorkloadStatus::of(resource.kind, object);
         let template = object.template();
-        let policy = Policy::new(&metadata.annotations, &template["metadata"]["annotations"]);
-        let (method, restarted_at) =
-            match resource == ROLLOUTS && !(policy.rolls_template() && template.is_object()) {
-                true => (Method::RestartAt, &spec["restartAt"]),
-                false => (Method::Template, &template["metadata"]["annotations"][RESTARTED_AT]),
-            };
+        let template_annotations = &template["metadata"]["annotations"];
+
+        let policy = Policy::new(&metadata.annotations, template_annotations);
+        let changes_template = resource != ROLLOUTS || policy.rolls_template() && template.is_object();
+        let (method, restarted_at) = if changes_template {
+            (Method::Template, second(&template_annotations[RESTARTED_AT]))
+        } else {
+            (Method::RestartAt, spec.restart_at)
+        };
+
         let replicas = Replicas::of(resource.kind, object);
         let Replicas { wanted, present, updated, available, is_observed } = replicas;
-        let progress = object.condition("Progressing");
-        let strategy = &spec["updateStrategy"];
-        let is_parallel = resource == STATEFUL_SETS && spec["podManagementPolicy"] == "Parallel";
+        let is_parallel = resource == STATEFUL_SETS && spec.is_parallel;
         let obstacles = [
-            (spec["paused"] == true, Obstacle::Paused),
-            (strategy["type"] == "OnDelete", Obstacle::OnDelete),
-            (Some(0) < strategy["rollingUpdate"]["partition"].as_i64(), Obstacle::Partitioned),
+            (spec.is_paused, Obstacle::Paused),
+            (spec.updates_on_delete, Obstacle::OnDelete),
+            (spec.partition.is_some(), Obstacle::Partitioned),
             (is_parallel && (1..wanted).contains(&available) && wanted <= updated, Obstacle::Degraded),
         ];
-        let surge = &spec["strategy"]["rollingUpdate"]["maxSurge"];
-        let surges = resource == kinds::DEPLOYMENTS && *surge != 0 && *surge != "0%";
-        let unavailable = max_unavailable(resource, spec, wanted);
         let obstacle = obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why));
-        let labels =
-            members(&spec["selector"]["matchLabels"]).map(|(key, value)| format!("{key}={}", string(value)));
+
+        let surges = resource == kinds::DEPLOYMENTS && !spec.max_surge.is_some_and(Amount::is_zero);
+        let rounds_up = resource == DAEMON_SETS || resource == STATEFUL_SETS;
+        let limits = spec.max_unavailable.iter().map(|limit| limit.share_of(wanted, rounds_up));
+        let unavailable = limits.max().unwrap_or_default();
+
+        let has_given_up = status.progressing.reason == "ProgressDeadlineExceeded";
+        let labels = spec.selector.iter().map(|(name, value)| format!("{name}={value}"));
         Self {
             resource,
             object: object.reference(kinds::owner_kind(&resource)),
@@ -144,12 +154,12 @@ impl Controller {
             version: metadata.resource_version.clone(),
             labels: strings_with(&metadata.labels, ""),
             selector: Vec::from_iter(labels).join(","),
-            uses: template.is_object().then(|| uses::of_kinds(&template["spec"], inputs, |_| None)),
+            uses: template.is_object().then(|| uses::of_template(&template["spec"], inputs)),
             method,
-            restarted_at: second(restarted_at),
+            restarted_at,
             obstacle,
-            partition: Partition::of(object),
-            claims: claims(&template["spec"], &spec["volumeClaimTemplates"]),
+            partition: Partition::of(&spec, &status),
+            claims: claims(&template["spec"], &object.spec["volumeClaimTemplates"]),
             skips_pod_checks: metadata.annotations[SKIP_POD_CHECKS] == "true",
             wanted,
             available,
@@ -157,20 +167,17 @@ impl Controller {
             keeps_only_pod: (wanted, available) == (1, 1)
                 && resource != DAEMON_SETS
                 && metadata.annotations[EVICT_ONLY_POD] != "true",
-            has_downtime: spec["strategy"]["type"] == "Recreate"
-                || (wanted == 1 && !surges)
-                || (1..=unavailable).contains(&wanted),
+            has_downtime: spec.recreates || (wanted == 1 && !surges) || (1..=unavailable).contains(&wanted),
             stops_first: 0 < unavailable
                 || resource == STATEFUL_SETS
                 || (resource == kinds::DEPLOYMENTS && !surges),
-            is_releasing: obstacle.is_none()
-                && (1..present).contains(&updated)
-                && progress["reason"] != "ProgressDeadlineExceeded",
+            is_releasing: obstacle.is_none() && (1..present).contains(&updated) && !has_given_up,
             is_updated: replicas.are_updated(),
-            deadline: spec["progressDeadlineSeconds"].as_i64().unwrap_or(DEADLINE),
-            stalled_at: second(&progress["lastUpdateTime"])
-                .filter(|_| is_observed && progress["reason"] == "ProgressDeadlineExceeded"),
-            refusal: filled(&object.condition("ReplicaFailure")["message"]).map(refusal::without_values),
+            deadline: spec.progress_deadline_seconds.unwrap_or(DEADLINE),
+            stalled_at: status.progressing.last_update.filter(|_| is_observed && has_given_up),
+            refusal: Some(status.replica_failure.message)
+                .filter(|it| !it.is_empty())
+                .map(refusal::without_values),
             policy,
             schedule: Schedule::new(&metadata.annotations),
             restart_annotation: restart_annotation(object).to_owned(),
@@ -211,24 +218,6 @@ impl Controller {
     }
 }
 
-/// How many of the `wanted` pods the `maxUnavailable` of a rolling update covers, whatever it surges.
-fn max_unavailable(resource: Resource, spec: &Json, wanted: usize) -> usize {
-    let updates = [
-        &spec["strategy"]["rollingUpdate"],
-        &spec["updateStrategy"]["rollingUpdate"],
-        &spec["strategy"]["canary"],
-    ];
-    let limits = updates.into_iter().filter_map(|update| match &update["maxUnavailable"] {
-        Json::String(text) => {
-            let hundredths = wanted.saturating_mul(text.strip_suffix('%')?.parse().ok()?);
-            let rounds_up = resource == DAEMON_SETS || resource == STATEFUL_SETS;
-            Some(if rounds_up { hundredths.div_ceil(100) } else { hundredths / 100 })
-        }
-        number => usize::try_from(number.as_u64()?).ok(),
-    });
-    limits.max().unwrap_or_default()
-}
-
 /// How the pods are replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -243,9 +232,10 @@ pub enum Method {
 
 /// The claims in the spec of a pod. A StatefulSet's claim `templates` replace the volumes of the same name.
 pub fn claims(spec: &Json, templates: &Json) -> Vec<String> {
-    let is_kept = |volume: &&Json| items(templates).iter().all(|it| it["metadata"]["name"] != volume["name"]);
-    let volumes = items(&spec["volumes"]).iter().filter(is_kept);
-    volumes.filter_map(|it| filled(&it["persistentVolumeClaim"]["claimName"])).map(str::to_owned).collect()
+    let is_kept =
+        |volume: &Volume<'_>| items(templates).iter().all(|it| it["metadata"]["name"] != volume.name);
+    let volumes = PodSpec::of(spec).volumes.into_iter().filter(is_kept);
+    volumes.filter_map(|volume| volume.claim).map(str::to_owned).collect()
 }
 
 fn restart_annotation(workload: &Object) -> &str {

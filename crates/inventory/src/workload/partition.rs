@@ -1,5 +1,6 @@
 //! The partition of a StatefulSet. Pure.
 
+use super::manifest::{WorkloadSpec, WorkloadStatus};
 use crate::object::{Object, filled};
 
 /// The pods that a partition keeps from a release.
@@ -11,12 +12,9 @@ pub struct Partition {
 }
 
 impl Partition {
-    pub fn of(workload: &Object) -> Option<Self> {
-        let size =
-            workload.spec["updateStrategy"]["rollingUpdate"]["partition"].as_i64().filter(|it| 0 < *it)?;
-        let start = workload.spec["ordinals"]["start"].as_i64().unwrap_or_default();
-        let revision = filled(&workload.status["currentRevision"]).map(str::to_owned);
-        Some(Self { end: start.saturating_add(size), revision })
+    pub(super) fn of(spec: &WorkloadSpec<'_>, status: &WorkloadStatus<'_>) -> Option<Self> {
+        let end = spec.first_ordinal.saturating_add(spec.partition?);
+        Some(Self { end, revision: status.current_revision.map(str::to_owned) })
     }
 
     /// Whether `pod` would return in another revision than its own.

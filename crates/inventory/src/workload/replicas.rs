@@ -1,10 +1,12 @@
 //! The numbers of pods that a workload wants and has. Pure.
 
-use crate::object::{Object, string};
+use super::manifest::{WorkloadSpec, WorkloadStatus};
+use crate::object::Object;
 
 /// The numbers of pods in the status of a workload that can be rolled.
 #[derive(Clone, Copy)]
 pub struct Replicas {
+    /// The number that its controller tries to run.
     pub wanted: usize,
     pub present: usize,
     pub updated: usize,
@@ -15,18 +17,23 @@ pub struct Replicas {
 
 impl Replicas {
     pub fn of(kind: &str, workload: &Object) -> Self {
-        let status = &workload.status;
-        let number = |field: &str| status[field].as_u64().and_then(|it| it.try_into().ok()).unwrap_or(0);
-        let [present, updated, available] = match kind {
-            "DaemonSet" => ["currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"],
-            _ => ["replicas", "updatedReplicas", "availableReplicas"],
+        let spec = WorkloadSpec::of(workload);
+        let status = WorkloadStatus::of(kind, workload);
+        let wanted = match kind {
+            _ if !workload.metadata.deletion_timestamp.is_null() => 0,
+            "DaemonSet" => status.desired,
+            // A Job is without pods shortly before it completes, so only one that retries counts.
+            "Job" => usize::from(!spec.is_suspended && 0 < status.failed),
+            _ => spec.replicas.unwrap_or_default(),
+        };
+
+        Self {
+            wanted,
+            present: status.present,
+            updated: status.updated,
+            available: status.available,
+            is_observed: Some(workload.metadata.generation) <= status.observed_generation,
         }
-        .map(number);
-        // Argo Rollouts has a string here.
-        let observed = &status["observedGeneration"];
-        let observed = observed.as_i64().or(string(observed).parse().ok());
-        let is_observed = Some(workload.metadata.generation) <= observed;
-        Self { wanted: wanted_pods(kind, workload), present, updated, available, is_observed }
     }
 
     /// Whether a pod may have another template. One without pods can be lending its template to an Argo Rollout.
@@ -38,19 +45,6 @@ impl Replicas {
     pub(crate) fn are_updated(self) -> bool {
         self.is_observed && self.wanted.max(self.present) <= self.updated
     }
-}
-
-/// The number of pods that the controller of a workload tries to run.
-pub(crate) fn wanted_pods(kind: &str, workload: &Object) -> usize {
-    let (spec, status) = (&workload.spec, &workload.status);
-    let number = match kind {
-        _ if !workload.metadata.deletion_timestamp.is_null() => None,
-        "DaemonSet" => status["desiredNumberScheduled"].as_u64(),
-        // A Job is without pods shortly before it completes, so only one that retries counts.
-        "Job" => (spec["suspend"] != true && Some(0) < status["failed"].as_u64()).then_some(1),
-        _ => spec["replicas"].as_u64(),
-    };
-    number.and_then(|number| number.try_into().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -71,7 +65,11 @@ mod tests {
             ("Job", json!({"status": {"failed": 2}}), 1),
             ("Job", json!({"spec": {"suspend": true}, "status": {"failed": 2}}), 0),
         ] {
-            assert_eq!(wanted_pods(kind, &serde_json::from_value(workload).unwrap()), expected, "{kind}");
+            assert_eq!(
+                Replicas::of(kind, &serde_json::from_value(workload).unwrap()).wanted,
+                expected,
+                "{kind}"
+            );
         }
     }
 }

@@ -1,0 +1,201 @@
+//! The fields of a pod spec that say what its containers read. Pure.
+//!
+//! Reading cannot fail: a field that is absent or has another type counts as unset, so one odd object fails no list.
+
+use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use serde_json::Value as Json;
+
+use crate::object::{filled, items, members, string};
+
+/// The spec of a pod, or of the pods of a workload.
+pub(crate) struct PodSpec<'a> {
+    pub(crate) node_name: &'a str,
+    pub(crate) restart_policy: Option<&'a str>,
+    pub(crate) containers: Vec<Container<'a>>,
+    pub(crate) init_containers: Vec<Container<'a>>,
+    pub(crate) ephemeral_containers: Vec<Container<'a>>,
+    pub(crate) volumes: Vec<Volume<'a>>,
+    pub(crate) image_pull_secrets: Vec<Source<'a>>,
+}
+
+impl<'a> PodSpec<'a> {
+    pub(crate) fn of(spec: &'a Json) -> Self {
+        let containers = |list: &str| items(&spec[list]).iter().map(Container::of).collect();
+        Self {
+            node_name: string(&spec["nodeName"]),
+            restart_policy: filled(&spec["restartPolicy"]),
+            containers: containers("containers"),
+            init_containers: containers("initContainers"),
+            ephemeral_containers: containers("ephemeralContainers"),
+            volumes: items(&spec["volumes"]).iter().map(Volume::of).collect(),
+            image_pull_secrets: items(&spec["imagePullSecrets"]).iter().map(Source::secret).collect(),
+        }
+    }
+}
+
+pub(crate) struct Container<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) restart_policy: Option<&'a str>,
+    pub(crate) has_readiness_probe: bool,
+    pub(crate) env_from: Vec<Import<'a>>,
+    pub(crate) env: Vec<Variable<'a>>,
+    pub(crate) volume_mounts: Vec<VolumeMount<'a>>,
+}
+
+impl<'a> Container<'a> {
+    fn of(container: &'a Json) -> Self {
+        Self {
+            name: string(&container["name"]),
+            restart_policy: filled(&container["restartPolicy"]),
+            has_readiness_probe: container["readinessProbe"].is_object(),
+            env_from: items(&container["envFrom"]).iter().map(Import::of).collect(),
+            env: items(&container["env"]).iter().map(Variable::of).collect(),
+            volume_mounts: items(&container["volumeMounts"]).iter().map(VolumeMount::of).collect(),
+        }
+    }
+}
+
+/// The Secret or ConfigMap from which variables or files come.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub(crate) resource: &'static Resource,
+    /// `None` for a value that comes from neither, such as a literal or a token.
+    pub(crate) name: Option<&'a str>,
+    pub(crate) is_optional: bool,
+}
+
+impl<'a> Source<'a> {
+    fn of(resource: &'static Resource, reference: &'a Json) -> Self {
+        let name = filled(&reference["name"]).or(filled(&reference["secretName"]));
+        Self { resource, name, is_optional: reference["optional"] == true }
+    }
+
+    fn secret(reference: &'a Json) -> Self {
+        Self::of(&SECRETS, reference)
+    }
+}
+
+/// An item of `envFrom`.
+pub(crate) struct Import<'a> {
+    pub(crate) source: Source<'a>,
+    pub(crate) prefix: &'a str,
+}
+
+impl<'a> Import<'a> {
+    fn of(import: &'a Json) -> Self {
+        let source = match import.get("secretRef") {
+            Some(reference) => Source::secret(reference),
+            None => Source::of(&CONFIG_MAPS, &import["configMapRef"]),
+        };
+        Self { source, prefix: string(&import["prefix"]) }
+    }
+}
+
+/// An item of `env`.
+pub(crate) struct Variable<'a> {
+    pub(crate) name: &'a str,
+    /// The literal value, or "".
+    pub(crate) value: &'a str,
+    pub(crate) source: Source<'a>,
+    /// The key in `source`, or "".
+    pub(crate) key: &'a str,
+}
+
+impl<'a> Variable<'a> {
+    fn of(variable: &'a Json) -> Self {
+        let from = &variable["valueFrom"];
+        let (resource, reference): (&'static Resource, _) = match from.get("secretKeyRef") {
+            Some(reference) => (&SECRETS, reference),
+            None => (&CONFIG_MAPS, &from["configMapKeyRef"]),
+        };
+        Self {
+            name: string(&variable["name"]),
+            value: string(&variable["value"]),
+            source: Source::of(resource, reference),
+            key: string(&reference["key"]),
+        }
+    }
+}
+
+pub(crate) struct VolumeMount<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) mount_path: &'a str,
+    pub(crate) sub_path: &'a str,
+    pub(crate) sub_path_expression: Option<&'a str>,
+}
+
+impl<'a> VolumeMount<'a> {
+    fn of(mount: &'a Json) -> Self {
+        Self {
+            name: string(&mount["name"]),
+            mount_path: string(&mount["mountPath"]),
+            sub_path: string(&mount["subPath"]),
+            sub_path_expression: filled(&mount["subPathExpr"]),
+        }
+    }
+}
+
+pub(crate) struct Volume<'a> {
+    pub(crate) name: &'a str,
+    /// The PersistentVolumeClaim that it mounts.
+    pub(crate) claim: Option<&'a str>,
+    /// See [`csi_class`].
+    pub(crate) csi_class: Option<&'a str>,
+    /// The Secrets with which its storage driver logs in.
+    pub(crate) credentials: Vec<Source<'a>>,
+    /// A later one overrides an earlier one with the same path.
+    pub(crate) projections: Vec<Projection<'a>>,
+}
+
+impl<'a> Volume<'a> {
+    fn of(volume: &'a Json) -> Self {
+        let drivers =
+            members(volume).flat_map(|(_, driver)| [&driver["secretRef"], &driver["nodePublishSecretRef"]]);
+        let credentials = drivers.chain([&volume["azureFile"]]).filter(|reference| reference.is_object());
+
+        let mut projections = Vec::new();
+        for (kind, source) in
+            [volume].into_iter().chain(items(&volume["projected"]["sources"])).flat_map(members)
+        {
+            Projection::add_all(kind, source, &mut projections);
+        }
+
+        Self {
+            name: string(&volume["name"]),
+            claim: filled(&volume["persistentVolumeClaim"]["claimName"]),
+            csi_class: csi_class(volume),
+            credentials: credentials.map(Source::secret).collect(),
+            projections,
+        }
+    }
+}
+
+/// One file of a volume, or one for each key of an object.
+pub(crate) struct Projection<'a> {
+    pub(crate) source: Source<'a>,
+    /// `None` for all keys.
+    pub(crate) key: Option<&'a str>,
+    pub(crate) path: &'a str,
+}
+
+impl<'a> Projection<'a> {
+    /// Adds the files of one `member` of a volume or of a projected source, whose name is `kind`.
+    fn add_all(kind: &str, member: &'a Json, all: &mut Vec<Self>) {
+        let source = if kind == "secret" { Source::secret(member) } else { Source::of(&CONFIG_MAPS, member) };
+        let file =
+            |item: &'a Json| Self { source, key: Some(string(&item["key"])), path: string(&item["path"]) };
+
+        match (kind, items(&member["items"])) {
+            ("secret" | "configMap", []) => all.push(Self { source, key: None, path: "" }),
+            ("secret" | "configMap" | "downwardAPI", listed) => all.extend(listed.iter().map(file)),
+            ("serviceAccountToken" | "clusterTrustBundle" | "podCertificate", _) => all.push(file(member)),
+            _ => {}
+        }
+    }
+}
+
+/// The SecretProviderClass that a pod's volume mounts through the Secrets Store CSI driver.
+pub fn csi_class(volume: &Json) -> Option<&str> {
+    filled(&volume["csi"]["volumeAttributes"]["secretProviderClass"])
+        .filter(|_| volume["csi"]["driver"] == "secrets-store.csi.k8s.io")
+}

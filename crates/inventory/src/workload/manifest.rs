@@ -1,0 +1,134 @@
+//! The fields of a workload that say how it replaces its pods, whatever its kind. Pure.
+//!
+//! Reading cannot fail: a field that is absent or has another type counts as unset, so one odd object fails no list.
+
+use serde_json::Value as Json;
+
+use crate::object::{Condition, Object, filled, members, second, string};
+
+pub(super) struct WorkloadSpec<'a> {
+    pub(super) replicas: Option<usize>,
+    /// `selector.matchLabels`.
+    pub(super) selector: Vec<(&'a str, &'a str)>,
+    pub(super) is_paused: bool,
+    /// Only a Job can be suspended.
+    pub(super) is_suspended: bool,
+    /// Whether a Deployment stops all its pods before it starts new ones.
+    pub(super) recreates: bool,
+    /// Whether its update strategy is `OnDelete`.
+    pub(super) updates_on_delete: bool,
+    /// Whether the `podManagementPolicy` of a StatefulSet is `Parallel`.
+    pub(super) is_parallel: bool,
+    /// The number of a StatefulSet's pods that a release leaves out, unless that is 0.
+    pub(super) partition: Option<i64>,
+    pub(super) first_ordinal: i64,
+    /// That of a Deployment.
+    pub(super) max_surge: Option<Amount>,
+    /// That of each strategy which has one.
+    pub(super) max_unavailable: Vec<Amount>,
+    pub(super) progress_deadline_seconds: Option<i64>,
+    /// The Unix time at which an Argo Rollout is to restart.
+    pub(super) restart_at: Option<i64>,
+}
+
+impl<'a> WorkloadSpec<'a> {
+    pub(super) fn of(workload: &'a Object) -> Self {
+        let spec = &workload.spec;
+        let strategy = &spec["strategy"];
+        let update_strategy = &spec["updateStrategy"];
+        let updates = [&strategy["rollingUpdate"], &update_strategy["rollingUpdate"], &strategy["canary"]];
+        let labels = members(&spec["selector"]["matchLabels"]);
+
+        Self {
+            replicas: count(&spec["replicas"]),
+            selector: labels.map(|(name, value)| (name.as_str(), string(value))).collect(),
+            is_paused: spec["paused"] == true,
+            is_suspended: spec["suspend"] == true,
+            recreates: strategy["type"] == "Recreate",
+            updates_on_delete: update_strategy["type"] == "OnDelete",
+            is_parallel: spec["podManagementPolicy"] == "Parallel",
+            partition: update_strategy["rollingUpdate"]["partition"].as_i64().filter(|size| 0 < *size),
+            first_ordinal: spec["ordinals"]["start"].as_i64().unwrap_or_default(),
+            max_surge: Amount::of(&strategy["rollingUpdate"]["maxSurge"]),
+            max_unavailable: updates
+                .iter()
+                .filter_map(|update| Amount::of(&update["maxUnavailable"]))
+                .collect(),
+            progress_deadline_seconds: spec["progressDeadlineSeconds"].as_i64(),
+            restart_at: second(&spec["restartAt"]),
+        }
+    }
+}
+
+/// The value of `maxSurge` or `maxUnavailable`.
+#[derive(Clone, Copy)]
+pub(super) enum Amount {
+    Pods(usize),
+    Percent(usize),
+}
+
+impl Amount {
+    fn of(value: &Json) -> Option<Self> {
+        match value {
+            Json::String(text) => text.strip_suffix('%')?.parse().ok().map(Self::Percent),
+            number => count(number).map(Self::Pods),
+        }
+    }
+
+    pub(super) fn is_zero(self) -> bool {
+        matches!(self, Self::Pods(0) | Self::Percent(0))
+    }
+
+    /// How many of the `wanted` pods it covers.
+    pub(super) fn share_of(self, wanted: usize, rounds_up: bool) -> usize {
+        match self {
+            Self::Pods(number) => number,
+            Self::Percent(percent) if rounds_up => wanted.saturating_mul(percent).div_ceil(100),
+            Self::Percent(percent) => wanted.saturating_mul(percent) / 100,
+        }
+    }
+}
+
+pub(super) struct WorkloadStatus<'a> {
+    pub(super) observed_generation: Option<i64>,
+    /// The number of pods that a DaemonSet should have.
+    pub(super) desired: usize,
+    pub(super) present: usize,
+    pub(super) updated: usize,
+    pub(super) available: usize,
+    /// The failed pods of a Job.
+    pub(super) failed: usize,
+    /// The revision of a StatefulSet's pods below its partition.
+    pub(super) current_revision: Option<&'a str>,
+    pub(super) progressing: Condition<'a>,
+    pub(super) replica_failure: Condition<'a>,
+}
+
+impl<'a> WorkloadStatus<'a> {
+    pub(super) fn of(kind: &str, workload: &'a Object) -> Self {
+        let status = &workload.status;
+        let number = |field: &str| count(&status[field]).unwrap_or_default();
+        let [present, updated, available] = match kind {
+            "DaemonSet" => ["currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"],
+            _ => ["replicas", "updatedReplicas", "availableReplicas"],
+        };
+        // Argo Rollouts has a string here.
+        let observed = &status["observedGeneration"];
+
+        Self {
+            observed_generation: observed.as_i64().or(string(observed).parse().ok()),
+            desired: number("desiredNumberScheduled"),
+            present: number(present),
+            updated: number(updated),
+            available: number(available),
+            failed: number("failed"),
+            current_revision: filled(&status["currentRevision"]),
+            progressing: Condition::of(workload, "Progressing"),
+            replica_failure: Condition::of(workload, "ReplicaFailure"),
+        }
+    }
+}
+
+fn count(number: &Json) -> Option<usize> {
+    number.as_u64()?.try_into().ok()
+}

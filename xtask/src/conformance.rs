@@ -180,7 +180,7 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
         "operator/field::simulation::every_",
         "operator/field::simulation::life_cycle::no_seed",
         "operator/field::simulation::rotation::no_seed",
-        "restart/coffer_restart::simulation::the_invariants",
+        "restart/simulation::the_invariants",
     ];
     run(Command::new(std::env::current_exe()?).args(["test", "--only"]).args(tests).envs([
         ("PROPTEST_RNG_SEED", seed.as_str()),

@@ -22,7 +22,6 @@ use crate::annotation::{ANNOTATION, Annotation};
 use crate::decide::{Context, Plan, Policy, decide};
 use crate::decision::{Decision, Hindrance, Status, Wait};
 use crate::member::Member;
-use crate::mistakes::{Mistake, is_planted};
 use crate::observe::Snapshot;
 use crate::options::FIELD_MANAGER;
 use crate::progress::{self, Progress};
@@ -154,9 +153,7 @@ impl Engine {
             );
             return Ok(Round { plan, moved, is_unfinished, is_all_at_once });
         }
-        if !is_planted(Mistake::LateRecord) {
-            self.save(&mut stored, &plan).await?;
-        }
+        self.save(&mut stored, &plan).await?;
         self.publish(plan.clone());
         for (index, member) in snapshot.members.iter().enumerate() {
             let mut annotation = Annotation::after(member, &plan.record, stored.refusal.is_none());

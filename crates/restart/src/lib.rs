@@ -40,7 +40,6 @@ mod decide;
 mod decision;
 mod engine;
 mod member;
-mod mistakes;
 mod observe;
 mod onset;
 mod options;
@@ -55,8 +54,6 @@ mod reads;
 pub mod record;
 mod report;
 mod requirements;
-#[cfg(test)]
-mod simulation;
 mod status;
 #[doc(hidden)]
 pub mod store;

@@ -15,7 +15,6 @@ use coffer_inventory::workload::{Method, Obstacle};
 use super::Facts;
 use crate::annotation::{Annotation, values_at};
 use crate::member::Member;
-use crate::mistakes::{Mistake, is_planted};
 use crate::onset::was_failing;
 use crate::progress::{self, Progress};
 use crate::reads::Read;
@@ -136,8 +135,7 @@ pub(super) fn progress<'a>(
 ) -> Option<Progress<'a>> {
     let is_first = attempt.values.is_empty() || !attempt.values.is_subset(&facts.tried);
     let restart = attempt.restart.as_ref()?;
-    let probation = (is_first && !facts.is_cut_over(&restart.inputs) && !is_planted(Mistake::NoProbation))
-        .then_some(facts.policy.probation);
+    let probation = (is_first && !facts.is_cut_over(&restart.inputs)).then_some(facts.policy.probation);
     Some(progress::of(member, attempt.started, restart, probation, facts.policy.evict))
 }
 
@@ -295,9 +293,6 @@ fn received<'r>(attempt: &Attempt, reads: impl Iterator<Item = &'r Read<'r>>) ->
 
 fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
     let (trouble, started, now) = (member.trouble(attempt), attempt.started, facts.now);
-    if attempt.state == State::Failed && is_planted(Mistake::NoRecovery) {
-        return;
-    }
     // No round has seen the end of this restart, and a crash so much later says nothing about its values.
     if attempt.trouble.is_none() && started + MEMORY < now && member.live().all(|pod| started <= pod.created)
     {
@@ -354,8 +349,7 @@ fn follow_restart(
     {
         trouble = Some(why.clone());
     }
-    let is_troubled =
-        trouble.is_some() || is_planted(Mistake::BlamesTheValue) && matches!(progress, Progress::Failed(_));
+    let is_troubled = trouble.is_some();
     attempt.trouble = attempt.trouble.take().or(trouble);
     attempt.state = match progress {
         Progress::Complete => {

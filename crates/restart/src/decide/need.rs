@@ -18,7 +18,6 @@ use super::{Facts, attempts};
 use crate::advice;
 use crate::decision::{Decision, Hindrance, Rank, Status, Wait};
 use crate::member::Member;
-use crate::mistakes::{Mistake, is_planted};
 use crate::progress::{self, Progress};
 use crate::reads::Read;
 use crate::record::{Attempt, State, Values};
@@ -122,7 +121,7 @@ impl<'a> Need<'a> {
             false => has_failure && restart.is_some_and(Attempt::is_running),
         };
         let untried = &member.lacked() - &facts.tried;
-        let is_risky = member.risks_downtime() && !untried.is_empty() && !is_planted(Mistake::DowntimeFirst);
+        let is_risky = member.risks_downtime() && !untried.is_empty();
         let evicts = match (&status, restart.and_then(|it| it.restart.as_ref())) {
             (Status::Start(method), _) => *method == Method::Eviction,
             (_, Some(it)) => it.method == Method::Eviction,

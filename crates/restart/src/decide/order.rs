@@ -19,7 +19,6 @@ use coffer_model::ObjectRef;
 use super::{Facts, attempts};
 use crate::decision::{Decision, Status, Wait};
 use crate::member::Member;
-use crate::mistakes::{Mistake, is_planted};
 use crate::record::{Attempt, State, Value, Values, find_same};
 
 /// The seconds of a rolling workload's cooldown that one with downtime waits for.
@@ -86,8 +85,7 @@ fn is_next(decision: &Decision) -> bool {
 
 impl Candidate<'_> {
     fn hold(&self) -> Option<Status> {
-        let failure = self.failure().filter(|_| !is_planted(Mistake::NoHalt));
-        failure.or_else(|| match self.own.status {
+        self.failure().or_else(|| match self.own.status {
             Status::Evict { .. } | Status::Waiting(Wait::Window(_)) => None,
             _ if self.own.is_cut_over => None,
             _ if self.facts.policy.is_dry_run => {

@@ -13,6 +13,7 @@ use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
 use coffer_inventory::text::time;
 use coffer_lang::label_selector::LabelSelector;
+use coffer_restart::{Reports, Request, roll, status};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use serde_json::{Value as Json, json};
 use tokio::runtime::{Builder, Runtime};
@@ -21,8 +22,6 @@ use tokio::task::JoinHandle;
 use super::cluster::{Effect, Password, Strategy, Workload, locate, merged};
 use super::server::{self, CONFIG_MAP};
 use super::{Driver, Run, TICK, workload};
-use crate::command::{Reports, Request, roll};
-use crate::status;
 
 /// The first value of `db`.
 const OLD: Password = Password(Effect::Works, 1);
@@ -207,7 +206,8 @@ impl Scenario {
 
     /// Starts `coffer restart`. Objects and Deployments have bare names, and times are seconds.
     fn spawn(&self, arguments: &str) -> JoinHandle<Reports> {
-        let mut request = Request { namespace: "n".to_owned(), ..Request::default() };
+        let mut request = Request::default();
+        request.namespace = "n".to_owned();
         for argument in arguments.split(' ') {
             match argument.split_once('=').unwrap_or((argument, "")) {
                 ("-A", _) => request.namespace.clear(),

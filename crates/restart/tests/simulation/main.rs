@@ -2,14 +2,19 @@
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed.
 
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails at that place")]
+
 mod cases;
 mod cluster;
+mod mistakes;
 mod scenarios;
 mod server;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_restart::automatic::{self, Controls, Settings};
+use coffer_restart::{Options, Request, roll};
 use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Timestamp;
@@ -19,11 +24,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::cluster::{Effect, Password, REPLICAS, Strategy, Workload};
+use self::mistakes::Mistake;
 use self::server::Server;
-use crate::automatic::{self, Controls, Settings};
-use crate::command::{Request, roll};
-use crate::mistakes::{Mistake, PLANTED};
-use crate::options::Options;
 
 /// The seconds of one step.
 const TICK: i64 = 5;
@@ -70,7 +72,10 @@ impl Run {
         let log = server.clone();
         let listener: automatic::Listener =
             Arc::new(move |it| log.lock().note(format!("{:?} {}: {}", it.reason, it.workload, it.message)));
-        let controls = Controls { evict: true, listener: Some(listener), ..Controls::default() };
+        let mut controls = Controls::default();
+        controls.evict = true;
+        controls.listener = Some(listener);
+
         let mut run = Self {
             server,
             clock: SimClock::default(),
@@ -110,7 +115,12 @@ impl Run {
         let (client, options, server) = (server::client(&self.server), self.options(), self.server.clone());
         let [delay, interval, cooldown] = [10, 5, 60].map(Duration::from_secs);
         let settings = Settings { namespace: String::new(), unannotated: false, delay, interval, cooldown };
-        let request = Request { inputs: None, evict: true, wait: true, ..Request::default() };
+        let mut request = Request::default();
+        request.inputs = None;
+        request.evict = true;
+        request.wait = true;
+        request.probation = self.controls.probation;
+
         AbortOnDropHandle::new(match driver {
             Driver::Controller => tokio::spawn(automatic::run_with(
                 client,
@@ -231,7 +241,7 @@ fn pick<T: Copy>(random: &SeededRandom, all: &[T]) -> T {
 }
 
 /// A random history, after which every bad value is corrected and nobody overrides anything.
-async fn history(seed: u64) -> Run {
+async fn history(seed: u64, mistake: Option<Mistake>) -> Run {
     use Strategy::{OnDelete, Recreate, Rolling};
     let random = SeededRandom::new(seed);
     let drivers: [&[Driver]; 3] =
@@ -241,8 +251,12 @@ async fn history(seed: u64) -> Run {
         workload(name, pick(&random, &[Rolling, Rolling, Recreate, Recreate, OnDelete]), pick(&random, &uses))
     });
     let mut run = Run::new(drivers[usize::try_from(seed % 3).unwrap()], workloads.into());
+    if mistake == Some(Mistake::NoProbation) {
+        run.controls.probation = Duration::ZERO;
+    }
     {
         let mut server = run.server.lock();
+        server.mistake = mistake;
         server.workloads[0].has_wrong_image = server.workloads[0].strategy == Rolling && random.one_in(2);
         let all = Vec::from_iter(
             server
@@ -277,7 +291,7 @@ async fn the_invariants_hold_and_a_good_value_arrives_everywhere() {
     let number = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let first = number("COFFER_SEED", 15);
     for seed in first..first + number("COFFER_SEEDS", 6) {
-        history(seed).await.assert_invariants(&format!("COFFER_SEED={seed}"));
+        history(seed, None).await.assert_invariants(&format!("COFFER_SEED={seed}"));
     }
 }
 
@@ -285,19 +299,17 @@ async fn the_invariants_hold_and_a_good_value_arrives_everywhere() {
 async fn each_planted_mistake_is_noticed() {
     // Each search begins at a seed that is known to show the mistake.
     for (mistake, first, rule) in [
-        (Mistake::NoHalt, 0, "a bad value reached a second workload"),
+        (Mistake::OverlooksFailures, 0, "a bad value reached a second workload"),
         (Mistake::NoProbation, 7, "a bad value reached a second workload"),
-        (Mistake::DowntimeFirst, 11, "a workload with downtime went first"),
+        (Mistake::OverlooksDowntime, 11, "a workload with downtime went first"),
         (Mistake::NoRecovery, 12, WITHHELD),
         (Mistake::BlamesTheValue, 16, WITHHELD),
-        (Mistake::LateRecord, 0, "a restart was not on record"),
+        (Mistake::LosesAttempts, 0, "a restart was not on record"),
     ] {
-        PLANTED.set(Some(mistake));
         let mut seed = first;
-        while !history(seed).await.server.lock().violations.contains(rule) {
+        while !history(seed, Some(mistake)).await.server.lock().violations.contains(rule) {
             seed += 1;
             assert!(seed < first + 60, "{mistake:?} went unnoticed");
         }
     }
-    PLANTED.set(None);
 }

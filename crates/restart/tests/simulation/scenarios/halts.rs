@@ -1,7 +1,7 @@
 //! What halts a value, and what does and does not end the halt.
 
 use super::*;
-use crate::simulation::ADDED;
+use crate::ADDED;
 
 /// Scenarios `early` and `keys`.
 #[test]

@@ -9,15 +9,16 @@ use coffer_inventory::consumers::timing::START_MARGIN;
 use coffer_inventory::object::{items, members, string};
 use coffer_inventory::pod::RESTARTED_AT;
 use coffer_inventory::text::time;
+use coffer_inventory::workload::RESTART_ANNOTATION;
+use coffer_restart::record::Record;
+use coffer_restart::store::RECORD;
 use kube::Client;
 use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use super::cluster::{Effect, Password, REPLICAS, Strategy, Workload, locate, merged};
-use crate::annotation::ANNOTATION;
-use crate::record::Record;
-use crate::store::RECORD;
+use super::cluster::{Effect, Password, Pod, REPLICAS, Strategy, Workload, locate, merged};
+use super::mistakes::Mistake;
 
 /// The only object that is a ConfigMap.
 pub(super) const CONFIG_MAP: &str = "app";
@@ -40,6 +41,9 @@ pub(super) struct Server {
     pub(super) restarts: Vec<&'static str>,
     pub(super) violations: BTreeSet<&'static str>,
     pub(super) log: Vec<String>,
+    pub(super) mistake: Option<Mistake>,
+    /// The workloads that have had a pod which crashed.
+    crashed: BTreeSet<&'static str>,
     /// The workloads that were restarted with each bad value since it was written.
     given: BTreeMap<Password, BTreeSet<&'static str>>,
     /// By plural, namespace and name.
@@ -115,6 +119,9 @@ impl Server {
     }
 
     pub(super) fn store(&mut self, plural: &str, mut object: Json) -> Json {
+        if let Some(mistake) = self.mistake.filter(|_| plural == "deployments") {
+            mistake.distort_workload(&mut object);
+        }
         let key = [plural, string(&object["metadata"]["namespace"]), string(&object["metadata"]["name"])]
             .map(str::to_owned);
         let old = self.objects.get(&key).unwrap_or(&Json::Null);
@@ -145,6 +152,9 @@ impl Server {
         for index in 0..self.workloads.len() {
             let values = self.values(&self.workloads[index]);
             self.workloads[index].tick(self.now, &values, self.is_database_away);
+            if self.workloads[index].pods.iter().any(|pod| pod.started.is_some() && !pod.is_running) {
+                self.crashed.insert(self.workloads[index].name);
+            }
             self.store(&(self.workloads[index].kind().to_lowercase() + "s"), self.workloads[index].object());
         }
     }
@@ -223,8 +233,17 @@ impl Server {
             .map(|it| it.1.clone());
         let owners = self.workloads.iter().filter(|it| plural == "pods" && is_in_scope(it.namespace));
         let mut list = json!({"metadata": {"resourceVersion": self.events.len().to_string()}});
-        list["items"] = stored.chain(owners.flat_map(|it| it.pods.iter().map(|pod| it.pod(pod)))).collect();
+        list["items"] =
+            stored.chain(owners.flat_map(|it| it.pods.iter().map(|pod| self.pod(it, pod)))).collect();
         list
+    }
+
+    fn pod(&self, workload: &Workload, pod: &Pod) -> Json {
+        let mut object = workload.pod(pod);
+        if let Some(mistake) = self.mistake {
+            mistake.distort_pod(&mut object, pod, self.crashed.contains(workload.name));
+        }
+        object
     }
 
     fn apply(&mut self, key: &[String; 3], body: &Json) -> Result<Json, (u16, &'static str)> {
@@ -238,6 +257,12 @@ impl Server {
         if plural == "secrets" {
             let mut secret = if old.is_null() { body.clone() } else { old };
             secret["data"] = body["data"].clone();
+            if self.mistake == Some(Mistake::LosesAttempts) {
+                let record = BASE64_STANDARD.decode(string(&secret["data"]["record"])).unwrap();
+                let mut record: Json = serde_json::from_slice(&record).unwrap();
+                record["attempts"] = json!([]);
+                secret["data"]["record"] = BASE64_STANDARD.encode(record.to_string()).into();
+            }
             return Ok(self.store(plural, secret));
         }
         if plural == "pods" {
@@ -250,7 +275,8 @@ impl Server {
         }
         let [before, after] = [&old, body].map(|it| {
             let annotation: Json =
-                serde_json::from_str(string(&it["metadata"]["annotations"][ANNOTATION])).unwrap_or_default();
+                serde_json::from_str(string(&it["metadata"]["annotations"][RESTART_ANNOTATION]))
+                    .unwrap_or_default();
             annotation["attempt"]["started"].clone()
         });
         if after != before && after == time(self.now) {
@@ -272,14 +298,15 @@ impl Server {
     fn check_restart(&mut self, name: &str) {
         self.note(format!("{name} is restarted"));
         let own = self.workloads.iter().find(|it| it.name == name).unwrap();
-        let (values, record) = (self.values(own), self.record(own.namespace).unwrap_or_default());
+        let (values, record) = (self.values(own), json!(self.record(own.namespace)));
         let writes = own.uses.iter().flat_map(|it| &self.secrets[&(own.namespace, *it)]).map(|it| it.0);
         let is_close = |at: i64| writes.clone().any(|time| (time..=time + START_MARGIN).contains(&at));
         let has_cause = own.pods.iter().any(|pod| pod.values != values || pod.started.is_some_and(is_close));
-        let is_recorded = record
-            .attempts
-            .iter()
-            .any(|it| it.is_of(&format!("{}/{name}", own.kind())) && it.started == self.now);
+        let is_recorded = items(&record["attempts"]).iter().any(|attempt| {
+            let is_own =
+                attempt["workload"] == format!("{}/{name}", own.kind()) && attempt["namespace"].is_null();
+            is_own && attempt["started"] == time(self.now)
+        });
         let mut broken = vec![
             (!has_cause, "a restart had no cause"),
             (!is_recorded && !self.forbids_record, "a restart was not on record"),

@@ -2,17 +2,15 @@
 
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
+use coffer_inventory::workload::RESTART_ANNOTATION as ANNOTATION;
+use coffer_restart::store::RECORD;
+use coffer_restart::{Phase, Request, roll, status};
 use serde_json::{Value as Json, json};
 
 use super::cluster::Effect::{Crashes, Hangs, Works};
 use super::cluster::Strategy::{Recreate, Rolling};
 use super::cluster::{Password, REPLICAS};
 use super::{API, COPY, DB, Driver, Run, server, workload};
-use crate::annotation::ANNOTATION;
-use crate::command::{Request, roll};
-use crate::phase::Phase;
-use crate::status;
-use crate::store::RECORD;
 
 impl Run {
     /// Three rolling Deployments that use one Secret.
@@ -33,7 +31,12 @@ impl Run {
     async fn command(&self, name: &str, excluded: Vec<target::Target>) {
         let (inputs, timeout) =
             (Some(vec![Input::new(InputKind::Secret, name)]), Some(std::time::Duration::ZERO));
-        let request = Request { namespace: "n".to_owned(), inputs, excluded, timeout, ..Request::default() };
+        let mut request = Request::default();
+        request.namespace = "n".to_owned();
+        request.inputs = inputs;
+        request.excluded = excluded;
+        request.timeout = timeout;
+
         roll(&server::client(&self.server), &request, &self.options(), &mut |_| {}).await.unwrap();
     }
 

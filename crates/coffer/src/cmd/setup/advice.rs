@@ -247,7 +247,10 @@ impl Advice<'_> {
             );
         }
         for key in &templates.others_with_password {
-            remarks.push(format!("The key {key} has the same password, but seems to be for another login."));
+            remarks.push(format!(
+                "The key {key} has the same password, but seems to be for another login, so it stays. If it is for \
+                 this one, add it to the template of the ExternalSecret."
+            ));
         }
         if let Destination::Edited(edit) = &self.proposal.destination {
             remarks.extend(edit_remarks(edit));

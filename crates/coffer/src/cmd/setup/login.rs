@@ -126,9 +126,31 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
     }
 
     match clues.decide(Part::Password, "--password-key")? {
+        Some(clue) if clue.strength == Strength::Unspecific => {
+            Ok((choose_key(application, &clues)?, clue.value.clone()))
+        }
         Some(clue) => Ok((clue.origin.clone(), clue.value.clone())),
         None => Err(Failure::usage(format!("no key of Secret {secret} looks like a database's password"))
             .next(format!("add --password-key KEY; {}", application.list_keys()))),
+    }
+}
+
+/// Of the keys that have the same password and mention no database, the one that is the database's.
+///
+/// A rotation replaces that one, so the order of the keys must not decide between `APP_PASSWORD` and `MAIL_PASSWORD`.
+fn choose_key(application: &Application, clues: &Clues) -> Result<String, Failure> {
+    let candidates = clues.all.iter().filter(|it| it.strength == Strength::Unspecific);
+    let keys = Vec::from_iter(candidates.map(|it| it.origin.as_str()));
+    let has_no_prefix = |key: &&str| {
+        application.names_of(key).iter().all(|name| names::exact_part(name) == Some(Part::Password))
+    };
+
+    match keys[..] {
+        [only] => Ok(only.to_owned()),
+        _ => keys.iter().copied().find(has_no_prefix).map(str::to_owned).ok_or_else(|| {
+            Failure::usage(format!("the keys {} have the same password", keys.join(", ")))
+                .next("choose the database's with --password-key")
+        }),
     }
 }
 

@@ -108,6 +108,6 @@ pub(super) fn has_secret_word(name: &str) -> bool {
 }
 
 /// Only the letters and digits of `name`, in lower case, so that `DB_USER`, `db-user` and `dbUser` are alike.
-fn squashed(name: &str) -> String {
+pub(super) fn squashed(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_lowercase()).collect()
 }

@@ -52,8 +52,9 @@ impl Writer<'_> {
             if self.kept_keys.iter().any(|it| it == key) {
                 continue;
             }
-            if names::mentions_other_login(key) && key != self.login.password_key {
-                if self.contains_password(text) {
+            let is_equal_by_chance = text == self.login.password && self.is_for_another_password(key);
+            if is_equal_by_chance || names::mentions_other_login(key) && key != self.login.password_key {
+                if is_equal_by_chance || self.contains_password(text) {
                     templates.others_with_password.push(key.to_owned());
                 }
                 continue;
@@ -95,21 +96,43 @@ impl Writer<'_> {
         }
     }
 
+    /// Whether the names of `key` say that it has another secret than this login's, as `MAIL_PASSWORD` and
+    /// `API_TOKEN` do. People reuse passwords, and a new one would lock the application out of that other service.
+    fn is_for_another_password(&self, key: &str) -> bool {
+        let Login { password_key, user, database, .. } = self.login;
+        let own_stems = self.stems(password_key, Part::Password);
+        let is_own = |stem: &String| {
+            let is_account = [user, database].iter().any(|name| names::squashed(name) == *stem);
+            stem.is_empty() || names::mentions_database(stem) || is_account || own_stems.contains(stem)
+        };
+
+        let all_names = self.application.names_of(key);
+        let names_secret = |name: &String| names::has_secret_word(name) && !names::mentions_database(name);
+        key != password_key
+            && all_names.iter().any(names_secret)
+            && !self.stems(key, Part::Password).iter().any(is_own)
+    }
+
+    /// What precedes the word for `part` in `key`, and in the variables that get its value.
+    fn stems(&self, key: &str, part: Part) -> Vec<String> {
+        self.application.names_of(key).iter().filter_map(|name| names::stem(name, part)).collect()
+    }
+
     /// Whether `key` is for the user of this login. Another service's user, as in `MAIL_USERNAME`, can have the same name.
     fn is_for_database_user(&self, key: &str) -> bool {
-        let stems = |key: &str, part| {
-            Vec::from_iter(self.application.names_of(key).iter().filter_map(|name| names::stem(name, part)))
-        };
         let texts = self.application.texts();
 
-        stems(key, Part::User).iter().any(|stem| {
+        self.stems(key, Part::User).iter().any(|stem| {
             // `APP_USER` belongs to the password in `APP_PASSWORD`, if the Secret has that key.
-            let partners =
-                Vec::from_iter(texts.iter().filter(|(other, _)| stems(other, Part::Password).contains(stem)));
+            let partners = Vec::from_iter(
+                texts.iter().filter(|(other, _)| self.stems(other, Part::Password).contains(stem)),
+            );
             if partners.is_empty() {
                 stem.is_empty() || names::mentions_database(stem)
             } else {
-                partners.iter().any(|(_, text)| **text == self.login.password)
+                partners.iter().any(|(partner, text)| {
+                    **text == self.login.password && !self.is_for_another_password(partner)
+                })
             }
         })
     }

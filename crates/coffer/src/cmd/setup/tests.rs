@@ -158,6 +158,30 @@ fn only_the_keys_of_the_applications_login_change() {
 }
 
 #[test]
+fn the_password_of_another_service_stays_even_if_it_is_the_same() {
+    let others = [("API_TOKEN", PASSWORD), ("MAIL_PASSWORD", PASSWORD), ("MAIL_USERNAME", "shop")];
+    for (own, words, expected) in [
+        (["DB_PASSWORD", "DB_USER", "SHOP_PASSWORD"], "", "DB_PASSWORD DB_USER SHOP_PASSWORD"),
+        (["password", "user", "PASSWD"], "", "PASSWD password user"),
+        (
+            ["WEB_PASSWORD", "WEB_USER", "web-pwd"],
+            "--password-key WEB_PASSWORD",
+            "WEB_PASSWORD WEB_USER web-pwd",
+        ),
+    ] {
+        let values = [&others[..], &[(own[0], PASSWORD), (own[1], "shop"), (own[2], PASSWORD)]].concat();
+        let application = application(&values, &[]);
+        let proposal = Proposal::new(&application, &flags(&format!("{SERVER} {words}"))).unwrap();
+
+        assert!(advice(&application, &proposal).contains("The key MAIL_PASSWORD has the same password"));
+        assert_eq!(Vec::from_iter(proposal.templates.by_key.into_keys()).join(" "), expected);
+    }
+
+    let ambiguous = application(&[("MAIL_PASSWORD", PASSWORD), ("WEB_PASSWORD", PASSWORD)], &[]);
+    assert!(error(&ambiguous, SERVER).contains("--password-key"));
+}
+
+#[test]
 fn a_key_that_mixes_the_password_with_another_secret_is_refused_unless_it_is_kept() {
     let url = format!("postgresql://shop:{ENCODED}@pg/shop");
     for mixed in [

@@ -54,6 +54,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
             .then(|| format!("not revoke the values from: {}", coverage.not_revoked.join(", "))),
     );
     steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
+        + &String::from_iter(plan.consumers.lines().into_iter().map(|line| line + "\n"))
         + &plan.untested.as_ref().map(|it| untested("would test", it)).unwrap_or_default()
 }
 

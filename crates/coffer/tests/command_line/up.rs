@@ -158,6 +158,62 @@ fn an_unchanged_store_is_no_rotation_and_trace_warns_against_a_refresh_after_an_
 }
 
 #[test]
+fn a_dry_run_and_the_status_name_a_fixed_user_name_and_an_only_pod() {
+    const REMEDY: &str = "annotate statefulset/postgres coffer.dev/ignored-secrets=db";
+    let up = Up(Coffer::up(program, &[]));
+    let secret =
+        json!({"metadata": {"name": "db"}, "stringData": {"username": "shop", "password": "by-hand-7Kq2"}});
+    let request = http::Request::post("/api/v1/namespaces/default/secrets");
+    up.send(request.header("content-type", "application/json"), secret.to_string());
+
+    let password =
+        json!({"name": "PASSWORD", "valueFrom": {"secretKeyRef": {"name": "db", "key": "password"}}});
+    let container = json!({"name": "main", "image": "postgres", "env": [password]});
+    let template = json!({"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [container]}});
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": "db"}}, "template": template});
+    up.create("apps/v1", "StatefulSet", "default/postgres", json!({"spec": spec}));
+
+    // No login is issued, so nothing connects to this address.
+    let group = "generators.coffer.dev/v1alpha1";
+    let login = json!({"engine": "postgresql", "host": "127.0.0.1", "port": free_port(), "database": "shop",
+        "role": "shop", "adminSecretRef": {"name": "admin"}});
+    up.create(group, "DatabaseLogin", "default/db", json!({"spec": login}));
+    let source =
+        json!({"sourceRef": {"generatorRef": {"apiVersion": group, "kind": "DatabaseLogin", "name": "db"}}});
+    let metadata = json!({"annotations": {"coffer.dev/retire": "when-unused"}});
+    up.create(
+        ESO,
+        "ExternalSecret",
+        "default/db",
+        json!({"metadata": metadata, "spec": {"dataFrom": [source]}}),
+    );
+
+    let problem = "StatefulSet/postgres (container main) reads the password";
+    until("the Rotation", || up.run("rotate --status").stdout.contains(problem).then_some(()));
+    up.check("rotate es/db --status", 1, problem);
+    up.check("rotate es/db --dry-run", 1, "the first delivery would wait");
+    up.check("rotate es/db --dry-run", 1, "coffer.dev/password-only-consumers=StatefulSet/postgres");
+    up.check("rotate es/db --dry-run", 1, REMEDY);
+}
+
+#[test]
+fn a_dry_run_names_an_only_pod_until_its_workload_ignores_the_secret() {
+    const WARNING: &str = "StatefulSet/postgres has one pod, which its restart takes down";
+    let up = Up::with_password(&[]);
+    let container = json!({"name": "main", "image": "postgres", "envFrom": [{"secretRef": {"name": "db"}}]});
+    let template = json!({"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [container]}});
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": "db"}}, "template": template});
+    up.create("apps/v1", "StatefulSet", "default/postgres", json!({"spec": spec}));
+    up.until_rotatable();
+    up.check("rotate es/db --dry-run", 0, WARNING);
+
+    let ignored = json!({"metadata": {"annotations": {"coffer.dev/ignored-secrets": "db"}}});
+    up.patch("/apis/apps/v1/namespaces/default/statefulsets/postgres", &ignored);
+    let plan = up.run("rotate es/db --dry-run");
+    assert!(plan.code == 0 && !plan.stdout.contains(WARNING), "{plan:?}");
+}
+
+#[test]
 fn a_selector_chooses_the_namespaces_of_rotations() {
     let up =
         Up::with_password(&["--rotation-namespace-selector=rotate in (yes)", "--rotation-settling-time=1s"]);

@@ -22,6 +22,8 @@ pub const DELAYED: &str = "DeliveryDelayed";
 pub const REJECTED: &str = "LoginRejected";
 /// That reason once a credential in the target has expired.
 pub const EXPIRED: &str = "CredentialExpired";
+/// That reason while the first credential is withheld, because a consumer would not get its user name.
+pub const CONSUMER_WOULD_FAIL: &str = "ConsumerWouldFail";
 /// That reason while a refresh waits for a rotation.
 pub const WAITING: &str = "RefreshWaiting";
 

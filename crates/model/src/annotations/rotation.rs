@@ -344,6 +344,24 @@ impl Generation {
     }
 }
 
+/// Something that a person should know about a workload of the rotation's own namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ConsumerWarning {
+    /// The workload, as `KIND/NAME`.
+    pub workload: String,
+    /// The problem and its remedies.
+    pub message: String,
+}
+
+impl ConsumerWarning {
+    /// `workload` is `KIND/NAME`.
+    pub fn new(workload: String, message: String) -> Self {
+        Self { workload, message }
+    }
+}
+
 /// The progress of the latest rotation of one ExternalSecret. It has no value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -418,6 +436,9 @@ pub struct Rotation {
     /// The message of the Rotation if that needs a person although no stage is stuck, for those who read only this record.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stalled: String,
+    /// The consumers that read only the password when the last credential was issued.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub password_only: Vec<ConsumerWarning>,
     /// The last request for a refresh. Earlier releases have not recorded that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Receipt>,

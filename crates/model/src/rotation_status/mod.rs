@@ -1,6 +1,6 @@
 //! The status of a Rotation object, which shows a companion's record to those who may not read Secrets.
 //!
-//! It has no value, no digest and no name from another namespace, so it copies no free text from that record.
+//! It has no value, no digest and no name from another namespace, so it copies no obstacle from that record.
 
 mod answer;
 mod emergency;
@@ -18,7 +18,7 @@ use self::reason::Reason;
 pub use self::verdict::Verdict;
 use crate::annotations::credentials::Leftover;
 use crate::annotations::receipt::Receipt;
-use crate::annotations::rotation::{Fate, Generation, Rotation, Stage};
+use crate::annotations::rotation::{ConsumerWarning, Fate, Generation, Rotation, Stage};
 use crate::annotations::{history, time};
 use crate::eso::Condition;
 
@@ -61,6 +61,9 @@ pub struct Status {
     /// The credentials that the server accepts for this namespace, and that have no record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<ListedLeftover>,
+    /// The consumers that read only the password when the last credential was issued. They delay no rotation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<ConsumerWarning>,
     /// The last request for a refresh, and what has become of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Receipt>,
@@ -155,6 +158,7 @@ impl Status {
             last: record.current().and_then(Generation::created),
             next: record.next,
             credentials,
+            warnings: record.password_only.clone(),
             request: record.request.clone(),
             history: record.history.clone(),
             detail: Detail {

@@ -3,7 +3,7 @@
 use coffer_types::time::rfc3339;
 
 use super::{Owner, STALLED, Shortfall};
-use crate::annotations::login::{DELAYED, EXPIRED, REJECTED, WAITING};
+use crate::annotations::login::{CONSUMER_WOULD_FAIL, DELAYED, EXPIRED, REJECTED, WAITING};
 use crate::annotations::rotation::{Generation, HolderName, KEEP_FOR, REVOKE, Rotation, Stage};
 use crate::annotations::server::EmergencyObstacle;
 use crate::annotations::sessions::Client;
@@ -18,6 +18,7 @@ pub(super) enum Reason {
     InProgress,
     Paused,
     RefreshFailed,
+    ConsumerWouldFail,
     LoginRejected,
     CredentialExpired,
     WorkloadFailed,
@@ -46,6 +47,7 @@ impl Reason {
             _ if record.stuck && holding_client(record).is_some() => Self::OldLoginInUse,
             _ if !record.unconfirmed.is_empty() => Self::RevocationUnconfirmed,
             _ if owner.shortfall.is_some() => Self::EmergencyIncomplete,
+            Some(CONSUMER_WOULD_FAIL) => Self::ConsumerWouldFail,
             Some(reason) if reason != DELAYED && reason != WAITING => Self::RefreshFailed,
             _ if record.stuck => Self::Blocked,
             None if is_at_rest && record.emergency_obstacle.is_some() => Self::EmergencyImpossible,
@@ -71,7 +73,11 @@ impl Reason {
         ["Ready", "Reconciling", STALLED].map(condition).into()
     }
 
-    fn message(self, Owner { namespace, name, shortfall, .. }: &Owner<'_>, record: &Rotation) -> String {
+    fn message(
+        self,
+        Owner { namespace, name, shortfall, ready, .. }: &Owner<'_>,
+        record: &Rotation,
+    ) -> String {
         let describe = format!("kubectl describe -n {namespace} externalsecret/{name}");
         let status = format!("coffer rotate -n {namespace} es/{name} --status");
         match self {
@@ -88,6 +94,8 @@ impl Reason {
             Self::InProgress => "a rotation is under way".to_owned(),
             Self::Paused => "the annotation coffer.dev/paused stops its rotations".to_owned(),
             Self::RefreshFailed => format!("the ExternalSecret cannot be refreshed; see: {describe}"),
+            // That condition names only workloads of the same namespace.
+            Self::ConsumerWouldFail => ready.map(|it| it.message.clone()).unwrap_or_default(),
             Self::LoginRejected => format!("the server rejects the current credential; see: {describe}"),
             Self::CredentialExpired => format!("the current credential has expired; see: {describe}"),
             Self::WorkloadFailed => format!("a workload has failed with the new value; see: {status}"),

@@ -3,9 +3,8 @@
 //! A consumer that would fail holds only the first delivery into a Secret that exists. Once pods have worked with an
 //! issued credential, the name evidently reaches them, and withholding its successor would do more harm.
 
-use coffer_model::annotations::credentials::Credentials;
 use coffer_model::secret::Secret;
-use coffer_resolver::login_keys::{Consumer, LoginKeys, Outputs, PasswordOnly};
+use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::events::Severity;
 
@@ -15,6 +14,9 @@ use super::refusal::Hold;
 use crate::credential::ledger;
 use crate::generated::{NextGeneration, Stored};
 use crate::generator;
+
+/// The consumers that a Rotation warns about.
+const MAX_WARNINGS: usize = 10;
 
 impl Controller {
     /// Holds the first delivery if a consumer would fail with it, and warns before a later one.
@@ -31,13 +33,18 @@ impl Controller {
             return None;
         }
 
-        let mut found = self.password_only_consumers(object, spec, target, next).await.into_iter();
-        let first = found.next()?;
-        let hold =
-            Hold::PasswordOnly { first: Box::new(first), others: found.map(|it| it.consumer).collect() };
-
-        let has_issued_before = Credentials::all(&target.metadata).any(|it| !it.entries.is_empty())
+        let found = self.password_only_consumers(object, spec, target, next).await;
+        let has_issued_before = login_keys::has_issued_credential(target)
             || stored.delivered().is_some_and(|it| it.entries.iter().any(|entry| entry.revocable));
+
+        // The Ready condition names those that hold the delivery.
+        let warned = found.iter().filter(|_| has_issued_before).take(MAX_WARNINGS);
+        let warnings = warned.map(PasswordOnly::warning).collect();
+        self.remember(object, |memory| memory.password_only = Some(warnings));
+
+        let mut found = found.into_iter();
+        let first = Box::new(found.next()?);
+        let hold = Hold::PasswordOnly { first, others: found.map(|it| it.consumer).collect() };
         if has_issued_before {
             self.event(object, Severity::Warning, "PasswordOnlyConsumer", hold.to_string());
             return None;
@@ -61,9 +68,8 @@ impl Controller {
         let issuing = generators.iter().filter(|(index, _)| !keeps_values(**index));
         let logins = Vec::from_iter(issuing.filter_map(|(index, generator)| {
             let generator = generator.as_ref().ok()?;
-            let outputs = Outputs::of_generator(generator.kind(), generator.spec())?;
-            let keys = LoginKeys::of(object, *index, outputs, &self.shared.resolver.engine)?;
-            Some(keys.in_existing_secret(|key| target.data.contains_key(key)))
+            let engine = &self.shared.resolver.engine;
+            LoginKeys::in_target((object, target), *index, (generator.kind(), generator.spec()), engine)
         }));
         if logins.is_empty() {
             return Vec::new();
@@ -75,7 +81,9 @@ impl Controller {
             self.event(object, Severity::Warning, "ConsumersNotChecked", text);
             Vec::new()
         });
-        let consumers = workloads.iter().filter_map(Consumer::of).filter(|it| !it.has_finished());
-        consumers.filter_map(|consumer| logins.iter().find_map(|it| it.password_only(&consumer))).collect()
+        login_keys::password_only_consumers(
+            &logins,
+            &Vec::from_iter(workloads.iter().filter_map(Consumer::of)),
+        )
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_model::annotations::history::Trigger;
+use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::ExternalSecret;
@@ -92,6 +93,8 @@ pub(super) struct Memory {
     pub(super) was_blocked: bool,
     /// What caused the last delivery, until the history has it.
     pub(super) trigger: Trigger,
+    /// What the last check of its consumers has warned about, if this process has made one.
+    pub(super) password_only: Option<Vec<ConsumerWarning>>,
 }
 
 /// The version of the Secret that was last read or written.

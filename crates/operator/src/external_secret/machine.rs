@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::login::{DELAYED, WAITING};
+use coffer_model::annotations::login::{CONSUMER_WOULD_FAIL, DELAYED, WAITING};
 pub(crate) use coffer_model::annotations::login::{EXPIRED, REJECTED};
 use coffer_model::eso::external_secret::Status;
 use coffer_resolver::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec};
@@ -373,7 +373,9 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
             row(false, REJECTED, "the server rejects the credential in the secret", true, Next::AtInterval)
         }
         Ending::Held => row(false, SYNC_ERROR, "the refresh waits", false, Next::AtIntervalAsFailed),
-        Ending::ConsumerWouldFail => row(false, SYNC_ERROR, "the first delivery waits", false, Next::BackOff),
+        Ending::ConsumerWouldFail => {
+            row(false, CONSUMER_WOULD_FAIL, "the first delivery waits", false, Next::BackOff)
+        }
         Ending::AwaitsRotation => row(true, WAITING, "the refresh waits", false, Next::AtIntervalAsFailed),
         Ending::Denied => row(false, SYNC_ERROR, "the operator's request was denied", false, Next::BackOff),
         Ending::Conflict => Conclusion { ready: None, refreshed: false, next: Next::BackOff },

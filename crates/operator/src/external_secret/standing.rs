@@ -217,6 +217,7 @@ impl Controller {
             is_intact,
             last,
             trigger: memory.trigger,
+            password_only: memory.password_only.clone(),
             failing: memory.failing.clone(),
             undelivered: memory.undelivered.as_ref().map(|it| it.states()).unwrap_or_default(),
             withheld: memory.undelivered.as_ref().map(|it| it.withheld()).unwrap_or_default(),

@@ -60,9 +60,10 @@ impl Consumer {
         self.annotations.as_ref().is_some_and(|annotations| ignores_secret(annotations, secret))
     }
 
-    /// The value of that annotation, if it has one.
-    pub fn ignored_secrets(&self) -> Option<&str> {
-        self.annotations.as_ref()?.get(IGNORED_SECRETS).map(String::as_str)
+    /// The names in that annotation, if it has one.
+    pub fn ignored_secrets(&self) -> Option<Vec<String>> {
+        let list = self.annotations.as_ref()?.get(IGNORED_SECRETS)?;
+        Some(list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect())
     }
 }
 
@@ -78,7 +79,14 @@ fn has_finished(kind: &str, status: &Json) -> bool {
 
 fn stops_before_restart(kind: &str, spec: &Json) -> bool {
     let has_one_pod = spec["replicas"].as_u64().unwrap_or(1) == 1;
-    has_one_pod && (kind == "StatefulSet" || kind == "Deployment" && spec["strategy"]["type"] == "Recreate")
+    let update = &spec["strategy"]["rollingUpdate"];
+    let has_no_surge = update["maxSurge"] == 0 || update["maxSurge"] == "0%";
+    // A percentage is rounded down, so only all of the pods is one of them.
+    let may_be_unavailable =
+        Some(0) < update["maxUnavailable"].as_u64() || update["maxUnavailable"] == "100%";
+
+    let stops_first = spec["strategy"]["type"] == "Recreate" || has_no_surge || may_be_unavailable;
+    has_one_pod && (kind == "StatefulSet" || kind == "Deployment" && stops_first)
 }
 
 impl fmt::Display for Consumer {

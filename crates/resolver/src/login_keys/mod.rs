@@ -12,7 +12,10 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
+use coffer_model::annotations::rotation::ConsumerWarning;
+use coffer_model::secret::Secret;
 use coffer_template::Engine;
 use serde_json::Value as Json;
 
@@ -57,8 +60,36 @@ pub struct LoginKeys {
     with_password: BTreeSet<String>,
     /// The keys with the name that the Secret does not have yet.
     added: BTreeSet<String>,
-    /// The consumers, as `KIND/NAME`, that are known to get the name in another way.
-    acknowledged: Vec<String>,
+    acknowledged: Acknowledged,
+}
+
+/// The consumers that are known to get the name in another way.
+#[derive(Debug, Clone)]
+pub struct Acknowledged(Vec<String>);
+
+impl Acknowledged {
+    /// Those in the annotation of `object`.
+    pub fn of(object: &ExternalSecret) -> Self {
+        let names =
+            object.annotations.get(PASSWORD_ONLY_CONSUMERS).into_iter().flat_map(|list| list.split(','));
+        Self(names.map(|name| name.trim().to_owned()).collect())
+    }
+
+    /// `consumer` is `KIND/NAME`.
+    pub fn contains(&self, consumer: &str) -> bool {
+        self.0.iter().any(|name| name.eq_ignore_ascii_case(consumer))
+    }
+}
+
+/// Whether `target` records an issued credential. Its consumers have then worked with a changed name.
+pub fn has_issued_credential(target: &Secret) -> bool {
+    Credentials::all(&target.metadata).any(|it| !it.entries.is_empty())
+}
+
+/// The unfinished `consumers` that would get the password of one of these `logins`, but not its name.
+pub fn password_only_consumers(logins: &[LoginKeys], consumers: &[Consumer]) -> Vec<PasswordOnly> {
+    let unfinished = consumers.iter().filter(|it| !it.has_finished());
+    unfinished.filter_map(|consumer| logins.iter().find_map(|it| it.password_only(consumer))).collect()
 }
 
 impl LoginKeys {
@@ -85,19 +116,25 @@ impl LoginKeys {
             Some(rendered.map(|(key, _)| key).chain(kept).cloned().collect())
         };
 
-        let acknowledged = object.annotations.get(PASSWORD_ONLY_CONSUMERS);
         Some(Self {
             secret: object.target().name,
             outputs,
             with_name: keys_with(outputs.with_name)?,
             with_password: keys_with(outputs.with_password)?,
             added: BTreeSet::new(),
-            acknowledged: acknowledged
-                .iter()
-                .flat_map(|it| it.split(','))
-                .map(|it| it.trim().to_owned())
-                .collect(),
+            acknowledged: Acknowledged::of(object),
         })
+    }
+
+    /// For the generator of this `kind` and `spec` in `spec.dataFrom[index]` of `object`, whose `target` exists.
+    pub fn in_target(
+        (object, target): (&ExternalSecret, &Secret),
+        index: usize,
+        (kind, spec): (&str, &Json),
+        engine: &Engine,
+    ) -> Option<Self> {
+        let keys = Self::of(object, index, Outputs::of_generator(kind, spec)?, engine)?;
+        Some(keys.in_existing_secret(|key| target.data.contains_key(key)))
     }
 
     /// The same keys for a Secret that exists, and `has_key` says which it has.
@@ -112,8 +149,7 @@ impl LoginKeys {
     /// The first container of `consumer` that reads the password without the name, unless that is acknowledged.
     pub fn password_only(&self, consumer: &Consumer) -> Option<PasswordOnly> {
         let name = consumer.to_string();
-        if consumer.ignores(&self.secret) || self.acknowledged.iter().any(|it| it.eq_ignore_ascii_case(&name))
-        {
+        if consumer.ignores(&self.secret) || self.acknowledged.contains(&name) {
             return None;
         }
 
@@ -163,6 +199,11 @@ pub struct PasswordOnly {
 }
 
 impl PasswordOnly {
+    /// The problem with its remedies.
+    pub fn warning(&self) -> ConsumerWarning {
+        ConsumerWarning::new(self.consumer.clone(), format!("{self}. To let it log in, {}", self.remedy()))
+    }
+
     /// What a person can do about it.
     pub fn remedy(&self) -> String {
         let Self { consumer, secret, nouns: (name, _), .. } = self;

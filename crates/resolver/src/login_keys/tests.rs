@@ -150,3 +150,19 @@ fn either_annotation_passes_only_what_it_names() {
         assert_eq!(would_fail(&plain_keys(), &workload), expected, "{list}");
     }
 }
+
+#[test]
+fn only_a_deployment_that_stops_its_one_pod_first_is_interrupted() {
+    for (replicas, strategy, expected) in [
+        (1, json!({"rollingUpdate": {"maxSurge": "25%", "maxUnavailable": "25%"}}), false),
+        (1, json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": "25%"}}), true),
+        (1, json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}}), true),
+        (1, json!({"type": "Recreate"}), true),
+        (2, json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}), false),
+    ] {
+        let mut workload = deployment(json!({}), Json::Null);
+        workload["spec"]["replicas"] = replicas.into();
+        workload["spec"]["strategy"] = strategy.clone();
+        assert_eq!(Consumer::of(&workload).unwrap().stops_before_restart(), expected, "{strategy}");
+    }
+}

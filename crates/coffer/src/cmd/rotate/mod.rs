@@ -1,6 +1,7 @@
 //! `coffer rotate`. It requests, watches and prints. The operator does the work, and its rules give every verdict.
 
 mod advice;
+mod consumers;
 mod leftovers;
 pub(crate) mod list;
 mod plan;
@@ -10,6 +11,7 @@ mod subject;
 mod untested;
 mod watch;
 
+use coffer_model::annotations::login::CONSUMER_WOULD_FAIL;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
 use coffer_model::rotation_status::Question;
 use coffer_operator::rotation_requests::request::{
@@ -147,10 +149,12 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     }
 }
 
-/// Whether the operator has yet to act on a first request, or on a manifest that was applied just before a wait.
+/// Whether the operator has yet to act on a first request, or on a manifest that was applied just before a wait, or
+/// holds the first delivery.
 fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
     let annotations = &subject.object.annotations;
-    annotations.contains_key(ROTATE) || flags.wait && annotations.contains_key(RETIRE)
+    let is_held = subject.object.status.conditions.iter().any(|it| it.reason == CONSUMER_WOULD_FAIL);
+    is_held || annotations.contains_key(ROTATE) || flags.wait && annotations.contains_key(RETIRE)
 }
 
 /// Works out what the request will do, and fails if it must not be sent.
@@ -235,6 +239,9 @@ async fn report(
     }
     if let Some(failure) = impossible_emergency(subject, rotation) {
         say(&format!("coffer: {}", failure.message));
+    }
+    for warning in &rotation.password_only {
+        say(&format!("coffer: warning: {}", printable(&warning.message)));
     }
     leftovers::mention(subject).await;
     Ok(())

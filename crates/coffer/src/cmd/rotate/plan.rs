@@ -9,6 +9,7 @@ use coffer_types::time::Clock as _;
 use serde::Serialize;
 
 use super::advice;
+use super::consumers::Consumers;
 use super::subject::Subject;
 use super::untested::{self, Untested};
 use crate::cli::Global;
@@ -31,6 +32,9 @@ pub(crate) struct Plan {
     /// In a dry run, those of the holders that isolation hides from the operator.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_awaited: Vec<String>,
+    /// It is filled only for the dry run of a rotation.
+    #[serde(flatten)]
+    pub(crate) consumers: Consumers,
     /// Present if no login check covers the new values.
     pub(crate) untested: Option<Untested>,
 }
@@ -47,6 +51,15 @@ impl Plan {
         // Each refusal comes before the reads that it does not need, because the user may not be allowed those.
         let spec = request::rotatable(object).map_err(refused)?;
         let target = subject.secret(&object.target()).await?;
+
+        let mut consumers = Consumers::default();
+        if let Some(target) = target.as_ref().filter(|_| subject.is_dry_run) {
+            consumers = Consumers::find(subject, target).await;
+            if !is_emergency {
+                consumers.require_no_hold(subject, target)?;
+            }
+        }
+
         let mut coverage = Coverage::of_rotation(object, target.as_ref(), record, None).map_err(refused)?;
         if is_emergency {
             let states = subject.states().await?;
@@ -55,7 +68,7 @@ impl Plan {
         }
 
         let has_check = target.is_some_and(|target| untested::has_check(object, spec, &target));
-        Ok(Self { coverage, untested: (!has_check).then(Untested::default), ..Self::default() })
+        Ok(Self { coverage, consumers, untested: (!has_check).then(Untested::default), ..Self::default() })
     }
 
     pub(super) fn for_undo(

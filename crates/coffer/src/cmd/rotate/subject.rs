@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use coffer_model::Object;
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::rotation::{self, FORCE_SYNC, REVOKE, ROTATE};
-use coffer_model::eso::generator::{GROUP, VERSION};
+use coffer_model::eso::generator::{ClusterSpec, GROUP, OWN_GROUP, VERSION};
 use coffer_model::rotation_status::Emergency;
 use coffer_model::secret::Secret;
+use coffer_model::{Object, eso};
 use coffer_operator::rotation_requests::request::{self, Companion};
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{ExternalSecret, Spec};
@@ -33,7 +33,22 @@ use crate::say;
 /// The time between two looks at the cluster.
 pub(super) const POLL: Duration = Duration::from_millis(500);
 pub(super) const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
+const CLUSTER_GENERATORS: Resource =
+    Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
+/// Coffer's generators whose credentials have a name.
+const LOGIN_GENERATORS: [Resource; 2] = [
+    Resource::namespaced(OWN_GROUP, VERSION, "accesskeys", "AccessKey"),
+    Resource::namespaced(OWN_GROUP, VERSION, "databaselogins", "DatabaseLogin"),
+];
 pub(super) const MANAGER: &str = "coffer";
+
+/// A generator of the ExternalSecret, or the one inside its ClusterGenerator.
+pub(super) struct Generator {
+    /// Its position in `dataFrom`.
+    pub(super) index: usize,
+    pub(super) kind: String,
+    pub(super) spec: Json,
+}
 
 pub(super) struct Subject {
     pub(super) server: Server,
@@ -77,6 +92,11 @@ impl Subject {
         format!("coffer {verb}{} {rest}", self.scope)
     }
 
+    /// `kubectl`, for this namespace, and `arguments`.
+    pub(super) fn kubectl(&self, arguments: &str) -> String {
+        format!("kubectl{} {arguments}", self.scope)
+    }
+
     /// `coffer rotate` for this ExternalSecret with `flags`.
     pub(super) fn rotate(&self, flags: &str) -> String {
         self.command("rotate", &format!("{} {flags}", quote(&format!("es/{}", self.object.key.name))))
@@ -109,6 +129,30 @@ impl Subject {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
             result => result.map_err(|error| self.failed(&error)),
         }
+    }
+
+    /// Its generators that may issue logins or access keys. One that does not exist is left out.
+    pub(super) async fn login_generators(&self) -> Result<Vec<Generator>, ApiError> {
+        let mut found = Vec::new();
+        for (index, reference) in self.object.spec.iter().flat_map(|spec| spec.generators()) {
+            if reference.kind == CLUSTER_GENERATORS.kind {
+                let key = ObjectKey::new("", &reference.name);
+                if let Some(object) = self.api.get::<Object>(&CLUSTER_GENERATORS, &key).await? {
+                    let outer: ClusterSpec = eso::decode_partly(&object.spec);
+                    let kind = outer.kind.clone();
+                    found.extend(outer.into_inner().ok().map(|spec| Generator { index, kind, spec }));
+                }
+            } else if let Some(resource) = LOGIN_GENERATORS.iter().find(|it| it.kind == reference.kind) {
+                let key = ObjectKey::new(&self.object.key.namespace, &reference.name);
+                let object = self.api.get::<Object>(resource, &key).await?;
+                found.extend(object.map(|it| Generator {
+                    index,
+                    kind: reference.kind.clone(),
+                    spec: it.spec,
+                }));
+            }
+        }
+        Ok(found)
     }
 
     fn companion_key(&self) -> ObjectKey {

@@ -127,15 +127,7 @@ impl Advice<'_> {
             ];
         }
 
-        let others = ignored_secrets.iter().flat_map(|list| list.split(',')).map(str::trim);
-        let names =
-            Vec::from_iter(others.filter(|it| !it.is_empty() && *it != self.target()).chain([self.target()]));
-        let overwrite = if ignored_secrets.is_some() { " --overwrite" } else { "" };
-        let annotate = format!(
-            "annotate{overwrite} {} {IGNORED_SECRETS}={}",
-            quote(&workload.to_lowercase()),
-            quote(&names.join(","))
-        );
+        let annotate = ignoring_arguments(workload, ignored_secrets.as_deref(), self.target());
         vec![format!("{problem}:"), self.kubectl(&annotate)]
     }
 
@@ -345,6 +337,14 @@ impl Advice<'_> {
     fn kubectl(&self, arguments: &str) -> String {
         format!("kubectl{} {arguments}", self.surroundings.scope)
     }
+}
+
+/// The arguments of kubectl that add `secret` to those which `workload` has `ignored` so far.
+pub(crate) fn ignoring_arguments(workload: &str, ignored: Option<&[String]>, secret: &str) -> String {
+    let others = ignored.into_iter().flatten().map(String::as_str).filter(|name| *name != secret);
+    let names = Vec::from_iter(others.chain([secret])).join(",");
+    let overwrite = if ignored.is_some() { " --overwrite" } else { "" };
+    format!("annotate{overwrite} {} {IGNORED_SECRETS}={}", quote(&workload.to_lowercase()), quote(&names))
 }
 
 fn edit_remarks(edit: &Edit) -> Vec<String> {

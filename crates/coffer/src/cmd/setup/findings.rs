@@ -17,8 +17,8 @@ pub(super) struct DatabaseServer {
     pub(super) workload: String,
     /// Its other containers that read the login. They may log in with it, so the workload must not ignore the Secret.
     pub(super) clients: Vec<String>,
-    /// The present value of its annotation `coffer.dev/ignored-secrets`.
-    pub(super) ignored_secrets: Option<String>,
+    /// The names in its annotation `coffer.dev/ignored-secrets`, if it has that.
+    pub(super) ignored_secrets: Option<Vec<String>>,
 }
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Findings {
                 findings.servers.push(DatabaseServer {
                     workload: consumer.to_string(),
                     clients: clients.iter().map(|it| it.name().to_owned()).collect(),
-                    ignored_secrets: consumer.ignored_secrets().map(str::to_owned),
+                    ignored_secrets: consumer.ignored_secrets(),
                 });
                 continue;
             }

@@ -24,6 +24,7 @@ use coffer_trace::gather;
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::quote;
 
+pub(super) use self::advice::ignoring_arguments;
 use self::advice::{Advice, Surroundings};
 use self::application::Application;
 use self::findings::Findings;
@@ -98,7 +99,7 @@ fn escaped(failure: Failure) -> Failure {
     Failure { message: print::escaped(&failure.message), next: print::escaped(&failure.next), ..failure }
 }
 
-fn template_engine() -> coffer_template::Engine {
+pub(super) fn template_engine() -> coffer_template::Engine {
     coffer_template::Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
 }
 

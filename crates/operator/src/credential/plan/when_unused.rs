@@ -11,8 +11,9 @@ use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::login::{REJECTED, WAITING};
 use coffer_model::annotations::rotation::{
-    Fate, Generation, HolderName, KEEP_FOR, RETIRE_AFTER, Rotation, Stage,
+    ConsumerWarning, Fate, Generation, HolderName, KEEP_FOR, RETIRE_AFTER, Rotation, Stage,
 };
+use coffer_resolver::login_keys::Acknowledged;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::time::{Timestamp, rfc3339};
 
@@ -65,6 +66,8 @@ pub(crate) struct Refreshes {
     pub(crate) last: Option<Timestamp>,
     /// What caused the last delivery.
     pub(crate) trigger: Trigger,
+    /// What the last check of the consumers has warned about, if this process has made one.
+    pub(crate) password_only: Option<Vec<ConsumerWarning>>,
     pub(crate) failing: Option<Box<Failing>>,
     /// The GeneratorStates of the credentials that wait for the next attempt.
     pub(crate) undelivered: Vec<String>,
@@ -226,6 +229,13 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
     if let Some(current) = record.current().filter(|_| facts.policy.is_annotated) {
         record.begun = current.number;
     }
+
+    if let Some(found) = &facts.refreshes.password_only {
+        record.password_only.clone_from(found);
+    }
+    let acknowledged = Acknowledged::of(facts.object);
+    record.password_only.retain(|it| facts.spec.has_generators() && !acknowledged.contains(&it.workload));
+
     record.generations.iter_mut().for_each(|generation| update_expiry(generation, &ledger.records));
     (record.stuck, record.clear, record.obstacle, record.kept_until) = Default::default();
     record

@@ -37,6 +37,10 @@ async fn a_fixed_name_holds_the_first_delivery_until_it_is_corrected_or_acknowle
             site.message()
         );
 
+        let status = site.world.api.get("rotations", "ns", NAME).unwrap()["status"].to_string();
+        assert_eq!(site.condition(), "Stalled ConsumerWouldFail");
+        assert!(status.contains(&format!("{PASSWORD_ONLY_CONSUMERS}=Deployment/web")), "{status}");
+
         if is_acknowledged {
             site.annotate(PASSWORD_ONLY_CONSUMERS, "Deployment/web".into());
         } else {
@@ -55,6 +59,19 @@ async fn a_fixed_name_only_causes_a_warning_once_a_credential_was_delivered() {
     site.rotate_and_pass(100).await;
     assert_eq!(site.live(), [2]);
     assert!(site.world.events(NAME).contains("but not the user name"), "{}", site.world.events(NAME));
+
+    let warnings =
+        |site: &Site| site.world.api.get("rotations", "ns", NAME).unwrap()["status"]["warnings"].take();
+    site.start().await;
+    site.pass(10).await;
+    assert_eq!(
+        (site.condition().as_str(), &warnings(&site)[0]["workload"]),
+        ("Ready Rotated", &json!("Deployment/web"))
+    );
+
+    site.annotate(PASSWORD_ONLY_CONSUMERS, "Deployment/web".into());
+    site.pass(10).await;
+    assert_eq!((warnings(&site), site.live()), (Json::Null, vec![2]));
 }
 
 #[tokio::test]

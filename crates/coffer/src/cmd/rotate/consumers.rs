@@ -1,0 +1,99 @@
+//! What a dry run says about the workloads that a rotation would break or interrupt.
+
+use coffer_model::annotations::login::REJECTED;
+use coffer_model::annotations::rotation::ConsumerWarning;
+use coffer_model::secret::Secret;
+use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
+use coffer_trace::text::printable;
+use serde::Serialize;
+
+use super::subject::Subject;
+use crate::cmd::setup;
+use crate::exit::Failure;
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Consumers {
+    /// The consumers that read the password, but not the name that changes with it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    password_only: Vec<ConsumerWarning>,
+    /// The workloads whose restart takes their only pod down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    only_pods: Vec<ConsumerWarning>,
+    /// Why either list may be incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumers_not_checked: Option<String>,
+}
+
+impl Consumers {
+    /// A request that fails only makes the result incomplete, because the real command does not need it.
+    pub(super) async fn find(subject: &Subject, target: &Secret) -> Self {
+        let object = &subject.object;
+        let consumers = match coffer_holders::workloads(&subject.server.client, &object.key.namespace).await {
+            Ok(workloads) => Vec::from_iter(workloads.iter().filter_map(Consumer::of)),
+            Err(error) => return Self { consumers_not_checked: Some(error.message), ..Self::default() },
+        };
+        let only_pods = consumers.iter().filter_map(|consumer| only_pod(subject, target, consumer)).collect();
+
+        let generators = match subject.login_generators().await {
+            Ok(generators) => generators,
+            Err(error) => {
+                return Self { only_pods, consumers_not_checked: Some(error.message), ..Self::default() };
+            }
+        };
+        let engine = setup::template_engine();
+        let logins = Vec::from_iter(generators.iter().filter_map(|generator| {
+            LoginKeys::in_target(
+                (object, target),
+                generator.index,
+                (&generator.kind, &generator.spec),
+                &engine,
+            )
+        }));
+        let found = login_keys::password_only_consumers(&logins, &consumers);
+
+        Self {
+            password_only: found.iter().map(PasswordOnly::warning).collect(),
+            only_pods,
+            ..Self::default()
+        }
+    }
+
+    /// Fails if the operator would withhold the first credential from `target`. It never does in an emergency.
+    pub(super) fn require_no_hold(&self, subject: &Subject, target: &Secret) -> Result<(), Failure> {
+        let is_rejected = subject.object.status.conditions.iter().any(|it| it.reason == REJECTED);
+        if self.password_only.is_empty() || is_rejected || login_keys::has_issued_credential(target) {
+            return Ok(());
+        }
+        Err(Failure::problem("the first delivery would wait, because a consumer could not log in with it")
+            .next(self.lines().join("\n  ")))
+    }
+
+    /// One line for each finding.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let warnings = self.password_only.iter().chain(&self.only_pods).map(|it| it.message.clone());
+        let gap = self
+            .consumers_not_checked
+            .iter()
+            .map(|why| format!("Not checked: what the consumers read: {why}"));
+        warnings.chain(gap).map(|line| printable(&line)).collect()
+    }
+}
+
+fn only_pod(subject: &Subject, target: &Secret, consumer: &Consumer) -> Option<ConsumerWarning> {
+    let secret = subject.object.target().name;
+    let keys = Vec::from_iter(target.data.keys().map(String::as_str));
+    let reads_secret = consumer.containers().any(|it| !it.keys_read(&secret, &keys).is_empty());
+    if !consumer.stops_before_restart() || !reads_secret || consumer.ignores(&secret) {
+        return None;
+    }
+
+    let workload = consumer.to_string();
+    let ignore = setup::ignoring_arguments(&workload, consumer.ignored_secrets().as_deref(), &secret);
+    let message = format!(
+        "{workload} has one pod, which its restart takes down. To choose the time, set coffer.dev/restart-window on it. \
+         If it is a database that needs the Secret only at its first start, run: {}",
+        subject.kubectl(&ignore)
+    );
+    Some(ConsumerWarning::new(workload, message))
+}

@@ -81,10 +81,14 @@ class Application(Team):
         """After applying `manifests`, each login works, and the first one that Coffer has issued is revoked."""
         self.server.query("CREATE TABLE orders (n int)", self.original)
         self.apply(manifests.replace("keep-for: 24h", "keep-for: 1s"))
-        self.rotate("--status", "--after-generation=1", "--wait")
+        report = self.rotate("--status", "--after-generation=1", "--wait")
         first = self.delivered()
         assert first != self.original and self.server.query("SELECT count(*) FROM orders", first) == ["0"]
         assert self.accepts(self.original) == (self.server.engine == "postgresql")
+        assert ("generation 1 still works" in report) == self.accepts(self.original), report
+        if self.server.engine == "postgresql":
+            self.server.query(re.findall(r"ALTER ROLE .*;", report)[0])
+            assert self.accepts(first) and not self.accepts(self.original)
 
         self.rotate("--wait")
         assert self.accepts(self.delivered()) and not self.accepts(first)

@@ -78,9 +78,10 @@ function timeline({ generations, history, next }) {
 
 /** @param {Rotation} record */
 function generationTable({ generations, holders = [], verified }) {
+  const state = (/** @type {Generation} */ { fate }) => fate === "unused" ? "not revoked" : fate;
   const row = (/** @type {Generation} */ it) => [
     `Generation ${it.number}`,
-    badge(it.failed ? "stale" : TONES[it.fate], it.failed ? `${it.fate}, failed` : it.fate),
+    badge(it.failed ? "stale" : TONES[it.fate], it.failed ? `${state(it)}, failed` : state(it)),
     time(it.delivered),
     time(it.expires),
     time(it.limit),

@@ -174,7 +174,11 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
         let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();
         let is_held = generation.fate != Fate::Current && rotation.verified <= generation.number;
         let is_unconfirmed = generation.states.iter().any(|it| rotation.unconfirmed.contains(it));
-        let state = if is_unconfirmed { "maybe valid" } else { generation.fate.name() };
+        let state = match generation.fate {
+            _ if is_unconfirmed => "maybe valid",
+            Fate::Unused => "not revoked",
+            fate => fate.name(),
+        };
         vec![
             generation.number.to_string(),
             format!("{state}{note}"),
@@ -196,14 +200,20 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
     columns(&rows, "")
 }
 
-/// The generations and the result. `remainder` is `None` if a finished record is not what was asked for.
-pub(crate) fn report(
-    rotation: &Rotation,
-    position: &Position,
-    remainder: Option<&Remainder>,
-    missing_check: Option<&Untested>,
-    now: Timestamp,
-) -> String {
+/// What a report says beyond the record.
+#[derive(Default)]
+pub(crate) struct Notes<'a> {
+    /// `None` if a finished record is not what was asked for.
+    pub(crate) remainder: Option<&'a Remainder>,
+    /// Present if the new values have passed no login check.
+    pub(crate) untested: Option<&'a Untested>,
+    /// A database's user, and the statement that ends its hand-made password.
+    pub(crate) ending_of_password: Option<(String, String)>,
+}
+
+/// The generations and the result.
+pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>, now: Timestamp) -> String {
+    let remainder = notes.remainder;
     let mut text = match (position.stage, remainder) {
         (Stage::Finished, None) => return generations(rotation, now),
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
@@ -223,7 +233,13 @@ pub(crate) fn report(
         text += &printable(&keys.join(", "));
     }
     for generation in rotation.previous().iter().filter(|it| it.fate == Fate::Kept) {
-        if let Some(end) = generation.kept_until {
+        if let Some(end) = generation.kept_until.filter(|_| generation.has_original) {
+            text += &format!(
+                "\nThe password of generation {} still works. Coffer revokes it after {}, if nobody holds it.",
+                generation.number,
+                rfc3339(end)
+            );
+        } else if let Some(end) = generation.kept_until {
             text +=
                 &format!("\nGeneration {} stays valid at least until {}.", generation.number, rfc3339(end));
         }
@@ -235,6 +251,11 @@ pub(crate) fn report(
             );
         }
     }
+    let has_result =
+        position.stage == Stage::Finished && remainder.is_some_and(|it| !it.has_foreign_credential);
+    if let Some(generation) = rotation.left_valid().filter(|_| has_result) {
+        text += &left_valid(generation, notes);
+    }
     if !rotation.revoked_copies.is_empty() {
         text += &format!(
             "\nThese copies may still have a revoked value: {}",
@@ -244,8 +265,25 @@ pub(crate) fn report(
     if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
         text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
     }
-    let caution = missing_check.map(|it| untested("has tested", it)).unwrap_or_default();
+    let caution = notes.untested.map(|it| untested("has tested", it)).unwrap_or_default();
     format!("{}\n{caution}{text}\n", generations(rotation, now))
+}
+
+/// Says that a credential which Coffer has not issued still works, and how to end it.
+fn left_valid(generation: &Generation, notes: &Notes<'_>) -> String {
+    let ending = match &notes.ending_of_password {
+        Some((user, statement)) => format!(
+            "end it. If it is the password of {}, run:\n    {}",
+            printable(user),
+            printable(statement)
+        ),
+        None => "end it at its server.".to_owned(),
+    };
+    format!(
+        "\nThe credential of generation {} still works unless you have ended it, because Coffer has not issued it.\n\
+         Once nothing outside the cluster uses it, {ending}",
+        generation.number
+    )
 }
 
 fn result(rotation: &Rotation, remainder: &Remainder) -> String {
@@ -273,6 +311,7 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
         None if rotation.kept_until.is_some() => {
             format!("{found}. Coffer keeps the earlier credential for an undo.")
         }
+        None if !is_foreign && rotation.left_valid().is_some() => format!("{found}."),
         None if is_foreign || not_revoked.is_empty() => format!("{found}. Coffer has revoked nothing."),
         None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),
     };
@@ -326,14 +365,38 @@ mod tests {
 
             let progress =
                 Follower::of_status(&object, None, true).observe(&object, Some(&companion), &SearchRules);
-            let text = report(
-                &progress.rotation,
-                &progress.position,
-                Some(&progress.remainder),
-                None,
-                Timestamp::UNIX_EPOCH,
-            );
+            let notes = Notes { remainder: Some(&progress.remainder), ..Notes::default() };
+            let text = report(&progress.rotation, &progress.position, &notes, Timestamp::UNIX_EPOCH);
             assert!(text.contains("from a backup or a clone") && !text.contains("you can revoke"), "{text}");
+        }
+    }
+
+    fn report_on(record: serde_json::Value, notes: &Notes<'_>) -> String {
+        let record = serde_json::from_value(record).unwrap();
+        report(&record, &Position::of(&record), notes, Timestamp::UNIX_EPOCH)
+    }
+
+    #[test]
+    fn a_takeover_says_that_the_hand_made_password_works_and_how_it_ends() {
+        let remainder = Remainder::default();
+        let ending = Some(("app".to_owned(), "ALTER ROLE".to_owned()));
+        let notes = Notes { remainder: Some(&remainder), ending_of_password: ending, ..Notes::default() };
+        let recognized =
+            json!({"number": 1, "fate": "kept", "hasOriginal": true, "keptUntil": "2027-01-02T00:00:00Z"});
+
+        for (stage, first, expected, is_advised) in [
+            ("finished", json!({"number": 1, "fate": "unused"}), "generation 1 still works unless", true),
+            ("retiring", recognized, "Coffer revokes it after 2027-01-02T00:00:00Z", false),
+            ("finished", json!({"number": 1, "fate": "revoked"}), "of generation 1 are revoked", false),
+        ] {
+            let generations = json!([first, {"number": 2, "states": ["issued"]}]);
+            let text = report_on(json!({"stage": stage, "verified": 2, "generations": generations}), &notes);
+
+            assert!(
+                text.contains(expected) && !text.contains("revoked nothing") && !text.contains("unused"),
+                "{text}"
+            );
+            assert_eq!(text.contains("ALTER ROLE"), is_advised, "{text}");
         }
     }
 }

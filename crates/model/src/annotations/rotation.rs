@@ -275,6 +275,9 @@ pub struct Generation {
     /// Whether its values stay for an undo until the next rotation, because nothing has tested their successor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
+    /// Whether it has a credential that Coffer has not issued, but has recognized and will revoke.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_original: bool,
     /// The earlier generation that had the same values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
@@ -477,6 +480,16 @@ impl Rotation {
     /// Whether nobody holds another generation than the current one.
     pub fn is_verified(&self) -> bool {
         self.current().is_some_and(|current| current.number == self.verified)
+    }
+
+    /// The generation that an issued credential has replaced, and that Coffer leaves valid because it has not issued
+    /// it, such as a hand-made password.
+    pub fn left_valid(&self) -> Option<&Generation> {
+        self.current().filter(|current| !current.states.is_empty() && !current.cut_over)?;
+        let unissued = self.previous().iter().rfind(|it| it.states.is_empty() && !it.failed)?;
+
+        let is_revoked = unissued.has_original || unissued.fate == Fate::Revoked;
+        (!is_revoked && !unissued.has_foreign_credential()).then_some(unissued)
     }
 
     /// Whether the operator has nothing to do, except to revoke what it keeps for a time.

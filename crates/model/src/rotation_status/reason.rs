@@ -81,7 +81,13 @@ impl Reason {
         let describe = format!("kubectl describe -n {namespace} externalsecret/{name}");
         let status = format!("coffer rotate -n {namespace} es/{name} --status");
         match self {
-            Self::Rotated => "no rotation is under way".to_owned(),
+            Self::Rotated => match record.left_valid() {
+                Some(generation) => format!(
+                    "no rotation is under way; Coffer has neither issued nor revoked generation {}; see: {status}",
+                    generation.number
+                ),
+                None => "no rotation is under way".to_owned(),
+            },
             Self::Keeping => {
                 let until = record.kept_until.map(rfc3339).unwrap_or_default();
                 match record.keep_for {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation, Stage, WHEN_UNUSED};
 use coffer_model::eso::generator::{OWN_GROUP, VERSION};
-use coffer_operator::rotation_requests::request::{Position, Remainder};
 use coffer_resolver::{EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ObjectKey, PODS, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
@@ -150,10 +149,8 @@ impl Story<'_> {
         pods.delete("web", &DeleteParams::default().grace_period(0)).await.map_err(Failure::problem)?;
         self.create(&PODS, "web", pod()).await?;
         let finished = self.rotation("the rotation to finish", |it| it.stage == Stage::Finished).await?;
-        let position = Position::of(&finished);
-        let report =
-            print::rotate::report(&finished, &position, Some(&Remainder::default()), None, self.clock.now());
-        report.lines().take_while(|line| !line.is_empty()).try_for_each(|line| self.show.line(line))
+        let report = print::rotate::generations(&finished, self.clock.now());
+        report.lines().try_for_each(|line| self.show.line(line))
     }
 
     /// What `coffer rotate` sends.

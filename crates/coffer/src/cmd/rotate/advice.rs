@@ -8,6 +8,8 @@ use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 
 use super::subject::Subject;
+use crate::cli::setup::Engine;
+use crate::cmd::setup;
 use crate::exit::{Exit, Failure};
 use crate::say;
 
@@ -50,6 +52,17 @@ pub(super) fn conclude(subject: &Subject, rotation: &Rotation, outcome: &Outcome
         Some(failure) => Err(Failure { exit, ..failure }),
         None => Ok(exit),
     }
+}
+
+/// The role of the ExternalSecret's DatabaseLogin, and the statement that ends its own password. `None` without
+/// such a generator, or without the permission to read it.
+pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, String)> {
+    let generators = subject.login_generators().await.ok()?;
+    let spec = &generators.iter().find(|it| it.kind == "DatabaseLogin")?.spec;
+
+    let role = spec["role"].as_str()?;
+    let engine = if spec["engine"] == "postgresql" { Engine::Postgresql } else { Engine::Mysql };
+    Some((role.to_owned(), setup::ending_statement(engine, role)))
 }
 
 /// `None` if the report says everything.

@@ -212,6 +212,12 @@ async fn report(
     }
     let untested = untested.as_ref();
 
+    let mut notes =
+        print::Notes { remainder: has_succeeded.then_some(remainder), untested, ..Default::default() };
+    if *outcome == Some(Outcome::Finished) && rotation.left_valid().is_some() {
+        notes.ending_of_password = advice::ending_of_password(subject).await;
+    }
+
     let now = subject.clock.now();
     if flags.status && global.output == Output::Table {
         put(&crate::print::rotations::history(rotation, now))?;
@@ -221,7 +227,7 @@ async fn report(
     let key = &subject.object.key;
     put(&match global.output {
         Output::Table if has_no_rotation => print::generations(rotation, now),
-        Output::Table => print::report(rotation, position, has_succeeded.then_some(remainder), untested, now),
+        Output::Table => print::report(rotation, position, &notes, now),
         format => document(
             &Report {
                 namespace: &key.namespace,

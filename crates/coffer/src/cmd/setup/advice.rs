@@ -294,17 +294,11 @@ impl Advice<'_> {
         ];
 
         if self.proposal.changes_name {
-            let user = identifier(login.engine, &login.user);
             lines.push(format!(
                 "The present password of {} stays valid. Once nothing uses it, end it:",
                 login.user
             ));
-            lines.push(match login.engine {
-                Engine::Postgresql => format!(
-                    "    ALTER ROLE {user} PASSWORD NULL; -- NOLOGIN would also stop its jobs in pg_cron"
-                ),
-                Engine::Mysql => format!("    ALTER USER {user} ACCOUNT LOCK;"),
-            });
+            lines.push(format!("    {}", ending_statement(login.engine, &login.user)));
         }
         lines
     }
@@ -336,6 +330,17 @@ impl Advice<'_> {
 
     fn kubectl(&self, arguments: &str) -> String {
         format!("kubectl{} {arguments}", self.surroundings.scope)
+    }
+}
+
+/// The statement that ends the hand-made password of `user`, and leaves its role and its objects as they are.
+pub(crate) fn ending_statement(engine: Engine, user: &str) -> String {
+    let user = identifier(engine, user);
+    match engine {
+        Engine::Postgresql => {
+            format!("ALTER ROLE {user} PASSWORD NULL; -- NOLOGIN would also stop its jobs in pg_cron")
+        }
+        Engine::Mysql => format!("ALTER USER {user} ACCOUNT LOCK;"),
     }
 }
 

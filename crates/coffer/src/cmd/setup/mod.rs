@@ -24,8 +24,8 @@ use coffer_trace::gather;
 use coffer_trace::target::{self, Target};
 use coffer_trace::text::quote;
 
-pub(super) use self::advice::ignoring_arguments;
 use self::advice::{Advice, Surroundings};
+pub(super) use self::advice::{ending_statement, ignoring_arguments};
 use self::application::Application;
 use self::findings::Findings;
 use self::proposal::Proposal;

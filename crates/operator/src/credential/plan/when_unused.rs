@@ -230,6 +230,11 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
         record.begun = current.number;
     }
 
+    // No generation names an original credential. It is in the last one that has none of Coffer's.
+    if let Some(unissued) = record.generations.iter_mut().rfind(|it| it.states.is_empty()) {
+        unissued.has_original = ledger.records.values().any(|it| it.is_original && !it.is_copy);
+    }
+
     if let Some(found) = &facts.refreshes.password_only {
         record.password_only.clone_from(found);
     }

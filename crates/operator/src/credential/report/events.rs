@@ -49,7 +49,10 @@ impl Owner<'_> {
         {
             tracing::info!(namespace, name, generation, restarts, ?outcome, "rotation finished");
             let gap = if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
-            let text = format!("nobody holds a value from before generation {generation}{gap}");
+            let mut text = format!("nobody holds a value from before generation {generation}{gap}");
+            if let Some(left) = after.left_valid() {
+                text += &format!("; generation {} stays valid until you end it at its server", left.number);
+            }
             self.event(Severity::Normal, "RotationFinished", text);
         }
     }

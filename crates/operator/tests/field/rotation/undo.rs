@@ -40,6 +40,23 @@ async fn taking_over_a_hand_made_secret_is_a_rotation_that_can_be_undone() {
 }
 
 #[tokio::test]
+async fn the_end_of_a_takeover_says_that_the_hand_made_value_stays_valid() {
+    let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.deploy(2);
+    site.start().await;
+    site.pass(100).await;
+    let says = |site: &Site| {
+        site.world.api.get("rotations", "ns", NAME).unwrap().to_string().contains("nor revoked generation 1")
+    };
+    assert!(says(&site) && site.condition() == "Ready Rotated");
+    assert!(site.world.events(NAME).contains("generation 1 stays valid until you end it"));
+
+    site.rotate_and_pass(100).await;
+    assert!(!says(&site) && site.record().left_valid().is_none());
+}
+
+#[tokio::test]
 async fn the_plan_reports_the_hold_of_an_undo() {
     let site = undoing().await;
     site.pass(700).await;

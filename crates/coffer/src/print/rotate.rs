@@ -28,8 +28,11 @@ pub(crate) fn plan(plan: &Plan) -> String {
     );
     steps.push(format!("write Secret/{}", coverage.target));
     let revoked = count(coverage.revokes.len(), "credential");
-    steps.extend(coverage.emergency.then(|| format!("revoke {revoked} at once, which breaks the holders")));
-    steps.push(format!("restart the stale workloads, and wait for every holder: {}", holders(plan)));
+    if coverage.emergency && !coverage.revokes.is_empty() {
+        steps.push(format!("revoke {revoked} at once, which breaks the holders"));
+    }
+    let pace = if coverage.emergency { " at once" } else { "" };
+    steps.push(format!("restart the stale workloads{pace}, and wait for every holder: {}", holders(plan)));
     steps.extend(plan.unsearched.iter().map(|(name, cause)| {
         format!("wait unless the operator has --rotation-acknowledged-holders={name}, because {cause}")
     }));
@@ -87,8 +90,10 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
         }),
         (!coverage.unrecorded.is_empty())
             .then(|| "of the leases from before the annotation, only the present one is revoked".to_owned()),
-        coverage.emergency
+        (coverage.emergency && !coverage.revokes.is_empty())
             .then(|| format!("holders that fail until they have the new value: {}", holders(plan))),
+        (coverage.emergency && coverage.revokes.is_empty())
+            .then(|| format!("Coffer can revoke none of these values; holders to restart: {}", holders(plan))),
         (plan.untested.is_some() && !coverage.revokes.is_empty()).then(|| {
             format!("nothing tests the new credential before the old one is revoked; the annotation {CHECK} adds a login check")
         }),

@@ -214,6 +214,33 @@ fn a_dry_run_names_an_only_pod_until_its_workload_ignores_the_secret() {
 }
 
 #[test]
+fn an_emergency_delivers_the_changed_value_of_a_store_and_says_what_to_revoke() {
+    const STORE: &str = "/apis/external-secrets.io/v1/namespaces/default/secretstores/store";
+    let store = |value| json!({"spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
+    let up = Up(Coffer::up(program, &["--rotation-settling-time=1s"]));
+    up.create(ESO, "SecretStore", "default/store", store("old-7Kq2xWv9"));
+    let data = json!([{"secretKey": "password", "remoteRef": {"key": "db"}}]);
+    let spec = json!({"refreshPolicy": "OnChange", "secretStoreRef": {"name": "store"}, "data": data});
+    up.create(ESO, "ExternalSecret", "default/db", json!({"spec": spec}));
+    until("the sync", || up.get(OBJECT)["status"]["refreshTime"].as_str().map(drop));
+    up.until_rotatable();
+    let old = up.get(SECRET)["data"].take();
+
+    up.check("rotate es/db --emergency", 1, "change it in the store first");
+
+    // The operator finds no new value until its cache has the store's edit.
+    up.patch(STORE, &store("new-4Hn8sLp3"));
+    let ran = until("the delivery", || {
+        Some(up.run("rotate es/db --emergency")).filter(|it| !it.stderr.contains("in the store first"))
+    });
+    assert!(
+        ran.code == 1 && ran.stderr.contains("revoke the earlier values of these keys: password"),
+        "{ran:?}"
+    );
+    assert!(up.get(SECRET)["data"] != old, "the password is unchanged");
+}
+
+#[test]
 fn a_selector_chooses_the_namespaces_of_rotations() {
     let up =
         Up::with_password(&["--rotation-namespace-selector=rotate in (yes)", "--rotation-settling-time=1s"]);

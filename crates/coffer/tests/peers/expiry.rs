@@ -117,7 +117,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     assert_eq!(coffer.ask(&["rotate", "deployment/plain"]).code, 2);
     let emergency = coffer.ask(&["rotate", "es/plain", "--emergency"]);
     assert!(
-        emergency.code == 1 && emergency.stderr.contains("no credential that Coffer can revoke"),
+        emergency.code == 1 && emergency.stderr.contains("can revoke none of these values"),
         "{}",
         emergency.stderr
     );

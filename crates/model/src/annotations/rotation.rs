@@ -30,6 +30,7 @@ pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 pub const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 /// An item that begins with `?` names a holder or a credential that the request could not cover. The operator ignores it.
+/// An item `generation/NUMBER` names leaked values that Coffer cannot revoke.
 pub const REVOKE: &str = "coffer.dev/revoke";
 /// On an ExternalSecret: a request for a rotation, whose value is that of [`REVOKE`] or "". The operator removes it.
 /// If it accepts the request, the same write sets [`RETIRE`], [`REVOKE`] and [`FORCE_SYNC`].

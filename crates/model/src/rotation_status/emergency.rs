@@ -7,6 +7,8 @@ use crate::annotations::rotation::{REVOKE, ROTATE};
 
 /// The holders that a request names.
 const MAX_UNREVOCABLE: usize = 20;
+/// The start of an item that names a generation. No GeneratorState has such a name, so earlier operators ignore it.
+const GENERATION: &str = "generation/";
 
 /// The request for an emergency. An ordinary rotation has the default.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -14,6 +16,8 @@ const MAX_UNREVOCABLE: usize = 20;
 pub struct Emergency {
     /// The GeneratorStates to revoke.
     pub states: Vec<String>,
+    /// The leaked generations, if Coffer can revoke none of their values. Their holders are still restarted at once.
+    pub generations: Vec<u64>,
     /// The holders that may have a lease which nothing records, and the restored credentials.
     pub unrevocable: Vec<String>,
 }
@@ -24,10 +28,18 @@ impl Emergency {
         let text = [ROTATE, REVOKE]
             .into_iter()
             .find_map(|name| annotations.get(name).filter(|it| !it.is_empty()))?;
-        let items = || text.split(',').map(str::trim);
-        let states = Vec::from_iter(items().filter(|it| !it.starts_with('?')).map(str::to_owned));
-        let unrevocable = items().filter_map(|it| it.strip_prefix('?')).map(str::to_owned).collect();
-        (!states.is_empty()).then_some(Self { states, unrevocable })
+
+        let mut emergency = Self::default();
+        for item in text.split(',').map(str::trim) {
+            if let Some(name) = item.strip_prefix('?') {
+                emergency.unrevocable.push(name.to_owned());
+            } else if let Some(number) = item.strip_prefix(GENERATION) {
+                emergency.generations.extend(number.parse::<u64>());
+            } else {
+                emergency.states.push(item.to_owned());
+            }
+        }
+        (!emergency.states.is_empty() || !emergency.generations.is_empty()).then_some(emergency)
     }
 }
 
@@ -35,7 +47,10 @@ impl fmt::Display for Emergency {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let doubts =
             self.unrevocable.iter().take(MAX_UNREVOCABLE).map(|it| format!("?{}", it.replace(',', " ")));
-        formatter.write_str(&Vec::from_iter(self.states.iter().cloned().chain(doubts)).join(","))
+        let generations = self.generations.iter().map(|number| format!("{GENERATION}{number}"));
+        formatter.write_str(
+            &Vec::from_iter(self.states.iter().cloned().chain(generations).chain(doubts)).join(","),
+        )
     }
 }
 

@@ -40,7 +40,7 @@ impl Controller {
         (standing, stored): (&CredentialStatus, &Stored),
         now: Timestamp,
     ) -> Result<Due, ApiError> {
-        if self.is_suspended(object, spec) {
+        if self.is_suspended(object, spec) && !standing.has_leaked_values {
             return Ok(Due::Later(None));
         }
         let current = object.current();

@@ -50,6 +50,8 @@ pub(super) struct CredentialStatus {
     pub(super) reserved: Reserved,
     /// Whether the companion cannot be written.
     pub(super) is_blocked: bool,
+    /// Whether the target still has values that an emergency names, and that Coffer cannot revoke.
+    pub(super) has_leaked_values: bool,
     /// Why the annotations allow no refresh.
     pub(super) invalid: Option<String>,
 }
@@ -119,8 +121,11 @@ impl Controller {
         let share = Share::of(&object.annotations);
         // An emergency ignores a pause and all times, so a mistake in those does not stop it. After any other
         // mistake, the policy has no emergency.
-        let mut errors = settings::errors(object, spec).into_iter();
-        let invalid = errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message);
+        let first_mistake = |is_emergency: bool| {
+            let mut errors = settings::errors(object, spec).into_iter();
+            errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message)
+        };
+        let invalid = first_mistake(is_emergency);
         let mut standing =
             CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
         let secrets = &self.shared.caches.secrets;
@@ -164,6 +169,11 @@ impl Controller {
         }
         let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, reserved } = step;
         (standing.deadlines, standing.undone, standing.reserved) = (deadlines, undone, reserved);
+        let current = record.as_ref().and_then(Rotation::current);
+        if current.is_some_and(|it| policy.leaked_generations.contains(&it.number)) {
+            standing.has_leaked_values = true;
+            standing.invalid = first_mistake(true);
+        }
         standing.read(spec, &credentials, &terms, share.unwrap_or_default());
         // An undo has chosen the former address.
         if has_moved && standing.undone.is_none() && !writer::never_refreshes(spec) && !spec.target.immutable

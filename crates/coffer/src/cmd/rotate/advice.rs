@@ -1,9 +1,9 @@
 //! The message, the next step and the exit code for each refusal and outcome of a request.
 
-use coffer_model::annotations::rotation::{RETIRE, REVOKE, Rotation, WHEN_UNUSED};
+use coffer_model::annotations::rotation::{RETIRE, REVOKE, WHEN_UNUSED};
 use coffer_model::rotation_status::Shortfall;
 use coffer_operator::rotation_requests::NotRestorable;
-use coffer_operator::rotation_requests::request::{Completion, Outcome, Refusal};
+use coffer_operator::rotation_requests::request::{Completion, Outcome, Progress, Refusal};
 use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 
@@ -39,7 +39,7 @@ pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
     }
 }
 
-pub(super) fn conclude(subject: &Subject, rotation: &Rotation, outcome: &Outcome) -> Result<Exit, Failure> {
+pub(super) fn conclude(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Result<Exit, Failure> {
     let exit = match outcome.completion() {
         Completion::Success => Exit::Done,
         Completion::Problem => Exit::Problem,
@@ -48,7 +48,7 @@ pub(super) fn conclude(subject: &Subject, rotation: &Rotation, outcome: &Outcome
     if *outcome == Outcome::Delivered {
         say(&format!("coffer: the operator goes on; watch it with: {}", subject.rotate("--status --wait")));
     }
-    match explain(subject, rotation, outcome) {
+    match explain(subject, progress, outcome) {
         Some(failure) => Err(Failure { exit, ..failure }),
         None => Ok(exit),
     }
@@ -66,7 +66,8 @@ pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, Str
 }
 
 /// `None` if the report says everything.
-fn explain(subject: &Subject, rotation: &Rotation, outcome: &Outcome) -> Option<Failure> {
+fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<Failure> {
+    let rotation = &progress.rotation;
     let secret = quote(&format!("secret/{}", rotation.target));
     let trace = subject
         .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
@@ -93,7 +94,7 @@ fn explain(subject: &Subject, rotation: &Rotation, outcome: &Outcome) -> Option<
                  CredentialAbandoned in the operator's namespace names it",
             )
         }
-        Outcome::Shortfall(shortfall) => explain_shortfall(subject, shortfall),
+        Outcome::Shortfall(shortfall) => explain_shortfall(subject, progress, shortfall),
         Outcome::LeaseUnrecorded => Failure::problem("the operator has no record of the earlier lease, so it is still valid")
             .next("revoke it at its source"),
         Outcome::Rejected => Failure::problem(
@@ -123,7 +124,9 @@ fn explain(subject: &Subject, rotation: &Rotation, outcome: &Outcome) -> Option<
     })
 }
 
-fn explain_shortfall(subject: &Subject, shortfall: &Shortfall) -> Failure {
+fn explain_shortfall(subject: &Subject, progress: &Progress, shortfall: &Shortfall) -> Failure {
+    let rotation = &progress.rotation;
+    let has_credentials = rotation.generations.iter().any(|it| !it.states.is_empty());
     let close = format!(
         "then remove the annotation {REVOKE} of the ExternalSecret, which keeps its Rotation stalled"
     );
@@ -133,11 +136,27 @@ fn explain_shortfall(subject: &Subject, shortfall: &Shortfall) -> Failure {
             printable(&holders.join(", "))
         ))
         .next(format!("list the leases of that role at the server, and revoke the old ones there\n  {close}")),
+        Shortfall::Unrevocable(sources) if !has_credentials => {
+            let keys = match progress.remainder.replaced_keys.as_slice() {
+                [] => String::new(),
+                keys => format!(" of these keys: {}", printable(&keys.join(", "))),
+            };
+            Failure::problem(format!(
+                "Secret {} has new values, but the leaked ones still work, because Coffer cannot revoke those from: {}",
+                printable(&rotation.target),
+                printable(&sources.join(", "))
+            ))
+            .next(format!("at the services that accept them, revoke the earlier values{keys}\n  {close}"))
+        }
         Shortfall::Unrevocable(sources) => Failure::problem(format!(
             "earlier values are still valid, because Coffer cannot revoke those from: {}",
             printable(&sources.join(", "))
         ))
         .next(format!("revoke them at their source; the other credentials are revoked\n  {close}")),
+        _ if !has_credentials => Failure::problem("the store still has the leaked value, so nothing was replaced").next(format!(
+            "change it in the store first, and run: {}\n  if the new value had arrived already, revoke the old one yourself; {close}",
+            subject.rotate("--emergency")
+        )),
         _ => Failure::problem("a store still delivers the leaked credential, so it is not revoked")
             .next(format!("change it in the store, and run: {}", subject.rotate("--emergency"))),
     }

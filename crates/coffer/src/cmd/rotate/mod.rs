@@ -13,7 +13,7 @@ mod watch;
 
 use coffer_model::annotations::login::CONSUMER_WOULD_FAIL;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
-use coffer_model::rotation_status::Question;
+use coffer_model::rotation_status::{Question, Shortfall};
 use coffer_operator::rotation_requests::request::{
     Companion, Follower, Outcome, Position, Progress, Remainder,
 };
@@ -107,7 +107,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         Ok(Some(Outcome::Rejected)) => {}
         _ => report(global, flags, &subject, &progress).await?,
     }
-    result?.map_or(Ok(Exit::Done), |outcome| advice::conclude(&subject, &progress.rotation, &outcome))
+    result?.map_or(Ok(Exit::Done), |outcome| advice::conclude(&subject, &progress, &outcome))
 }
 
 fn timed_out(flags: &Rotate, subject: &Subject, watch: Option<&Watch<'_>>) -> Failure {
@@ -223,7 +223,9 @@ async fn report(
         put(&crate::print::rotations::history(rotation, now))?;
     }
     // The operator also takes a first generation through the stages, but that is no rotation.
-    let has_no_rotation = *outcome == Some(Outcome::Unchanged) && rotation.previous().is_empty();
+    let is_unchanged =
+        matches!(outcome, Some(Outcome::Unchanged | Outcome::Shortfall(Shortfall::StillDelivered)));
+    let has_no_rotation = is_unchanged && rotation.previous().is_empty();
     let key = &subject.object.key;
     put(&match global.output {
         Output::Table if has_no_rotation => print::generations(rotation, now),

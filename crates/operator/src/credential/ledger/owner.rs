@@ -11,6 +11,7 @@ use coffer_model::annotations::rotation::{
     self, FORCE_SYNC, KEEP_FOR, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, Rotation, WHEN_UNUSED,
 };
 use coffer_model::duration;
+use coffer_model::rotation_status::Emergency;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::events::Severity;
@@ -63,6 +64,8 @@ pub(crate) struct Policy {
     pub(crate) is_paused: bool,
     /// The GeneratorStates that an emergency names.
     pub(crate) leaked: BTreeSet<String>,
+    /// The generations that an emergency names, because Coffer can revoke none of their values.
+    pub(crate) leaked_generations: Vec<u64>,
     /// Whether `coffer.dev/keep-for` is set, and is no duration.
     pub(crate) is_keep_for_invalid: bool,
 }
@@ -80,6 +83,7 @@ impl Policy {
             && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused && it.follows_edits);
 
         let rotates = is_requested && is_rotatable(spec);
+        let emergency = Emergency::of(&object.annotations).filter(|_| rotates || is_leaving);
         Self {
             retirement: if rotates { Retirement::WhenUnused } else { Retirement::ByAge },
             is_annotated,
@@ -88,6 +92,7 @@ impl Policy {
             retire_after: retire_after.filter(|_| !is_deadline_early),
             is_paused: rotation::is_paused(&object.annotations),
             leaked: leaked(object).filter(|_| rotates || is_leaving).map(str::to_owned).collect(),
+            leaked_generations: emergency.map(|it| it.generations).unwrap_or_default(),
             is_keep_for_invalid: text(KEEP_FOR).is_some() && keep_for.is_none(),
         }
     }
@@ -97,9 +102,10 @@ impl Policy {
         self.retirement == Retirement::WhenUnused || self.is_leaving
     }
 
-    /// Whether an emergency names a credential of `generation`.
+    /// Whether an emergency names `generation`, or one of its credentials.
     pub(crate) fn has_leaked(&self, generation: &rotation::Generation) -> bool {
-        generation.states.iter().any(|name| self.leaked.contains(name))
+        self.leaked_generations.contains(&generation.number)
+            || generation.states.iter().any(|name| self.leaked.contains(name))
     }
 
     /// Whether the pause stops the rotation. An emergency goes on until nobody has a value that it has revoked.

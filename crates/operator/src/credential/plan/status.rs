@@ -56,8 +56,12 @@ pub(super) fn follows_edits(spec: &Spec) -> bool {
 
 /// What the last emergency has left valid. It counts until its annotation is removed, as the next request does.
 fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
-    let Emergency { states, mut unrevocable, .. } = Emergency::of(&object.annotations)?;
+    let Emergency { states, generations, mut unrevocable, .. } = Emergency::of(&object.annotations)?;
     let current = record.current()?;
+    if generations.contains(&current.number) {
+        return Some(Shortfall::StillDelivered);
+    }
+
     let generated = current.credentials().unwrap_or_default();
     let mut in_target = current.states.iter().filter(|name| states.contains(name));
     if current.credentials().is_some() && in_target.any(|name| generated.states().all(|it| it != name)) {
@@ -74,7 +78,12 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
         return Some(Shortfall::Unrecorded(unrevocable));
     }
 
-    let sources = unrevocable_sources(object.spec.as_deref().ok()?, &generated);
+    let spec = object.spec.as_deref().ok()?;
+    let mut sources = unrevocable_sources(spec, &generated);
+    // Beside a credential that Coffer revokes, a store usually has only settings such as the host.
+    if !generations.is_empty() && spec.reads_stores() && !generated.entries.contains_key(STORES) {
+        sources.push("the stores".to_owned());
+    }
     (!sources.is_empty()).then_some(Shortfall::Unrevocable(sources))
 }
 

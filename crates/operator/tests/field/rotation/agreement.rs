@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use coffer_holders::SearchRules;
 use coffer_model::Object;
+use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::rotation::{FORCE_SYNC, PAUSED, RETIRE, ROTATE};
 use coffer_model::rotation_status::{Shortfall, Verdict};
 use coffer_model::secret::Secret;
@@ -263,6 +264,31 @@ async fn a_store_that_still_delivers_the_leaked_value() {
         views,
     )
     .await;
+}
+
+#[tokio::test]
+async fn an_emergency_for_the_value_of_a_store() {
+    let site = Site::reading_store().await;
+    site.annotate(PAUSED, "true".into());
+    site.pass(10).await;
+    let views = ("Stalled EmergencyIncomplete", "rotation stalled", true);
+    let unchanged = Outcome::Shortfall(Shortfall::StillDelivered);
+    site.check(site.send(&site.coverage(true), true), (unchanged, Problem), views).await;
+
+    // Only an urgent restart goes past a workload that fails.
+    site.outside().workloads[0].is_broken = true;
+    site.world.remote.set("token", "the-second-token");
+    site.pass(10).await;
+    site.send(&site.coverage(true), false);
+    site.pass(30).await;
+    assert_eq!(site.outside().workloads[1].running.as_deref(), Some("the-second-token"));
+    assert_eq!(site.record().history.last().unwrap().trigger, Trigger::Emergency);
+
+    // The annotation of that emergency lets no later value pass the pause.
+    site.world.remote.set("token", "the-third-token");
+    site.annotate(FORCE_SYNC, "later".into());
+    site.pass(30).await;
+    assert_eq!(site.services.delivered().as_deref(), Some("the-second-token"));
 }
 
 /// Only the command knows which lease it has expected, so the other views show an ordinary emergency.

@@ -46,6 +46,9 @@ pub struct Coverage {
     #[serde(skip)]
     pub has_other_spec: bool,
     pub emergency: bool,
+    /// In an emergency that can revoke nothing, the generations that holders may have.
+    #[serde(skip)]
+    leaked_generations: Vec<u64>,
 }
 
 /// Why a request is not sent. The messages can quote text from the cluster.
@@ -86,7 +89,7 @@ impl Coverage {
     /// A rotation of `object`. With the GeneratorStates of its namespace in `emergency`, it revokes at once.
     ///
     /// # Errors
-    /// If a refresh could not be a rotation, or an emergency would leave the present credential valid.
+    /// If a refresh could not be a rotation, or an emergency has lost the record of the present credential.
     pub fn of_rotation(
         object: &ExternalSecret,
         target: Option<&Secret>,
@@ -97,10 +100,17 @@ impl Coverage {
         let target = rotatable_target(object, spec, target, record)?;
 
         let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
+        let mut leaked_generations = Vec::new();
         let Scope { revokes, unrevocable } = match emergency {
-            Some(states) => {
-                Scope::of_emergency(object, &credentials, record, states).map_err(Refusal::Emergency)?
-            }
+            Some(states) => match Scope::of_emergency(object, &credentials, record, states) {
+                Ok(scope) => scope,
+                // A person has to revoke these values, and can do so sooner if their holders restart at once.
+                Err(NotRevocable::NoCredential(_)) => {
+                    leaked_generations = held_generations(record);
+                    Scope::default()
+                }
+                Err(why) => return Err(Refusal::Emergency(why)),
+            },
             None => Scope::of_rotation(&credentials, record),
         };
         let leases = credentials.entries.values().filter(|it| it.lease.is_some());
@@ -116,6 +126,7 @@ impl Coverage {
             not_revoked: unrevocable_sources(spec, &credentials),
             values: target.data.clone(),
             emergency: emergency.is_some(),
+            leaked_generations,
             ..Self::default()
         })
     }
@@ -161,9 +172,20 @@ impl Coverage {
         let mut request = Emergency::default();
         if self.emergency {
             request.states.extend(self.revokes.iter().cloned());
+            request.generations.clone_from(&self.leaked_generations);
             request.unrevocable.clone_from(&self.unrevocable);
         }
         request
+    }
+}
+
+/// The numbers of the generations that somebody may hold. Without a record, the present values become the first.
+fn held_generations(record: Option<&Rotation>) -> Vec<u64> {
+    match record.filter(|it| it.current().is_some()) {
+        Some(record) => {
+            record.generations.iter().map(|it| it.number).filter(|it| record.verified <= *it).collect()
+        }
+        None => vec![1],
     }
 }
 

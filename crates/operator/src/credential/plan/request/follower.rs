@@ -234,9 +234,9 @@ impl Follower {
             Some(_) if position.is_stuck => Some(stuck_or_halted(&rotation)),
             Some(_) => (self.is_status() && !self.waits).then_some(Outcome::Unfinished),
             None => match self.once_recorded(object, &rotation, &status) {
-                Some(Outcome::Finished | Outcome::Delivered) if remainder.is_doubtful => {
-                    Some(Outcome::Doubtful)
-                }
+                Some(
+                    Outcome::Finished | Outcome::Delivered | Outcome::Shortfall(Shortfall::Unrevocable(_)),
+                ) if remainder.is_doubtful => Some(Outcome::Doubtful),
                 outcome => outcome,
             },
         };

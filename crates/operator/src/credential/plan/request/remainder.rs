@@ -28,6 +28,9 @@ pub struct Remainder {
     pub not_revoked: Vec<String>,
     /// The keys that have the same value as before the request, or the same credentials inside their value.
     pub unchanged_keys: Vec<String>,
+    /// The other keys that the Secret had before, unless their names say that they are no secret.
+    #[serde(skip)]
+    pub replaced_keys: Vec<String>,
     /// Whether the Secret may have changed without a new credential.
     #[serde(skip)]
     pub is_doubtful: bool,
@@ -92,7 +95,9 @@ impl Remainder {
 
         let is_doubtful =
             only_reads && lacks_new_credential(spec, (&before.data, after), &unchanged_keys, rules);
-        Some(Self { not_revoked, unchanged_keys, is_doubtful, has_foreign_credential: false })
+        let is_replaced = |key: &&String| !unchanged_keys.contains(key) && !rules.is_public(key);
+        let replaced_keys = before.data.keys().filter(is_replaced).cloned().collect();
+        Some(Self { not_revoked, unchanged_keys, replaced_keys, is_doubtful, has_foreign_credential: false })
     }
 }
 

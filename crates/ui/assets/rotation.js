@@ -85,8 +85,12 @@ function generationTable({ generations, holders = [], verified }) {
     time(it.delivered),
     time(it.expires),
     time(it.limit),
-    it.fate !== "current" && verified <= it.number && holders.length > 0 && some(holders),
   ];
-  const headings = ["Credential", "State", "Delivered", "Expiry", "At the latest", "Possible holders"];
-  return table(headings, generations.map(row).reverse());
+  const headings = ["Credential", "State", "Delivered", "Expiry", "Renewals end"];
+  // The record does not say which earlier generation a holder has.
+  const isHeld = holders.length > 0 && generations.slice(0, -1).some((it) => verified <= it.number);
+  return [
+    table(headings, generations.map(row).reverse()),
+    isHeld && h("p", {}, `Possible holders of an earlier value: ${some(holders)}`),
+  ];
 }

@@ -172,37 +172,51 @@ fn revoked(rotation: &Rotation) -> Option<String> {
     (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
 }
 
-/// One row for each generation.
+/// One row for each generation, and the holders. The record does not say which earlier generation a holder has.
 pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
-    let row = |generation: &Generation| {
+    if rotation.generations.is_empty() {
+        return String::new();
+    }
+    let is_valid = |generation: &Generation| state(rotation, generation) != Fate::Revoked.name();
+    let has_limits = rotation.generations.iter().any(|it| it.limit.is_some() && is_valid(it));
+
+    let mut rows = vec![Vec::from(["GENERATION", "STATE", "AGE", "EXPIRES"].map(str::to_owned))];
+    rows[0].extend(has_limits.then(|| "RENEWABLE FOR".to_owned()));
+    for generation in rotation.generations.iter().rev() {
         let note = generation.restores.map(|number| format!(" (restores {number})"));
         let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();
-        let is_held = generation.fate != Fate::Current && rotation.verified <= generation.number;
-        let is_unconfirmed = generation.states.iter().any(|it| rotation.unconfirmed.contains(it));
-        let state = match generation.fate {
-            _ if is_unconfirmed => "maybe valid",
-            Fate::Unused => "not revoked",
-            fate => fate.name(),
-        };
-        vec![
+        let left =
+            |end: Option<Timestamp>, prefix| time_left(end.filter(|_| is_valid(generation)), now, prefix);
+
+        let mut row = vec![
             generation.number.to_string(),
-            format!("{state}{note}"),
+            format!("{}{note}", state(rotation, generation)),
             span(now.as_second() - generation.delivered.as_second()),
-            expiry(generation.expires.filter(|_| generation.fate != Fate::Revoked), now),
-            expiry(generation.limit.filter(|_| generation.fate != Fate::Revoked), now),
-            if is_held { printable(&rotation.holders.join(", ")) } else { String::new() },
-        ]
-    };
-    let mut rows = Vec::from_iter(rotation.generations.iter().rev().map(row));
-    if !rows.is_empty() {
-        rows.insert(
-            0,
-            ["GENERATION", "STATE", "AGE", "EXPIRES", "AT THE LATEST", "POSSIBLE HOLDERS"]
-                .map(str::to_owned)
-                .into(),
-        );
+            left(generation.expires, "in "),
+        ];
+        row.extend(has_limits.then(|| left(generation.limit, "")));
+        rows.push(row);
     }
-    columns(&rows, "")
+
+    let mut text = columns(&rows, "");
+    if !rotation.holders.is_empty() && rotation.previous().iter().any(|it| rotation.verified <= it.number) {
+        text +=
+            &format!("Possible holders of an earlier value: {}\n", printable(&rotation.holders.join(", ")));
+    }
+    text
+}
+
+fn state(rotation: &Rotation, generation: &Generation) -> &'static str {
+    let states = &generation.states;
+    match generation.fate {
+        _ if states.iter().any(|it| rotation.unconfirmed.contains(it)) => "maybe valid",
+        Fate::Unused => "not revoked",
+        // The fate follows only when the GeneratorStates are gone.
+        Fate::Retiring if !states.is_empty() && states.iter().all(|it| generation.revoked.contains(it)) => {
+            Fate::Revoked.name()
+        }
+        fate => fate.name(),
+    }
 }
 
 /// What a report says beyond the record.
@@ -214,6 +228,10 @@ pub(crate) struct Notes<'a> {
     pub(crate) untested: Option<&'a Untested>,
     /// A database's user, and the statement that ends its hand-made password.
     pub(crate) ending_of_password: Option<(String, String)>,
+    /// Whether the request has succeeded with the delivery, because the caller does not wait.
+    pub(crate) is_delivered: bool,
+    /// Whether the request was an emergency, and its credentials are revoked.
+    pub(crate) has_revoked_leak: bool,
 }
 
 /// The generations and the result.
@@ -222,6 +240,13 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
     let mut text = match (position.stage, remainder) {
         (Stage::Finished, None) => return generations(rotation, now),
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
+        (stage, _) if notes.is_delivered => {
+            let revoked = if notes.has_revoked_leak { ", and the leaked credential is revoked" } else { "" };
+            format!(
+                "The new value is delivered{revoked}.\nThe rotation continues ({stage}): {}.",
+                printable(&position.obstacle)
+            )
+        }
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&position.obstacle)),
     };
     if rotation.isolated {
@@ -332,11 +357,11 @@ fn delivers_earlier_credential(rotation: &Rotation) -> bool {
     current.states.iter().any(|state| generated.states().all(|it| it != state))
 }
 
-fn expiry(time: Option<Timestamp>, now: Timestamp) -> String {
-    match time.map(|time| time.as_second() - now.as_second()) {
+fn time_left(end: Option<Timestamp>, now: Timestamp, prefix: &str) -> String {
+    match end.map(|end| end.as_second() - now.as_second()) {
         None => "-".to_owned(),
         Some(..=0) => "expired".to_owned(),
-        Some(left) => format!("in {}", span(left)),
+        Some(left) => format!("{prefix}{}", span(left)),
     }
 }
 
@@ -379,6 +404,28 @@ mod tests {
     fn report_on(record: serde_json::Value, notes: &Notes<'_>) -> String {
         let record = serde_json::from_value(record).unwrap();
         report(&record, &Position::of(&record), notes, Timestamp::UNIX_EPOCH)
+    }
+
+    #[test]
+    fn an_emergency_that_does_not_wait_says_that_the_leaked_credential_is_revoked() {
+        let generations =
+            json!([{"number": 1, "fate": "retiring", "states": ["a"], "revoked": ["a"]}, {"number": 2}]);
+        let notes = Notes { is_delivered: true, has_revoked_leak: true, ..Notes::default() };
+        let text = report_on(json!({"stage": "rolling", "generations": generations}), &notes);
+
+        assert!(text.contains("the leaked credential is revoked"), "{text}");
+        assert!(!text.contains("unfinished") && !text.contains("retiring"), "{text}");
+    }
+
+    #[test]
+    fn the_table_assigns_no_holder_to_a_generation_and_has_no_empty_column() {
+        let generations =
+            json!([{"number": 1, "fate": "revoked"}, {"number": 2, "fate": "kept"}, {"number": 3}]);
+        let record = json!({"stage": "verifying", "holders": ["ConfigMap/old"], "generations": generations});
+        let text = report_on(record, &Notes::default());
+
+        assert!(text.contains("EXPIRES\n") && text.contains("an earlier value: ConfigMap/old\n"), "{text}");
+        assert_eq!(text.matches("ConfigMap/old").count(), 1, "{text}");
     }
 
     #[test]

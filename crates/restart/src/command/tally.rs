@@ -248,7 +248,7 @@ impl<'a> Tally<'a> {
                 let prefix = namespace.map(|it| format!("{it}:")).unwrap_or_default();
                 // A rotation shows the last line as what it waits for, which a workload that is done is not.
                 if self.options.is_rotation && decision.status == Status::Idle {
-                    progress(&format!("{prefix}{object} has restarted, and the others are being checked"));
+                    progress(&format!("{prefix}{object} has restarted; checking whether a restart is left"));
                 } else {
                     progress(&format!("{prefix}{object}: {line}"));
                 }

@@ -214,6 +214,9 @@ async fn report(
 
     let mut notes =
         print::Notes { remainder: has_succeeded.then_some(remainder), untested, ..Default::default() };
+    notes.is_delivered = *outcome == Some(Outcome::Delivered);
+    // An emergency succeeds only after its revocations.
+    notes.has_revoked_leak = flags.emergency && has_succeeded;
     if *outcome == Some(Outcome::Finished) && rotation.left_valid().is_some() {
         notes.ending_of_password = advice::ending_of_password(subject).await;
     }

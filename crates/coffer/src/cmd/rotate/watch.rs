@@ -27,6 +27,8 @@ pub(super) struct Watch<'a> {
     reported: BTreeSet<String>,
     /// The monotonic time of the start.
     began: Duration,
+    /// The monotonic time at which the present stage was first seen.
+    entered: Duration,
     /// The monotonic time of the last check for an operator.
     checked: Duration,
     missing_operator: Option<Failure>,
@@ -44,6 +46,7 @@ impl<'a> Watch<'a> {
             display: Display::default(),
             reported: BTreeSet::new(),
             began: now,
+            entered: now,
             checked: now,
             missing_operator: None,
             last: None,
@@ -96,7 +99,10 @@ impl<'a> Watch<'a> {
         let clock = &self.subject.clock;
         let now = clock.monotonic();
 
-        let lines = self.display.update(&progress, now < self.began + REACTION);
+        if self.last.as_ref().is_some_and(|last| last.position.stage != progress.position.stage) {
+            self.entered = now;
+        }
+        let lines = self.display.update(&progress, now < self.entered + REACTION);
         if self.shows_steps && !progress.outcome.as_ref().is_some_and(Outcome::is_without_rotation) {
             lines.iter().for_each(|line| say(line));
         }

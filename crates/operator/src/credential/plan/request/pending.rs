@@ -22,7 +22,7 @@ pub enum Pending {
     EarlierRotation(String),
     #[error("{0}")]
     Delivery(String),
-    #[error("the operator has not recorded the rotation yet; it has to be Coffer's")]
+    #[error("the operator has not recorded the new value yet")]
     Record,
     #[error("the operator has not undone it yet")]
     Undo,

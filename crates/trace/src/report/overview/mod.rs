@@ -264,9 +264,8 @@ mod tests {
             )];
             let overview = conclude(rows, inventory, Matches::default(), &options, "");
             assert_eq!((life.verdict, overview.verdict), (expected, expected), "{resource} {acknowledged}");
-            assert!(
-                [life.summary, overview.summary].iter().all(|line| line.ends_with(&format!("{resource}.")))
-            );
+            let summary = Summary::new(&life.result, &life.not_checked).to_string();
+            assert!([summary, overview.summary].iter().all(|line| line.ends_with(&format!("{resource}."))));
         }
     }
 }

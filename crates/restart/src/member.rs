@@ -114,10 +114,10 @@ impl<'a> Member<'a> {
     /// The pods that are trying the values of `attempt`.
     pub(crate) fn trying(&self, attempt: &Attempt) -> Vec<&'a Pod> {
         let reads = self.reads.iter().filter(|read| attempt.values.iter().any(|it| read.may_have(it)));
-        let names = BTreeSet::from_iter(reads.map(|it| &it.pod.name));
+        let names = BTreeSet::from_iter(reads.map(|it| it.pod.name.as_str()));
         let is_new = |pod: &Pod| attempt.restart.is_some() && attempt.started <= pod.created;
         self.live()
-            .filter(|pod| pod.silence.is_none() && (is_new(pod) || names.contains(&pod.name)))
+            .filter(|pod| pod.silence.is_none() && (is_new(pod) || names.contains(pod.name.as_str())))
             .collect()
     }
 

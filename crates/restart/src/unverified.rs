@@ -34,7 +34,7 @@ pub(crate) fn remaining(member: &Member<'_>, holders: &[Holder<'_>]) -> BTreeSet
                 && !(it.pod.finished || it.pod.terminating)
         });
         let (own, wanted) = (Vec::from_iter(own), member.controller.wanted.max(1));
-        wanted <= BTreeSet::from_iter(own.iter().map(|it| &it.pod.name)).len()
+        wanted <= BTreeSet::from_iter(own.iter().map(|it| it.pod.name.as_str())).len()
             && own.iter().all(|Holder { consumer, .. }| {
                 consumer.state == State::Current
                     && matches!(consumer.evidence, Evidence::Exec | Evidence::NodeReport)

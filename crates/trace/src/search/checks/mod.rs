@@ -244,7 +244,7 @@ pub(crate) async fn run(context: &Context<'_>) -> Outcome {
 fn records_among(holders: &[Match], context: &Context<'_>) -> Vec<Match> {
     let own = context.object();
     let with_old_value = holders.iter().filter(|it| it.holds == Holds::OldValue).map(|it| &it.object);
-    let reported = BTreeSet::from_iter(with_old_value.chain([&own]));
+    let reported = BTreeSet::from_iter(with_old_value.cloned().chain([own]));
 
     let is_new = |object: &ObjectRef| !reported.contains(object) && !context.acknowledged.ignores(object);
     holders.iter().filter(|it| it.holds == Holds::Record && is_new(&it.object)).cloned().collect()

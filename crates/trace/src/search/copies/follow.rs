@@ -73,7 +73,7 @@ impl Followed {
             let is_behind =
                 |link: &&&Link| subject.timeline.as_ref().is_some_and(|it| !link.arrival.is_shown_by(it));
             let behind = Vec::from_iter(links.iter().filter(is_behind));
-            copy.keys.extend(BTreeSet::from_iter(behind.iter().flat_map(|it| &it.keys)).into_iter().cloned());
+            copy.keys.extend(BTreeSet::from_iter(behind.iter().flat_map(|it| &it.keys).cloned()));
             if !behind.is_empty() {
                 copy.add(
                     Verdict::Unknown,

@@ -174,12 +174,16 @@ fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
 }
 
 fn location(inventory: &Inventory, kind: &str, key: &ObjectKey, keys: &[String]) -> Location {
-    let workloads: BTreeSet<&ObjectRef> =
-        inventory.users(key).into_iter().filter(|pod| !pod.finished).map(|pod| &pod.workload).collect();
+    let workloads: BTreeSet<ObjectRef> = inventory
+        .users(key)
+        .into_iter()
+        .filter(|pod| !pod.finished)
+        .map(|pod| pod.workload.clone())
+        .collect();
     Location {
         namespace: key.namespace.clone(),
         object: format!("{kind}/{}", key.name),
         keys: keys.to_vec(),
-        workloads: workloads.into_iter().map(ToString::to_string).collect(),
+        workloads: workloads.iter().map(ToString::to_string).collect(),
     }
 }

@@ -1,10 +1,12 @@
 //! The labels and annotations that one part of Coffer writes and another reads.
 
 pub mod credentials;
+pub mod generators;
 pub mod history;
 pub mod key_changes;
 pub mod login;
 pub mod names;
+pub mod optional;
 pub mod receipt;
 pub mod refresh;
 pub mod report;

@@ -30,6 +30,11 @@ impl Mistake {
     pub fn invalid_annotation(name: &str, message: String) -> Self {
         Self { form: Form::Annotation, name: name.to_owned(), is_error: true, message, remedy: None }
     }
+
+    /// An annotation that has no effect, in whole or in part.
+    pub fn ineffective_annotation(name: &str, message: String, remedy: &str) -> Self {
+        Self { is_error: false, remedy: Some(remedy.to_owned()), ..Self::invalid_annotation(name, message) }
+    }
 }
 
 impl fmt::Display for Mistake {
@@ -137,6 +142,8 @@ fn described(kinds: &[Kind]) -> String {
         Kind::ConfigMap => "a ConfigMap",
         Kind::Workload => "a Deployment, StatefulSet, DaemonSet or Rollout",
         Kind::EtcdEncryptionConfig => "an EtcdEncryptionConfig",
+        Kind::ClusterGenerator => "a ClusterGenerator",
+        Kind::WebhookGenerator => "a Webhook generator",
         Kind::Other => "another object",
     });
     Vec::from_iter(nouns).join(" or ")

@@ -105,6 +105,10 @@ pub enum Kind {
     Workload,
     /// An EtcdEncryptionConfig.
     EtcdEncryptionConfig,
+    /// A ClusterGenerator.
+    ClusterGenerator,
+    /// A generator of the kind Webhook.
+    WebhookGenerator,
     /// Any object that has no setting, and the template of a pod.
     Other,
 }
@@ -119,6 +123,8 @@ impl Kind {
             "ConfigMap" => Self::ConfigMap,
             "Deployment" | "StatefulSet" | "DaemonSet" | "Rollout" => Self::Workload,
             "EtcdEncryptionConfig" => Self::EtcdEncryptionConfig,
+            "ClusterGenerator" => Self::ClusterGenerator,
+            "Webhook" => Self::WebhookGenerator,
             _ => Self::Other,
         }
     }

@@ -73,6 +73,11 @@ pub(super) const SYNCING: &[Name] = &[
         "Target Secret",
         "A digest of the stores' settings at the last sync",
     ),
+    annotation(
+        "coffer.dev/absent-HASH",
+        "Target Secret",
+        "Digests of the entries that were skipped, because they are optional or a deletion policy allows it",
+    ),
     annotation("coffer.dev/unmatched-HASH", "Target Secret", "Digests of the entries that gave no value"),
     annotation(
         "coffer.dev/selectors",

@@ -1,7 +1,9 @@
 //! The rows of the names that people and commands set.
 
 use super::{Form, Kind, Name, Writer, values};
+use crate::annotations::generators::{EXPIRES, IDENTITY, LOGIN_NAMESPACE};
 use crate::annotations::login::{CHECK, CHECK_INTERVAL, IGNORED_SECRETS, PASSWORD_ONLY_CONSUMERS};
+use crate::annotations::optional::OPTIONAL;
 use crate::annotations::rotation::{
     FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, UNDO,
 };
@@ -26,6 +28,38 @@ pub(super) const SETTINGS: &[Name] = &[
         syntax: Some(&values::SWITCH),
         location: "ExternalSecret, PushSecret",
         description: "It unblocks a [sync](../syncing/operator.md#when-it-waits) or a [push](../syncing/push-secrets.md#when-a-push-waits) whose message names it.",
+        ..SETTING
+    },
+    Name {
+        name: OPTIONAL,
+        kinds: &[Kind::ExternalSecret],
+        syntax: Some(&values::ENTRIES),
+        location: "ExternalSecret",
+        description: "A sync [skips these entries](../syncing/optional-entries.md) while their store does not have them.",
+        ..SETTING
+    },
+    Name {
+        name: LOGIN_NAMESPACE,
+        kinds: &[Kind::ClusterGenerator],
+        syntax: Some(&values::NAMESPACE),
+        location: "ClusterGenerator",
+        description: "It reads its [login from this namespace](../syncing/central-login.md), and not from the one that uses it.",
+        ..SETTING
+    },
+    Name {
+        name: IDENTITY,
+        kinds: &[Kind::WebhookGenerator, Kind::ClusterGenerator],
+        syntax: Some(&values::IDENTITY),
+        location: "Webhook generator, or its ClusterGenerator",
+        description: "Its templates get a token of this ServiceAccount to [exchange](../syncing/short-lived-tokens.md).",
+        ..SETTING
+    },
+    Name {
+        name: EXPIRES,
+        kinds: &[Kind::WebhookGenerator, Kind::ClusterGenerator],
+        syntax: Some(&values::JSON_PATH),
+        location: "Webhook generator, or its ClusterGenerator",
+        description: "Its response has the [lifetime of its values](../syncing/short-lived-tokens.md#the-expiry) there.",
         ..SETTING
     },
     Name {

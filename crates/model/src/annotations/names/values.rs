@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use coffer_types::names::is_dns1123_label;
+
+use crate::annotations::generators;
 use crate::annotations::rotation::WHEN_UNUSED;
 use crate::duration;
 use crate::eso::windows::next_start;
@@ -57,6 +60,17 @@ pub(super) const WORKLOADS: Syntax = lenient("a list of KIND/NAME, separated by 
 pub(super) const SECRETS: Syntax =
     lenient("a list of names, separated by commas", |text| !text.contains(['/', ':', ';']));
 pub(super) const UID: Syntax = lenient("the UID of the ExternalSecret", |text| text.contains('-'));
+/// Only the spec shows which items are valid, so the validator compares them with it.
+pub(super) const ENTRIES: Syntax = lenient("a list of KEY or KEY#PROPERTY, separated by commas", |_| true);
+pub(super) const NAMESPACE: Syntax =
+    strict("the name of a namespace", |text| is_dns1123_label(text).is_empty());
+pub(super) const IDENTITY: Syntax =
+    strict("a ServiceAccount and an audience, such as \"shop audience=openbao\"", |text| {
+        generators::identity(text).is_some()
+    });
+/// Only the providers know the dialect of these paths, so the operator's validator adds the parser.
+pub(super) const JSON_PATH: Syntax =
+    strict("a JSONPath, such as \"$.expires_in\"", |text| text.starts_with('$'));
 /// Only the operator knows the protocols of a login check, so its validator adds the parser.
 pub(super) const LOGIN: Syntax = strict("a URL and options", |_| true);
 

@@ -2003,11 +2003,12 @@ spec:
                         type: string
                     type: object
                   stsSessionTokenSpec:
-                    description: Requests temporary credentials for an IAM user.
+                    description: Requests temporary credentials for an IAM user or
+                      role.
                     properties:
                       auth:
-                        description: The user's credentials. Defaults to the operator's
-                          own. `jwt` is rejected.
+                        description: The credentials. Defaults to the operator's own.
+                          `secretRef` takes precedence over `jwt`.
                         properties:
                           jwt:
                             description: IAM roles for service accounts (IRSA).
@@ -2112,15 +2113,15 @@ spec:
                         description: The region of the STS endpoint.
                         type: string
                       requestParameters:
-                        description: Parameters of `GetSessionToken`.
+                        description: Parameters of the call that returns the session.
                         properties:
                           serialNumber:
                             description: The serial number or ARN of the user's MFA
                               device.
                             type: string
                           sessionDuration:
-                            description: The lifetime in seconds. AWS defaults to
-                              12 hours.
+                            description: The lifetime in seconds. Defaults to 12 hours
+                              for a user, and to one for a role.
                             format: int32
                             type: integer
                           tokenCode:
@@ -2128,8 +2129,8 @@ spec:
                             type: string
                         type: object
                       role:
-                        description: The ARN of a role to assume first. AWS itself
-                          issues no session tokens to roles.
+                        description: The ARN of a role to assume. The result is the
+                          session of that role.
                         type: string
                     required:
                     - region

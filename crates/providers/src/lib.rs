@@ -20,6 +20,7 @@
 // Providers share helpers, of which a smaller build uses only some. The default build finds those that none uses.
 #![cfg_attr(not(feature = "default"), allow(dead_code, unused_imports))]
 
+pub mod absence;
 pub mod budget;
 pub mod catalog;
 pub mod client;

@@ -13,7 +13,6 @@ use crate::credentials::oauth::{Grant, is_host_label};
 
 const OK: usize = 0;
 const INVALID_ARGUMENT: usize = 3;
-#[cfg(any(feature = "cloudrusm", feature = "nebiusmysterybox"))]
 const NOT_FOUND: usize = 5;
 const PERMISSION_DENIED: usize = 7;
 const RESOURCE_EXHAUSTED: usize = 8;
@@ -118,7 +117,6 @@ pub(crate) struct Reply(Response);
 
 impl Reply {
     /// Whether the service itself reported that the resource does not exist.
-    #[cfg(any(feature = "cloudrusm", feature = "nebiusmysterybox"))]
     pub(crate) fn is_not_found(&self) -> bool {
         self.code() == Some(NOT_FOUND) && self.0.body.is_empty()
     }

@@ -82,6 +82,15 @@ pub trait Access: Send + Sync {
     async fn service_account(&self, _namespace: &str, _name: &str) -> Result<ServiceAccount, String> {
         Err("ServiceAccounts are not available".to_owned())
     }
+
+    /// The labels of a ServiceAccount.
+    async fn service_account_labels(
+        &self,
+        _namespace: &str,
+        _name: &str,
+    ) -> Result<BTreeMap<String, String>, String> {
+        Err("ServiceAccount labels are not available".to_owned())
+    }
 }
 
 /// The parts of a ServiceAccount that workload identity uses.

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::author::is_setting;
 use super::{
-    Ambient, Author, Calls, Cause, CauseObserver, Context, ProviderError, Result, RetrySettings, Scope,
-    SecretMap, ServiceAccount, config,
+    Ambient, Author, Calls, Cause, CauseObserver, Context, Exchange, ProviderError, Result, RetrySettings,
+    Scope, SecretMap, ServiceAccount, config,
 };
 use crate::client::{Failures, HttpClient, Pauses, Rejections};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
@@ -36,6 +36,7 @@ struct Inner {
     failures: Arc<Failures>,
     warnings: Option<WarningObserver>,
     authority: Authority,
+    exchange: Option<Arc<Exchange>>,
 }
 
 /// What the author of the spec may use of the process.
@@ -70,6 +71,7 @@ impl ProviderContext {
             failures,
             warnings: None,
             authority: Authority::default(),
+            exchange: None,
         }))
     }
 
@@ -115,6 +117,26 @@ impl ProviderContext {
         let mut inner = Inner::clone(&self.0);
         inner.scope.cluster = true;
         Self(Arc::new(inner))
+    }
+
+    /// The same context, whose references all resolve in `namespace`, whichever one they name. Use it only for the
+    /// spec of a cluster-wide object.
+    #[must_use]
+    pub fn with_login_namespace(&self, namespace: &str) -> Self {
+        let mut inner = Inner::clone(&self.0);
+        inner.scope.cluster = false;
+        namespace.clone_into(&mut inner.scope.namespace);
+        Self(Arc::new(inner))
+    }
+
+    /// The same context, in which a Webhook generator carries out `exchange`.
+    #[must_use]
+    pub fn with_exchange(&self, exchange: Exchange) -> Self {
+        Self(Arc::new(Inner { exchange: Some(Arc::new(exchange)), ..Inner::clone(&self.0) }))
+    }
+
+    pub(crate) fn exchange(&self) -> Option<&Exchange> {
+        self.0.exchange.as_deref()
     }
 
     pub(crate) fn rejections(&self) -> &Rejections {
@@ -307,6 +329,20 @@ impl ProviderContext {
     pub async fn service_account(&self, selector: &ServiceAccountSelector) -> Result<ServiceAccount> {
         let namespace = self.namespace(selector.namespace.as_deref())?;
         self.0.base.access.service_account(namespace, &selector.name).await.map_err(ProviderError::Auth)
+    }
+
+    /// The labels of the ServiceAccount that `selector` refers to.
+    pub(crate) async fn service_account_labels(
+        &self,
+        selector: &ServiceAccountSelector,
+    ) -> Result<BTreeMap<String, String>> {
+        let namespace = self.namespace(selector.namespace.as_deref())?;
+        self.0
+            .base
+            .access
+            .service_account_labels(namespace, &selector.name)
+            .await
+            .map_err(ProviderError::Auth)
     }
 
     /// Requests a token for exactly `audiences`. Providers differ in how they add the selector's own.

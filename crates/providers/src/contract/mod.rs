@@ -13,6 +13,7 @@ mod changes;
 mod context;
 mod diagnosis;
 mod error;
+mod exchange;
 mod generator;
 mod lenient;
 mod ownership;
@@ -33,6 +34,7 @@ pub(crate) use diagnosis::CauseObserver;
 pub use diagnosis::{Cause, Diagnosis, Rejection};
 pub use error::ProviderError;
 pub(crate) use error::{Result, config, parse};
+pub use exchange::{Exchange, Identity};
 pub use generator::{
     CheckedSurvey, Claim, Generated, Generator, GeneratorBackend, Issued, Lifetime, Prepared, Relation,
     ValidCredential,

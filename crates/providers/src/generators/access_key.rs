@@ -107,9 +107,11 @@ impl Spec {
 
     async fn keys<'a>(&'a self, context: &'a ProviderContext) -> Result<Keys<'a>> {
         let cloud = self.cloud(context).await?;
-        let administrator =
-            Session::for_generator(context, self.auth.clone(), cloud.region.to_owned(), self.role.clone())
-                .await?;
+        let administrator = Session::for_generator(
+            context,
+            aws::Identity::of_generator(self.auth.clone(), cloud.region.to_owned(), self.role.clone()),
+        )
+        .await?;
         Ok(Keys { cloud, administrator, user: &self.user })
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::contract::{
     Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap,
 };
-use crate::credentials::aws::{Api, Auth, Service, Session};
+use crate::credentials::aws::{Api, Auth, Identity, Service, Session};
 use crate::stores::cloud::{binary, list, malformed, string};
 
 /// The `ECRAuthorizationToken` generator.
@@ -40,7 +40,9 @@ impl GeneratorBackend for EcrAuthorizationToken {
     }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let session = Session::for_generator(context, spec.auth, spec.region, spec.role).await?;
+        let session =
+            Session::for_generator(context, Identity::of_generator(spec.auth, spec.region, spec.role))
+                .await?;
         let (service, failed) = match spec.scope.as_str() {
             "public" => (Service::ECR_PUBLIC, "unable to get public authorization token"),
             _ => (Service::ECR, "unable to get authorization token"),

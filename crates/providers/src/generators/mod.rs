@@ -12,6 +12,10 @@ pub mod cloudsmith;
 pub(crate) mod database_login;
 #[cfg(feature = "ecr")]
 pub mod ecr;
+#[cfg(feature = "webhook")]
+mod exchange;
+#[cfg(feature = "webhook")]
+mod expiry;
 #[cfg(feature = "fake")]
 pub mod fake;
 #[cfg(any(feature = "cloudsmith", feature = "quay"))]
@@ -28,7 +32,7 @@ pub mod grafana;
 pub(crate) mod http_credential;
 #[cfg(any(feature = "access-key", feature = "database-login", feature = "http-credential"))]
 mod issuing;
-#[cfg(any(feature = "acr", feature = "cloudsmith", feature = "quay"))]
+#[cfg(any(feature = "acr", feature = "cloudsmith", feature = "quay", feature = "webhook"))]
 mod jwt;
 #[cfg(feature = "mfa")]
 pub mod mfa;

@@ -4,25 +4,28 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
-use crate::credentials::aws::{Auth, Session};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap};
+use crate::credentials::aws::{AccessKey, Auth, Identity, Session};
+
+/// The default of AWS, which every role allows.
+const ROLE_SESSION_SECONDS: i32 = 3600;
 
 /// The `STSSessionToken` generator.
 pub struct StsSessionToken;
 
-/// Requests temporary credentials for an IAM user.
+/// Requests temporary credentials for an IAM user or role.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Spec {
     /// The region of the STS endpoint.
     region: String,
-    /// The user's credentials. Defaults to the operator's own. `jwt` is rejected.
+    /// The credentials. Defaults to the operator's own. `secretRef` takes precedence over `jwt`.
     #[serde(default)]
     auth: Auth,
-    /// The ARN of a role to assume first. AWS itself issues no session tokens to roles.
+    /// The ARN of a role to assume. The result is the session of that role.
     #[serde(default)]
     role: String,
-    /// Parameters of `GetSessionToken`.
+    /// Parameters of the call that returns the session.
     #[serde(default)]
     request_parameters: Parameters,
 }
@@ -30,12 +33,23 @@ pub struct Spec {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Parameters {
-    /// The lifetime in seconds. AWS defaults to 12 hours.
+    /// The lifetime in seconds. Defaults to 12 hours for a user, and to one for a role.
     session_duration: Option<i32>,
     /// The serial number or ARN of the user's MFA device.
     serial_number: Option<String>,
     /// The current code of the MFA device.
     token_code: Option<String>,
+}
+
+impl Parameters {
+    fn into_form(self) -> Vec<(&'static str, String)> {
+        let fields = [
+            ("DurationSeconds", self.session_duration.map(|seconds| seconds.to_string())),
+            ("SerialNumber", self.serial_number),
+            ("TokenCode", self.token_code),
+        ];
+        fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
 }
 
 #[async_trait]
@@ -48,20 +62,11 @@ impl GeneratorBackend for StsSessionToken {
     }
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        if spec.auth.jwt.is_some() {
-            return Err(config("jwt auth cannot be used for STS Session Token generation"));
-        }
-        let Parameters { session_duration, serial_number, token_code } = spec.request_parameters;
-        let duration = session_duration.map(|seconds| seconds.to_string());
-        let optional =
-            [("DurationSeconds", duration), ("SerialNumber", serial_number), ("TokenCode", token_code)];
-        let form: Vec<_> =
-            optional.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-        let session = Session::for_generator(context, spec.auth, spec.region, spec.role).await?;
-        let key = session
-            .session_token(&form)
-            .await
-            .map_err(|error| error.context("unable to get authorization token"))?;
+        let identity = Identity::of_generator(spec.auth, spec.region, spec.role);
+        let key = match identity.names_role() {
+            true => role_session(identity, spec.request_parameters, context).await?,
+            false => user_session(identity, spec.request_parameters, context).await?,
+        };
         let data = [
             ("access_key_id", Some(key.id)),
             ("secret_access_key", Some(key.secret)),
@@ -74,4 +79,26 @@ impl GeneratorBackend for StsSessionToken {
             .collect::<SecretMap>()
             .into())
     }
+}
+
+/// AWS denies `GetSessionToken` to a role, so the session of the login itself is the result.
+async fn role_session(
+    identity: Identity,
+    mut parameters: Parameters,
+    context: &ProviderContext,
+) -> Result<AccessKey> {
+    parameters.session_duration.get_or_insert(ROLE_SESSION_SECONDS);
+    let identity = Identity { parameters: parameters.into_form(), ..identity };
+    Session::for_generator(context, identity).await?.key().await
+}
+
+async fn user_session(
+    identity: Identity,
+    parameters: Parameters,
+    context: &ProviderContext,
+) -> Result<AccessKey> {
+    let parameters = parameters.into_form();
+    let form = Vec::from_iter(parameters.iter().map(|(name, value)| (*name, value.as_str())));
+    let session = Session::for_generator(context, identity).await?;
+    session.session_token(&form).await.map_err(|error| error.context("unable to get authorization token"))
 }

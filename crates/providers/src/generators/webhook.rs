@@ -1,10 +1,15 @@
 //! Values from an HTTP endpoint that returns a JSON object.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
+use super::exchange;
+use crate::contract::{
+    Exchange, Generated, GeneratorBackend, Identity, Issued, ProviderContext, Result, SecretMap,
+};
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::webhook::endpoint::{Dialect, Endpoint, Operation};
 use crate::stores::webhook::select;
@@ -42,10 +47,28 @@ impl GeneratorBackend for Webhook {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        Ok(Self::grant(spec, context).await?.generated)
+    }
+
+    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+        let Exchange { identity, expires } = context.exchange().cloned().unwrap_or_default();
+        let mut values = BTreeMap::new();
+        let mut dialect = Dialect::Upstream;
+        if let Some(identity) = &identity {
+            let token = exchange::token(identity, context).await?;
+            values.insert(Identity::TEMPLATE_NAME.to_owned(), SecretMap::from([("token".to_owned(), token)]));
+            dialect = Dialect::Exchange;
+        }
+
         let endpoint =
-            Endpoint::new(spec.request, selectors(&spec.secrets), Dialect::Upstream, context).await?;
+            Endpoint::with_values(spec.request, selectors(&spec.secrets), values, dialect, context).await?;
+        let sent = context.clock().now();
         let body = endpoint.call(Operation::Generate, SecretMap::new()).await?;
-        select::map(&body, &spec.result.json_path).map(Generated::from)
+
+        let data = select::map(&body, &spec.result.json_path)?;
+        let end =
+            expires.map(|path| exchange::expiry(&body, &path, sent, context.clock().now())).transpose()?;
+        Ok(Issued::until(data.into(), end))
     }
 }
 

@@ -10,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
+use crate::absence::absent;
 use crate::contract::{
     Document, Find, Found, ProviderError, Push, PushRef, RemoteRef, Result, Scope, SecretMap, config,
 };
@@ -123,7 +124,7 @@ pub(super) fn value(document: &Document, remote: &RemoteRef) -> Result<SecretByt
         None => property::get(text, path)?,
         found => found,
     };
-    found.map(Into::into).ok_or_else(|| config(format!("key {path} does not exist in secret {key}")))
+    found.map(Into::into).ok_or_else(|| absent(config(format!("key {path} does not exist in secret {key}"))))
 }
 
 /// Looks `path` up with its dots as part of the name.

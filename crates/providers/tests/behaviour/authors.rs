@@ -8,7 +8,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use coffer_http::{Answer, HttpsError, NameResolver, Network, Options, Proxies, SystemNetwork, Transport};
-use coffer_providers::contract::{Ambient, Author, Claim, Context, ProviderContext, StaticEnvironment};
+use coffer_providers::contract::{
+    Ambient, Author, Claim, Context, Exchange, Identity, ProviderContext, StaticEnvironment,
+};
 use coffer_providers::login::{Credential, Outcome, Target};
 use coffer_providers::registry;
 use coffer_providers::reliance::Reliance;
@@ -263,6 +265,22 @@ async fn the_context_hides_the_identity_from_a_provider_without_a_rule() {
         assert!(context.pod_token().await.is_err() && context.read_file("/token").await.is_err());
         assert_eq!(context.variable("VAULT_CACERT"), Some("/ca"));
         assert!(context.with_author(Author::Administrator).pod_token().await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn an_exchange_sends_no_token_of_an_account_that_has_not_opted_in() {
+    let world = &processes()[0];
+    let spec = json!({"url": "https://store.test/", "body": "{{ .identity.token }}", "result": {}});
+    for author in [Author::Isolated, Author::Trusted, Author::Administrator] {
+        let recorder = Recorder::default();
+        let mut exchange = Exchange::default();
+        exchange.identity = Some(Identity::new("operator", "store"));
+        let context = context(world, Arc::new(recorder.clone()), world.clock.clone());
+        let context = context.with_author(author).with_exchange(exchange);
+
+        assert!(registry::generator("Webhook").unwrap().issue(&spec, &context).await.is_err());
+        assert_eq!((recorder.0.lock().as_str(), world.cluster.token_requests.lock().len()), ("", 0));
     }
 }
 

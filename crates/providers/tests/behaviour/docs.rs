@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use coffer_providers::absence::{self, Evidence};
 use coffer_providers::{catalog, registry};
 use coffer_sim::golden;
 use serde_json::Value as Json;
@@ -38,6 +39,26 @@ fn pages_match_the_specs() {
     }
     update("README.md", &index, None, &mut problems);
     assert!(problems.is_empty(), "{problems:#?}");
+}
+
+#[test]
+fn the_guide_to_optional_entries_has_the_evidence_of_each_store() {
+    let mut groups = std::collections::BTreeMap::<String, Vec<String>>::new();
+    for store in catalog::stores().iter().filter(|it| it.operations.contains(&catalog::Operation::Read)) {
+        let evidence = match absence::evidence(store.name).expect(store.name) {
+            Evidence::OwnError => "Yes, by an error of its own".to_owned(),
+            Evidence::Listing => "Yes, by its list of secrets".to_owned(),
+            Evidence::Inconclusive(reason) => format!("No, because {reason}"),
+            other => panic!("{other:?}"),
+        };
+        groups.entry(evidence).or_default().push(format!("`{}`", store.name));
+    }
+
+    let page = std::fs::read_to_string(coffer_sim::pages::path("docs/syncing/optional-entries.md")).unwrap();
+    for (evidence, stores) in groups {
+        let row = format!("| {evidence} | {} |\n", stores.join(", "));
+        assert!(page.contains(&row), "the page lacks the row {row}");
+    }
 }
 
 /// Checks one page.

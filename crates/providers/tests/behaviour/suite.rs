@@ -1,6 +1,8 @@
 //! The checks that every store passes, selected by its features.
 
 // Other test targets include this file by its path, so the modules need explicit ones.
+#[path = "absence.rs"]
+mod absence;
 #[path = "binary.rs"]
 mod binary;
 #[path = "ownership.rs"]
@@ -54,6 +56,7 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     if suite.has(Feature::Read) {
         suite.values_are_read_exactly().await;
         suite.a_missing_secret_has_no_value().await;
+        suite.an_absence_is_reported_as_the_table_says().await;
         suite.url_syntax_in_a_key_is_text().await;
         suite.faulty_reads_are_errors().await;
     }

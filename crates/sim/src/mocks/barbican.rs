@@ -45,7 +45,10 @@ impl Barbican {
 
     fn payload(&self, id: &str, accept: &str) -> Response {
         match id.strip_prefix("id-").and_then(|name| self.secrets.get(name)) {
-            None => error(404),
+            None => Response::json(
+                404,
+                &json!({"code": 404, "title": "Not Found", "description": "Secret not found."}),
+            ),
             Some(payload) if accept == "text/plain" && std::str::from_utf8(payload).is_err() => error(406),
             Some(payload) => Response::new(200, payload.clone()).header("content-type", accept),
         }

@@ -27,6 +27,21 @@ pub(crate) struct Identity {
     pub external_id: String,
     pub tags: Vec<(String, String)>,
     pub transitive_tag_keys: Vec<String>,
+    /// Further parameters of the last call that assumes a role, which is that of `jwt` if there is no `role`.
+    pub parameters: Vec<(&'static str, String)>,
+}
+
+impl Identity {
+    /// That of a generator. Unlike in stores, `secretRef` takes precedence over `jwt`.
+    pub(crate) fn of_generator(auth: Auth, region: String, role: String) -> Self {
+        let jwt = auth.jwt.filter(|_| auth.secret_ref.is_none());
+        Self { region, role, jwt, secret_ref: auth.secret_ref, ..Self::default() }
+    }
+
+    /// Whether the spec itself names a role, so that the login ends with a session of that role.
+    pub(crate) fn names_role(&self) -> bool {
+        self.jwt.is_some() || !self.role.is_empty()
+    }
 }
 
 /// An identity and its cached access key.
@@ -61,15 +76,8 @@ impl Session {
         Ok(session)
     }
 
-    /// Opens a generator's session. Unlike in stores, `secretRef` takes precedence over `jwt`.
-    pub(crate) async fn for_generator(
-        context: &ProviderContext,
-        auth: Auth,
-        region: String,
-        role: String,
-    ) -> Result<Self> {
-        let jwt = auth.jwt.filter(|_| auth.secret_ref.is_none());
-        let identity = Identity { region, role, jwt, secret_ref: auth.secret_ref, ..Identity::default() };
+    /// Opens a generator's session.
+    pub(crate) async fn for_generator(context: &ProviderContext, identity: Identity) -> Result<Self> {
         Self::open(context, identity).await.map_err(|error| error.context("unable to create aws session"))
     }
 
@@ -127,7 +135,9 @@ impl Session {
         let audience = annotation("eks.amazonaws.com/audience").map_or("sts.amazonaws.com", String::as_str);
         let audiences = [&[audience.to_owned()], &selector.audiences[..]].concat();
         let token = self.context.service_account_token(selector, &audiences, SUBJECT_TOKEN_SECONDS).await?;
-        self.web_identity(role, SESSION_NAME, &token).await
+        let is_last_role = self.identity.role.is_empty();
+        let parameters = if is_last_role { &self.identity.parameters[..] } else { &[] };
+        self.web_identity(role, SESSION_NAME, &token, parameters).await
     }
 
     /// The default chain, in the order of the AWS SDK for Go.
@@ -144,7 +154,7 @@ impl Session {
             .variable("AWS_ROLE_ARN")
             .ok_or_else(|| config("AWS_WEB_IDENTITY_TOKEN_FILE requires AWS_ROLE_ARN"))?;
         let name = context.variable("AWS_ROLE_SESSION_NAME").unwrap_or(SESSION_NAME);
-        self.web_identity(role, name, &context.read_file(path).await?).await
+        self.web_identity(role, name, &context.read_file(path).await?, &[]).await
     }
 
     /// The key of the selected profile, the container or the instance. It stops at a source that fails, so that
@@ -156,7 +166,7 @@ impl Session {
             Base::Key(key) => key,
             Base::WebIdentity { token_file, role } => {
                 let name = role.session_name.as_deref().unwrap_or(SESSION_NAME);
-                self.web_identity(&role.arn, name, &context.read_file(&token_file).await?).await?
+                self.web_identity(&role.arn, name, &context.read_file(&token_file).await?, &[]).await?
             }
             Base::Container => AccessKey::from_container(context).await?.ok_or_else(|| {
                 config("credential_source EcsContainer needs AWS_CONTAINER_CREDENTIALS_FULL_URI or _RELATIVE_URI")
@@ -173,8 +183,15 @@ impl Session {
         Ok(key)
     }
 
-    async fn web_identity(&self, role: &str, name: &str, token: &SecretBytes) -> Result<AccessKey> {
-        let form = [("RoleArn", role), ("RoleSessionName", name), ("WebIdentityToken", text(token)?)];
+    async fn web_identity(
+        &self,
+        role: &str,
+        name: &str,
+        token: &SecretBytes,
+        parameters: &[(&str, String)],
+    ) -> Result<AccessKey> {
+        let mut form = vec![("RoleArn", role), ("RoleSessionName", name), ("WebIdentityToken", text(token)?)];
+        form.extend(parameters.iter().map(|(name, value)| (*name, value.as_str())));
         let key = sts::credentials(self, None, "AssumeRoleWithWebIdentity", &form).await;
         *self.role.lock() = Some(role.to_owned());
         key.map_err(|error| error.context(&format!("cannot assume {role}")))
@@ -192,6 +209,7 @@ impl Session {
             ("DurationSeconds", role.duration_seconds.as_deref().unwrap_or("900")),
         ];
         form.extend(role.external_id.as_deref().map(|id| ("ExternalId", id)));
+        form.retain(|(default, _)| options.iter().all(|(name, _)| name != default));
         form.extend(options.iter().map(|(name, value)| (name.as_str(), *value)));
         let key = sts::credentials(self, Some(key), "AssumeRole", &form).await;
         *self.role.lock() = Some(role.arn.clone());
@@ -217,7 +235,8 @@ fn with_max_attempts(context: &ProviderContext) -> Result<ProviderContext> {
 }
 
 fn role_options(identity: &Identity) -> Vec<(String, &str)> {
-    let mut options = Vec::new();
+    let mut options =
+        Vec::from_iter(identity.parameters.iter().map(|(name, value)| ((*name).to_owned(), value.as_str())));
     if !identity.external_id.is_empty() {
         options.push(("ExternalId".to_owned(), identity.external_id.as_str()));
     }

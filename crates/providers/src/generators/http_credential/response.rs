@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 
 use crate::client::Response;
 use crate::contract::{Generated, Issued, ProviderError, Result, SecretMap, config};
+use crate::generators::expiry;
 use crate::stores::support::is_html;
 use crate::stores::webhook::select;
 
@@ -18,8 +19,6 @@ use crate::stores::webhook::select;
 const ID_LIMIT: usize = 1024;
 /// A shorter value, such as a user's name, can be a part of an identifier without being a secret.
 const SHORTEST_TOKEN: usize = 16;
-/// A larger Unix time is in milliseconds. In seconds, it would be after the year 5000.
-const LATEST_SECOND: i64 = 100_000_000_000;
 /// The paths that an error lists, and the bytes of each.
 const LISTED_PATHS: usize = 20;
 const LONGEST_PATH: usize = 60;
@@ -87,7 +86,7 @@ impl Paths {
         };
         let after = |text: &str| now.checked_add(Duration::try_from_secs_f64(text.parse().ok()?).ok()?).ok();
         match (&self.expires_at, &self.expires_in) {
-            (Some(path), _) => read("expiresAt", path, &time),
+            (Some(path), _) => read("expiresAt", path, &expiry::parse),
             (None, Some(path)) => read("expiresIn", path, &after),
             (None, None) => Ok(None),
         }
@@ -153,15 +152,6 @@ fn is_field_name(name: &str) -> bool {
     let words = Vec::from_iter(stem.split(|it: char| it == '_' || it.is_ascii_uppercase()));
     let is_word = |word: &&str| word.len() <= 12 && word.bytes().all(|it| it.is_ascii_lowercase());
     !stem.is_empty() && name.len() <= stem.len() + 3 && words.len() <= 4 && words.iter().all(is_word)
-}
-
-/// A date stands for its start in UTC.
-fn time(text: &str) -> Option<Timestamp> {
-    match text.split('.').next()?.parse::<i64>() {
-        Ok(number) if number <= LATEST_SECOND => Timestamp::from_second(number).ok(),
-        Ok(number) => Timestamp::from_millisecond(number).ok(),
-        Err(_) => text.parse().or_else(|_| format!("{text}T00:00:00Z").parse()).ok(),
-    }
 }
 
 /// In a URL's path, these would name the collection of all tokens or its parent.

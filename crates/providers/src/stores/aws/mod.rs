@@ -63,6 +63,7 @@ impl StoreBackend for Aws {
             role: spec.role,
             external_id: spec.external_id,
             transitive_tag_keys: spec.transitive_tag_keys,
+            parameters: Vec::new(),
         };
         let session = Session::open(context, identity).await;
         let session = Arc::new(session.map_err(|error| error.context("unable to create session"))?);

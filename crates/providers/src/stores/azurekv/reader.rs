@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 
 use super::client::{Client, Kind, Object, id_suffix};
 use super::jwk;
+use crate::absence::absent;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -116,7 +117,9 @@ impl SecretsClient for Client {
 /// Unlike in the other clouds, a path takes precedence over a member whose name has dots.
 fn select(text: &str, path: &str, key: &str) -> Result<SecretBytes> {
     let found = property::get(text, path)?.or_else(|| cloud::dotted_member(text, path));
-    found.map(Into::into).ok_or_else(|| config(format!("property {path} does not exist in key {key}")))
+    found
+        .map(Into::into)
+        .ok_or_else(|| absent(config(format!("property {path} does not exist in key {key}"))))
 }
 
 fn stored_tags(document: &Document) -> Tags {
@@ -129,7 +132,7 @@ fn tag(tags: &Tags, name: &str) -> Result<SecretBytes> {
         return Ok(value.clone().into());
     }
     let nested = name.split_once('.').and_then(|(tag, path)| Some((tags.get(tag)?, path)));
-    let (text, path) = nested.ok_or_else(|| config(format!("tag {name} does not exist")))?;
+    let (text, path) = nested.ok_or_else(|| absent(config(format!("tag {name} does not exist"))))?;
     select(text, path, name)
 }
 

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::keystone::Api;
+use crate::absence::{absent, absent_if};
 use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
@@ -42,7 +43,8 @@ impl Api {
             let error = response.error(body["description"].as_str().unwrap_or_default());
             // Not `NotFound`: upstream applies no deletion policy to this provider.
             return Err(if body["code"] == 404 {
-                self.http.caused_by(Cause::NoSuchSecret, error.context("no secret found"))
+                let error = absent_if(body["description"].is_string(), error.context("no secret found"));
+                self.http.caused_by(Cause::NoSuchSecret, error)
             } else {
                 error
             });
@@ -95,7 +97,7 @@ impl SecretsClient for Api {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = raw_members(&document.content)?.remove(property);
-        value.ok_or_else(|| config(format!("property {property} not found in secret payload")))
+        value.ok_or_else(|| absent(config(format!("property {property} not found in secret payload"))))
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

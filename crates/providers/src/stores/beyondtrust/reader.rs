@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::{Api, titled};
+use crate::absence::absent;
 use crate::client::Method;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -61,7 +62,8 @@ impl Api {
             .query("decrypt", &self.server.decrypt.to_string());
         let secret = titled(&self.send("GetSecret", request).await?, title)?;
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let missing = || ProviderError::Retryable(format!("secret {title:?} was not found in {path:?}"));
+        let missing =
+            || absent(ProviderError::Retryable(format!("secret {title:?} was not found in {path:?}")));
         let secret = secret.ok_or_else(missing)?;
         let id = segment(string(&secret, "Id")?)?;
         if !secret["SecretType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("FILE")) {

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::{Spec, base_url};
+use crate::absence::absent;
 use crate::budget;
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
@@ -96,7 +97,7 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = values(&document.content)?.remove(property);
-        value.ok_or_else(|| config(format!("property {property} not found in secret")))
+        value.ok_or_else(|| absent(config(format!("property {property} not found in secret"))))
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

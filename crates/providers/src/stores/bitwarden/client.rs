@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{Spec, extract};
+use crate::absence::absent;
 use crate::budget;
 use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{
@@ -161,7 +162,7 @@ impl SecretsClient for Client {
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let secret = self.lookup(key).await?.ok_or_else(|| {
             let message = format!("no secret found for project id {} and name {key}", self.spec.project);
-            self.http.caused_by(Cause::NoSuchSecret, ProviderError::Retryable(message))
+            self.http.caused_by(Cause::NoSuchSecret, absent(ProviderError::Retryable(message)))
         })?;
         Ok(Document::new(secret.value.into()).with_version(secret.revision_date))
     }

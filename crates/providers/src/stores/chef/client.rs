@@ -9,6 +9,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 
 use super::Spec;
+use crate::absence::{absent, absent_if};
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -68,7 +69,13 @@ impl Client {
 
     /// A JSON object, encoded again as upstream does.
     async fn get(&self, call: &'static str, path: &str) -> Result<Document> {
-        let response = self.http.send(call, self.request(path)?).await?.success()?;
+        let response = self.http.send(call, self.request(path)?).await?;
+        if !response.is_success() {
+            let body: serde_json::Value = response.json().unwrap_or_default();
+            let is_missing =
+                body["error"][0].as_str().is_some_and(|it| it.starts_with("Cannot load data bag"));
+            return Err(absent_if(response.status == 404 && is_missing, response.error("")));
+        }
         let text = std::str::from_utf8(response.body.expose()).unwrap_or_default();
         let object = json::canonical(text, Numbers::Float, true).filter(|text| text.starts_with('{'));
         object.map(|text| Document::new(text.into())).ok_or_else(|| response.malformed())
@@ -99,7 +106,9 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = property::get(document.text()?, path)?;
-        value.map(Into::into).ok_or_else(|| config(format!("property {path} not found in data bag item")))
+        value
+            .map(Into::into)
+            .ok_or_else(|| absent(config(format!("property {path} not found in data bag item"))))
     }
 
     fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
@@ -117,7 +126,14 @@ impl SecretsClient for Client {
         }
         let listing = self.get("ListDataBagItems", &format!("data/{}", name(bag)?)).await?;
         let items = members(&listing.content, "unable to list the data bag")?.into_keys().collect();
-        read_all(items, |item| async move { self.item(bag, &item).await.map(Some) }).await
+        let read = |item: String| async move {
+            match self.item(bag, &item).await {
+                // An item that was deleted since the listing does not make the whole bag absent.
+                Err(crate::contract::ProviderError::NotFound) => Ok(None),
+                result => result.map(Some),
+            }
+        };
+        read_all(items, read).await
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap> {

@@ -12,6 +12,7 @@ use super::messages::{
     PayloadByPath, SEARCH, Search, Token,
 };
 use super::{Spec, access_key, is_uuid};
+use crate::absence::absent;
 use crate::client::grpc::{Address, GrpcClient, Reply};
 use crate::client::{Options, Request};
 use crate::contract::{
@@ -100,7 +101,7 @@ impl SecretsClient for Client {
         json::members(text).ok_or_else(|| not_json(key))?;
         let found = property::get(text, path)?.map(Into::into);
         found.ok_or_else(|| {
-            config(format!("the requested property {path:?} does not exist in secret {key:?}"))
+            absent(config(format!("the requested property {path:?} does not exist in secret {key:?}")))
         })
     }
 

@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 
 use super::api::Api;
+use crate::absence::absent;
 use crate::budget::Listing;
 use crate::client::{PAGE_LIMIT, Response};
 use crate::contract::{
@@ -58,7 +59,9 @@ impl SecretsClient for Api {
             return Ok(SecretBytes::clone(&document.content));
         }
         let found = property::get(document.text()?, path)?;
-        found.map(Into::into).ok_or_else(|| config(format!("cannot find secret data for key: {path:?}")))
+        found
+            .map(Into::into)
+            .ok_or_else(|| absent(config(format!("cannot find secret data for key: {path:?}"))))
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

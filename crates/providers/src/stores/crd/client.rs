@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::Spec;
 use super::whitelist::Whitelist;
+use crate::absence::absent;
 use crate::budget::Budget;
 use crate::client::Method;
 use crate::contract::{
@@ -118,7 +119,8 @@ impl SecretsClient for Client {
         }
         // Anything but a string is returned as JSON text, even null.
         let raw = property::get(text, path)?.and(property::get(text, &format!("{path}|@tostr"))?);
-        let raw = raw.ok_or_else(|| config(format!("property {path:?} not found in object {key:?}")))?;
+        let raw =
+            raw.ok_or_else(|| absent(config(format!("property {path:?} not found in object {key:?}"))))?;
         Ok(json::string(&raw).unwrap_or(raw).into())
     }
 

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::spec::Spec;
+use crate::absence::absent_if;
 use crate::client::{HttpClient, Options, Request};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
@@ -69,7 +70,9 @@ impl SecretsClient for Client {
         let (response, _) = send_with_token(&self.token, || self.login(), send).await?;
         let body: Json = response.json().unwrap_or_default();
         if !response.is_success() {
-            return Err(response.error(body["message"].as_str().unwrap_or_default()));
+            let message = body["message"].as_str().unwrap_or_default();
+            let is_missing = response.status == 404 && message.starts_with("unable to find item");
+            return Err(absent_if(is_missing, response.error(message)));
         }
         // The text of `data` is used, because parsing and printing it can change a number's last digit.
         let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();

@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::{Api, Location, uuid};
+use crate::absence::absent;
 use crate::client::Method;
 use crate::contract::{
     Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
@@ -103,7 +104,7 @@ impl SecretsClient for Api {
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
         let property = or(&remote.property, "password");
         let value = self.map(document, remote)?.remove(property);
-        value.ok_or_else(|| config(format!("property {property:?} not found in entry")))
+        value.ok_or_else(|| absent(config(format!("property {property:?} not found in entry"))))
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

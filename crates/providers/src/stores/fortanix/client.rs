@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
+use crate::absence::{absent, absent_if};
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -22,7 +23,10 @@ impl Client {
     async fn call(&self, call: &'static str, path: &str, body: Json) -> Result<Json> {
         let request = Request::post(format!("{}/crypto/v1/keys/{path}", self.base))
             .secret_header("authorization", [b"Basic ", self.api_key.expose()].concat());
-        self.http.send(call, request.json(&body).idempotent(true)).await?.success()?.json()
+        let response = self.http.send(call, request.json(&body).idempotent(true)).await?;
+        let is_missing =
+            response.status == 404 && response.body.expose().starts_with(b"sobject does not exist");
+        response.success().map_err(|error| absent_if(is_missing, error))?.json()
     }
 }
 
@@ -43,7 +47,7 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = strings(&document.content)?.remove(property);
-        value.ok_or_else(|| config(format!("unable to get value for key {property}")))
+        value.ok_or_else(|| absent(config(format!("unable to get value for key {property}"))))
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

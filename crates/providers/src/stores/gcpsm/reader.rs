@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::client::Client;
+use crate::absence::absent;
 use crate::client::Request;
 use crate::contract::{
     Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
@@ -113,10 +114,10 @@ fn metadata(secret: &Json, remote: &RemoteRef) -> Result<SecretBytes> {
         ("annotations" | "labels", _) => Ok(encoded(property).into()),
         (_, Some((group @ ("annotations" | "labels"), name))) => match secret[group][name].as_str() {
             Some(value) => Ok(value.to_owned().into()),
-            None => Err(config(format!(
+            None => Err(absent(config(format!(
                 "{} with key {name} does not exist in secret {key}",
                 group.trim_end_matches('s')
-            ))),
+            )))),
         },
         _ => Err(config(format!(
             "invalid property {property}: metadata property should start with either annotations or labels"

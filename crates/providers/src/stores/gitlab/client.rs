@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::Spec;
+use crate::absence::absent;
 use crate::budget::{self, Listing};
 use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
 use crate::contract::{
@@ -160,7 +161,9 @@ impl SecretsClient for Client {
             }
         }
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        Err(ProviderError::Retryable(format!("error getting variable {key} from GitLab: 404 Not Found")))
+        Err(absent(ProviderError::Retryable(format!(
+            "error getting variable {key} from GitLab: 404 Not Found"
+        ))))
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -169,7 +172,7 @@ impl SecretsClient for Client {
             let found = property::get(document.text()?, path)?;
             return found
                 .map(Into::into)
-                .ok_or_else(|| config(format!("key {path} does not exist in secret {key}")));
+                .ok_or_else(|| absent(config(format!("key {path} does not exist in secret {key}"))));
         }
         if document.content.is_empty() {
             return Err(config(format!("invalid secret received. no secret string for key: {key}")));

@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 
 use super::secret::{self, Reference};
 use super::spec::{Container, Spec};
+use crate::absence::absent_if;
 use crate::client::{HttpClient, Options, Request};
 use crate::contract::{
     Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, RetrySettings, SecretMap, SecretsClient,
@@ -111,7 +112,11 @@ impl SecretsClient for Client {
         let (response, _) = send_with_token(&self.token, || self.login(), send).await?;
         if !response.is_success() {
             let body: Json = response.json().unwrap_or_default();
-            return Err(response.error(body["errors"][0]["message"].as_str().unwrap_or_default()));
+            let is_missing = body["status_code"] == 404 && body["errors"][0]["code"].is_string();
+            return Err(absent_if(
+                is_missing,
+                response.error(body["errors"][0]["message"].as_str().unwrap_or_default()),
+            ));
         }
         string(&response.json()?, "secret_type")?;
         Ok(Document::new(response.body))

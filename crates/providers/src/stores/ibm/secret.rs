@@ -4,6 +4,7 @@ use coffer_types::SecretBytes;
 use jiff::Timestamp;
 use serde_json::{Map, Value as Json};
 
+use crate::absence::absent_if;
 use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
 use crate::json::{self, Numbers};
 use crate::stores::cloud::{self, malformed};
@@ -124,7 +125,10 @@ impl<'a> Secret<'a> {
     }
 
     fn missing(&self, name: &str) -> ProviderError {
-        config(format!("key {name} does not exist in secret {}", self.remote.remote.key))
+        absent_if(
+            name == self.remote.property,
+            config(format!("key {name} does not exist in secret {}", self.remote.remote.key)),
+        )
     }
 }
 

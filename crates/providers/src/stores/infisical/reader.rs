@@ -5,6 +5,7 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 
 use super::api::{Api, Secret, success};
+use crate::absence::absent;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -32,7 +33,9 @@ impl SecretsClient for Api {
             return Ok(SecretBytes::clone(&document.content));
         }
         let found = property::get(document.text()?, path)?;
-        found.map(Into::into).ok_or_else(|| config(format!("property {path} does not exist in secret {key}")))
+        found
+            .map(Into::into)
+            .ok_or_else(|| absent(config(format!("property {path} does not exist in secret {key}"))))
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -9,6 +9,7 @@ use super::Spec;
 use super::api::Api;
 use super::content::{Content, Values};
 use super::vault::{Record, is_uid};
+use crate::absence::absent;
 use crate::budget;
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
@@ -42,7 +43,7 @@ impl SecretsClient for Client {
         let missing = format!("no record {key:?} found");
         let record = found.ok_or_else(|| match failure {
             Some(error) => error.context(&format!("{missing} among those that can be read")),
-            None => ProviderError::Retryable(missing),
+            None => absent(ProviderError::Retryable(missing)),
         })?;
         let content = self.api.content(&record).await?;
         Ok(Document::new(content.encode_to_vec().into()).with_version(record.revision.to_string()))

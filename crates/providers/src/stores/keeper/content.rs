@@ -7,6 +7,7 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use crate::absence::absent;
 use crate::contract::{Result, SecretMap, config};
 use crate::go_json;
 use crate::json::{Numbers, canonical};
@@ -93,7 +94,8 @@ impl Values {
         let is_hidden =
             |field: &Field| field.name() == name && matches!(&*field.kind, "fileRef" | "oneTimeCode");
         let value = self.all()?.remove(name).filter(|_| !self.fields.iter().flatten().any(is_hidden));
-        value.ok_or_else(|| config(format!("the record {:?} has no value named {name:?}", self.title)))
+        value
+            .ok_or_else(|| absent(config(format!("the record {:?} has no value named {name:?}", self.title))))
     }
 
     /// The whole record. As upstream, an attachment's title is in the member `type`.

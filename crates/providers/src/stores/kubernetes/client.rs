@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, PAGE_SIZE, ReviewError, name_segment};
 use super::secret::{Secret, Strings, resource_version};
+use crate::absence::absent;
 use crate::budget::{Budget, Found};
 use crate::client::Method;
 use crate::contract::{
@@ -45,7 +46,9 @@ impl SecretsClient for Client {
         } else {
             ("data", secret.data_value(property)?)
         };
-        value.ok_or_else(|| config(format!("property {property} does not exist in {part} of secret {key:?}")))
+        value.ok_or_else(|| {
+            absent(config(format!("property {property} does not exist in {part} of secret {key:?}")))
+        })
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
@@ -54,7 +57,7 @@ impl SecretsClient for Client {
 
     fn missing_value(&self, remote: &RemoteRef) -> ProviderError {
         // Upstream hands the API server's error through here, so no deletion policy applies.
-        ProviderError::Retryable(format!("secrets {:?} not found", remote.remote.key))
+        absent(ProviderError::Retryable(format!("secrets {:?} not found", remote.remote.key)))
     }
 
     fn property_root(&self) -> PropertyRoot {

@@ -7,6 +7,7 @@ use coffer_types::SecretBytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 
+use crate::absence::absent;
 use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
 use crate::json::{self, Numbers};
 use crate::{go_json, property};
@@ -152,8 +153,9 @@ impl Secret {
             None => property::get(whole.text()?, property)?,
             found => found,
         };
-        let found = found
-            .ok_or_else(|| config(format!("property {property} does not exist in key {}", remote.key)))?;
+        let found = found.ok_or_else(|| {
+            absent(config(format!("property {property} does not exist in key {}", remote.key)))
+        })?;
         encoded_members(found.trim()).ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
     }
 

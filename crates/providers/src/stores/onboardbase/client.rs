@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use zeroize::Zeroizing;
 
 use super::{API, Spec};
+use crate::absence::absent;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
@@ -57,7 +58,9 @@ impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
         let value = self.secrets().await?.remove(key).filter(|value| !value.is_empty());
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        value.map(Document::new).ok_or_else(|| ProviderError::Retryable(format!("secret {key} not found")))
+        value
+            .map(Document::new)
+            .ok_or_else(|| absent(ProviderError::Retryable(format!("secret {key} not found"))))
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -67,8 +70,9 @@ impl SecretsClient for Client {
         }
         // Upstream returns the JSON text, so a string keeps its quotes.
         let raw = property::get(text, path)?.and(property::get(text, &format!("{path}|@tostr"))?);
-        raw.map(Into::into)
-            .ok_or_else(|| config(format!("cannot find property {path} in secret data for key: {key:?}")))
+        raw.map(Into::into).ok_or_else(|| {
+            absent(config(format!("cannot find property {path} in secret data for key: {key:?}")))
+        })
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

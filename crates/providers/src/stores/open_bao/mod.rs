@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 pub use spec::Spec;
 
 use super::vault::{self, Api, Leases, Mount, Vault, kv};
+use crate::absence::absent;
 use crate::client::Method;
 use crate::contract::{
     Capabilities, Clients, Document, Find, NameFilter, PropertyRoot, ProviderContext, ProviderError, Push,
@@ -160,7 +161,7 @@ impl SecretWriter for Client {
 fn required<T>(result: Result<T>, key: &str) -> Result<T> {
     result.map_err(|error| match error {
         ProviderError::NotFound => {
-            ProviderError::Retryable(format!("404 Not Found: there is no secret {key:?}"))
+            absent(ProviderError::Retryable(format!("404 Not Found: there is no secret {key:?}")))
         }
         other => other,
     })

@@ -8,6 +8,7 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::Api;
+use crate::absence::absent;
 use crate::budget::Listing;
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
@@ -43,7 +44,9 @@ impl SecretsClient for Api {
             return Ok(SecretBytes::clone(&document.content));
         }
         let found = property::get(document.text()?, &remote.property)?;
-        found.map(Into::into).ok_or_else(|| config(format!("missing Key in secret: {}", remote.remote.key)))
+        found
+            .map(Into::into)
+            .ok_or_else(|| absent(config(format!("missing Key in secret: {}", remote.remote.key))))
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value as Json};
 
 use super::api::Api;
+use crate::absence::absent;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
     Address, Criteria, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push,
@@ -43,7 +44,7 @@ impl SecretsClient for Api {
             return Ok(SecretBytes::clone(&document.content));
         }
         let found = property::get(document.text()?, path)?;
-        found.map(Into::into).ok_or_else(|| config(format!("secret property {path:?} not found")))
+        found.map(Into::into).ok_or_else(|| absent(config(format!("secret property {path:?} not found"))))
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::{Spec, base, credentials};
+use crate::absence::{absent, absent_if};
 use crate::client::{HttpClient, Options, Request, Response};
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
@@ -89,7 +90,12 @@ impl Client {
         let contains = |item: &&Json| item["name"].as_str().is_some_and(|found| found.contains(name));
         let item = items.iter().find(|item| item["name"] == name).or_else(|| items.iter().find(contains));
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let missing = || ProviderError::Retryable(format!("{name:?} not found among the {collection}"));
+        let missing = || {
+            absent_if(
+                collection == "entries",
+                ProviderError::Retryable(format!("{name:?} not found among the {collection}")),
+            )
+        };
         match string(item.ok_or_else(missing)?, "fingerprint")? {
             // It would address the root folder.
             "" => Err(malformed("fingerprint")),
@@ -120,7 +126,7 @@ impl SecretsClient for Client {
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
         let value = self.map(document, remote)?.remove(&remote.property);
-        value.ok_or_else(|| config("key not found in secret data"))
+        value.ok_or_else(|| absent(config("key not found in secret data")))
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

@@ -6,6 +6,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
+use crate::absence::absent;
 use crate::contract::{Document, ProviderError, RemoteKey, SecretMap, SecretsClient, config};
 use crate::json::{self, Numbers};
 use crate::property;
@@ -119,7 +120,7 @@ pub(crate) fn exact(text: &str, key: &str) -> Result<Option<SecretBytes>, Provid
 }
 
 pub(crate) fn missing(property: &str) -> ProviderError {
-    config(format!("cannot find secret data for key: {property:?}"))
+    absent(config(format!("cannot find secret data for key: {property:?}")))
 }
 
 /// The members of a JSON object; numbers go through a float, as upstream's do.

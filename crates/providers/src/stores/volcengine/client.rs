@@ -10,6 +10,7 @@ use serde_json::{Value as Json, json};
 
 use super::key::AccessKey;
 use super::spec::Spec;
+use crate::absence::absent;
 use crate::client::{HttpClient, Options, Request, Response};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
@@ -124,7 +125,7 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let found = json::member(&members(&document.content)?, name).map(json::raw_bytes);
-        found.ok_or_else(|| config(format!("property {name:?} not found in secret")))
+        found.ok_or_else(|| absent(config(format!("property {name:?} not found in secret"))))
     }
 
     /// Strings keep their quotes, as they do upstream.

@@ -69,6 +69,8 @@ pub(crate) enum Dialect {
     /// `.credential` replaces `.remoteRef`, a missing member is an error, and the URL has every value escaped.
     /// No redirect is followed, because a login page would look like success.
     Credential,
+    /// Those of ESO for a request with a ServiceAccount's token. A missing member is an error, and no redirect is followed.
+    Exchange,
 }
 
 pub(crate) struct Endpoint {
@@ -265,7 +267,7 @@ impl Endpoint {
                 Some(ntlm) => ntlm.send(attempt).await?,
                 None => self.http.send(CALL, attempt).await?,
             };
-            if self.templates.dialect == Dialect::Credential {
+            if self.templates.dialect != Dialect::Upstream {
                 return Ok(response);
             }
             let head = Answer {
@@ -344,7 +346,7 @@ impl Templates {
             }
         };
         let escaped: SecretMap = match self.dialect {
-            Dialect::Upstream => {
+            Dialect::Upstream | Dialect::Exchange => {
                 remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect()
             }
             Dialect::Credential => remote.clone(),

@@ -6,6 +6,7 @@ use prost::Message;
 
 use super::key::AuthorizedKey;
 use super::{Spec, api_address};
+use crate::absence::absent_if;
 use crate::client::grpc::{Address, GrpcClient};
 use crate::client::{PAGE_LIMIT, Request};
 use crate::contract::{ProviderContext, ProviderError, RemoteKey, Result};
@@ -79,10 +80,9 @@ impl Api {
         method: &'static str,
         message: &impl Message,
     ) -> Result<M> {
-        self.grpc
-            .call_with_token(&self.address, method, message, &self.token, || self.login())
-            .await?
-            .message()
+        let reply =
+            self.grpc.call_with_token(&self.address, method, message, &self.token, || self.login()).await?;
+        reply.message().map_err(|error| absent_if(reply.is_not_found(), error))
     }
 
     async fn login(&self) -> Result<Grant> {

@@ -167,9 +167,35 @@ async fn invalid_specs_are_rejected_before_any_request() {
     );
     assert_fails(
         generate(&world, "STSSessionToken", &spec(json!({"auth": {"jwt": {}}}))).await,
-        "jwt auth cannot be used",
+        "serviceAccountRef is required",
     );
     assert!(world.network.reset().is_empty());
+}
+
+#[tokio::test]
+async fn the_session_generator_returns_the_session_of_a_role() {
+    let world = world(&[]);
+    let account = world.service_account("app", &[("eks.amazonaws.com/role-arn", "irsa")], "jwt");
+    let jwt = json!({"jwt": {"serviceAccountRef": account}});
+    let key = aws_spec(&world, "", "user", "secret")["auth"].clone();
+    let short = json!({"sessionDuration": 1200});
+    for (changes, expected_key, expected_calls) in [
+        (json!({"auth": jwt}), "jwt-irsa", "AssumeRoleWithWebIdentity 3600"),
+        (json!({"auth": key, "role": "app"}), "user-app", "AssumeRole 3600"),
+        (
+            json!({"auth": jwt, "role": "app", "requestParameters": short}),
+            "jwt-irsa-app",
+            "AssumeRoleWithWebIdentity , AssumeRole 1200",
+        ),
+    ] {
+        let session = generate(&world, "STSSessionToken", &spec(changes)).await.unwrap();
+        let calls = world.network.reset().into_iter().map(|request| {
+            let field = |name| form_urlencoded::parse(request.body()).find(|it| it.0 == name).map(|it| it.1);
+            ["Action", "DurationSeconds"].map(|name| field(name).unwrap_or_default()).join(" ")
+        });
+        assert_eq!(session["access_key_id"], expected_key);
+        assert_eq!(Vec::from_iter(calls).join(", "), expected_calls);
+    }
 }
 
 const PROFILES: &str = "

@@ -336,6 +336,20 @@ impl Aws {
         assert_eq!(keys, ["access_key_id", "expiration", "secret_access_key", "session_token"]);
         let expiry: i64 = session["expiration"].as_str().unwrap().parse().unwrap();
         assert!(expiry <= self.world.context().clock().now().as_second() + 900);
+
+        let role = self.moto.unchecked(|moto| moto.create_role("session", &["ssm:*"]));
+        let session =
+            generate(&self.world, "STSSessionToken", &with(spec, json!({"role": role}))).await.unwrap();
+        let reference = |key: &str| self.world.secret("session", key, session[key].as_str().unwrap());
+        let key = json!({
+            "accessKeyIDSecretRef": reference("access_key_id"),
+            "secretAccessKeySecretRef": reference("secret_access_key"),
+            "sessionTokenSecretRef": reference("session_token"),
+        });
+        let as_role = json!({"auth": {"secretRef": key}});
+        let permitted = read(&self.open("ParameterStore", as_role.clone()).await, "missing", "").await;
+        assert_eq!(permitted, Err(ProviderError::NotFound));
+        assert_fails(read(&self.open("SecretsManager", as_role).await, "missing", "").await, "AccessDenied");
     }
 
     fn spec(&self, service: &str) -> Json {

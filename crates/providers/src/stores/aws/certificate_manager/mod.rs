@@ -15,6 +15,7 @@ use pkcs8::der::Decode as _;
 use serde_json::{Value as Json, json};
 
 use super::names::Names;
+use crate::absence::absent_if;
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -78,7 +79,9 @@ impl SecretsClient for CertificateManager {
         if arn.is_empty() {
             return Err(config("certificate ARN must be specified in remoteRef.key"));
         }
-        let public = self.api.call("GetCertificate", &resource(arn)).await?;
+        let public = self.api.call("GetCertificate", &resource(arn)).await;
+        let public = public
+            .map_err(|failure| absent_if(failure.code == "ResourceNotFoundException", failure.error))?;
         string(&public, "Certificate")?;
         if let Some((_, document)) = self.exports.lock().get(arn).filter(|(known, _)| *known == public) {
             return Ok(document.clone());

@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 use super::names::Names;
 use super::spec::Deletion;
 use super::{extract, tags};
+use crate::absence::absent;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Search,
     SecretMap, SecretsClient, Validation,
@@ -75,7 +76,7 @@ impl SecretsClient for SecretsManager {
         // As in ESO, missing metadata does not trigger the deletion policy.
         let secret = self.describe(&name).await?;
         let secret = secret.ok_or_else(|| {
-            ProviderError::Retryable(format!("cannot read the tags of {name}: no such secret"))
+            absent(ProviderError::Retryable(format!("cannot read the tags of {name}: no such secret")))
         })?;
         Ok(Document::new(cloud::tags_json(tags::decode(&secret["Tags"]))))
     }

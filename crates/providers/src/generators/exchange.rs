@@ -1,0 +1,63 @@
+//! The two halves of a token exchange: the ServiceAccount token that is sent, and the expiry of what comes back.
+
+use std::time::Duration;
+
+use coffer_types::SecretBytes;
+use coffer_types::time::Timestamp;
+
+use super::{expiry, jwt};
+use crate::contract::{Identity, ProviderContext, ProviderError, Result, config};
+use crate::references::ServiceAccountSelector;
+use crate::stores::webhook::select;
+
+/// The shortest lifetime that the API server grants.
+const TOKEN_SECONDS: i64 = 600;
+/// The label with which a ServiceAccount opts in, like the Secrets of a webhook.
+const OPT_IN: (&str, &str) = ("external-secrets.io/type", "webhook");
+/// A smaller number is a lifetime in seconds. As a Unix time, it would be before the year 2001.
+const EARLIEST_UNIX_TIME: f64 = 1e9;
+
+/// A token of `identity` that is of no use at the API server.
+pub(super) async fn token(identity: &Identity, context: &ProviderContext) -> Result<SecretBytes> {
+    let Identity { service_account: name, audience } = identity;
+    let account = ServiceAccountSelector { name: name.clone(), ..ServiceAccountSelector::default() };
+
+    let (label, value) = OPT_IN;
+    if context.service_account_labels(&account).await?.get(label).is_none_or(|found| found != value) {
+        return Err(ProviderError::Auth(format!(
+            "the ServiceAccount {name} needs the label {label}={value} before its token is sent to a webhook"
+        )));
+    }
+    if api_audiences(&account, context).await?.contains(audience) {
+        return Err(config(
+            "the API server accepts the audience in coffer.dev/identity, so the endpoint could act as the \
+             ServiceAccount; choose an audience of the endpoint's own",
+        ));
+    }
+    context.service_account_token(&account, std::slice::from_ref(audience), TOKEN_SECONDS).await
+}
+
+/// The audiences that the API server accepts. It issues a token for all of them if a request names none.
+async fn api_audiences(account: &ServiceAccountSelector, context: &ProviderContext) -> Result<Vec<String>> {
+    let token = context.service_account_token(account, &[], TOKEN_SECONDS).await?;
+    let audiences = str::from_utf8(token.expose()).ok().and_then(jwt::audiences);
+    audiences.ok_or_else(|| config("cannot learn the API server's audiences, because its token names none"))
+}
+
+/// The end of the lifetime at `path` in the response to a request that was `sent` at that time. It is after `now`.
+pub(super) fn expiry(body: &SecretBytes, path: &str, sent: Timestamp, now: Timestamp) -> Result<Timestamp> {
+    let invalid = |problem: &str| ProviderError::Retryable(format!("coffer.dev/expires: {problem}"));
+    let text = select::scalar(body, path).map_err(|error| error.context("coffer.dev/expires"))?;
+
+    let end = match text.parse::<f64>() {
+        Ok(seconds) if seconds < EARLIEST_UNIX_TIME => {
+            Duration::try_from_secs_f64(seconds).ok().and_then(|lifetime| sent.checked_add(lifetime).ok())
+        }
+        _ => expiry::parse(&text),
+    };
+    match end {
+        None => Err(invalid("the response has neither a number of seconds nor a time there")),
+        Some(end) if end <= now => Err(invalid("the token in the response has already expired")),
+        Some(end) => Ok(end),
+    }
+}

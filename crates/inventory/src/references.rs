@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::ObjectRef;
+use coffer_model::annotations::generators::LOGIN_NAMESPACE;
 use coffer_model::eso::{self, push_secret};
 use coffer_providers::duration;
 use coffer_resolver::compare;
@@ -289,6 +290,10 @@ pub(crate) fn of(resource: &Resource, object: &Object, inputs: &[InputKind]) -> 
         "SecretStore" | "ClusterSecretStore" => found.credentials("", &spec["provider"]),
         "ExternalSecret" => found.templates(&spec["target"]["template"]),
         "PushSecret" => found.push(),
+        "ClusterGenerator" if let Some(namespace) = filled(&object.metadata.annotations[LOGIN_NAMESPACE]) => {
+            found.credentials("", spec);
+            found.mentions.iter_mut().for_each(|it| namespace.clone_into(&mut it.secret.namespace));
+        }
         _ if resource.group == GENERATORS => found.credentials("", spec),
         _ => found.workload(inputs),
     }

@@ -29,6 +29,7 @@ use crate::context::view::View;
 use crate::credential::ledger::owner::is_annotated;
 use crate::credential::ledger::saved;
 use crate::credential::report::rotation_status::ROTATIONS;
+use crate::extensions::{self, Extension, User};
 use crate::external_secret::target;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
@@ -138,6 +139,9 @@ pub fn run(
         let mut results = BTreeMap::from_iter(damaged.map(|it| (it.0.target(), at_risk(DAMAGED))));
         let (examined, mut items) = (findings.len() + pushes.len(), Vec::new());
         for (object, finding) in findings {
+            let extensions = extensions::of_external_secret(&view.api, &object).await;
+            items.extend(extension_risks(&EXTERNAL_SECRETS, &object.key, extensions));
+
             let key = object.target();
             let result = match (finding, results.get(&key)) {
                 (Finding::InOrder, _) => continue,
@@ -283,6 +287,19 @@ async fn generator_risk(api: &Api, kind: &str, name: &str) -> Option<String> {
     })
 }
 
+/// An entry for each feature of an object that ESO lacks. Its Secret is prepared nevertheless.
+fn extension_risks(
+    resource: &Resource,
+    key: &ObjectKey,
+    extensions: Result<Vec<Extension>, ApiError>,
+) -> Vec<Entry> {
+    let risks = match extensions {
+        Ok(extensions) => Vec::from_iter(extensions.into_iter().map(|extension| extension.detail)),
+        Err(error) => vec![format!("its generator cannot be read: {error}")],
+    };
+    risks.into_iter().map(|why| Entry::new(resource, key, at_risk(why))).collect()
+}
+
 async fn renew(
     api: &Api,
     key: &ObjectKey,
@@ -308,8 +325,8 @@ fn failed(error: &ApiError) -> String {
     format!("a request for its Secret has failed: {error}")
 }
 
-/// One item for each PushSecret, which is `None` unless that is at risk.
-async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Option<Entry>>, ApiError> {
+/// One item for each PushSecret, with its risks.
+async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Vec<Entry>>, ApiError> {
     let risks = Informer::default();
     let summary = |meta: Meta, object: &Json| {
         let generator = &object["spec"]["selector"]["generatorRef"];
@@ -325,7 +342,11 @@ async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Option<Entry>>
     let mut entries = Vec::new();
     for (key, risk, [kind, name]) in risks.select("", |key, it| Some((key.clone(), it.0, it.1.clone()))) {
         let risk = generator_risk(&view.api, &kind, &name).await.or(risk.map(str::to_owned));
-        entries.push(risk.map(|why| Entry::new(&PUSH_SECRETS, &key, at_risk(why))));
+        let user = User { kind: PUSH_SECRETS.kind, key: &key };
+        let mut own =
+            extension_risks(&PUSH_SECRETS, &key, user.through_generator(&view.api, &kind, &name).await);
+        own.extend(risk.map(|why| Entry::new(&PUSH_SECRETS, &key, at_risk(why))));
+        entries.push(own);
     }
     Ok(entries)
 }

@@ -19,6 +19,7 @@ mod cluster;
 mod context;
 pub mod crd;
 mod credential;
+mod extensions;
 mod external_secret;
 mod generated;
 mod generator;

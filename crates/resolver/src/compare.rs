@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::annotations::HASH_ANNOTATION;
+use coffer_model::annotations::optional::OptionalEntries;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::budget::Budget;
@@ -44,7 +45,7 @@ pub struct Comparison {
     pub added: usize,
     /// The keys whose value may depend on randomness, the time or a generator.
     pub incomparable: BTreeSet<String>,
-    /// The entries that their store does not have.
+    /// The entries that their store does not have, without the optional ones.
     pub absent_entries: Vec<EntryPath>,
     /// The same as strings. Each starts with its path, such as `spec.data[0]`.
     #[deprecated(note = "use `absent_entries`")]
@@ -136,7 +137,9 @@ pub fn lacks_named_key(owner: &ExternalSecret, data: &SecretMap) -> bool {
     let Ok(spec) = &owner.spec else { return false };
     let template = spec.target.template.as_deref();
     let keeps_fetched = template.is_none_or(|template| template.keeps_fetched());
-    let fetched = spec.data.iter().filter(|_| keeps_fetched).map(|entry| &*entry.secret_key);
+    let optional = OptionalEntries::of(&owner.annotations);
+    let required = spec.data.iter().filter(|it| !optional.covers(&it.remote.remote.key, &it.remote.property));
+    let fetched = required.filter(|_| keeps_fetched).map(|entry| &*entry.secret_key);
     let mut named = fetched.chain(template.iter().flat_map(|it| it.data.keys()).map(String::as_str));
     spec.target.deletion == DeletionPolicy::Retain && named.any(|key| !data.contains_key(key))
 }
@@ -172,7 +175,8 @@ async fn compare(
     let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));
     let mut found =
         Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
-    let (template, is_partial) = (spec.target.template.as_deref(), !found.absent_entries.is_empty());
+    let template = spec.target.template.as_deref();
+    let is_partial = !found.absent_entries.is_empty() || 0 < fetched.skipped.optional().len();
     if template.is_some() {
         found.templated.clone_from(&fetched.data);
     }

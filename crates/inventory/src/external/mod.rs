@@ -7,6 +7,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use coffer_model::annotations::SOURCE_VERSIONS;
+use coffer_model::annotations::optional::OPTIONAL;
 use coffer_model::eso::external_secret::{Find, IMMUTABLE_KEPT, RemoteRef, SourceRef, Spec};
 use coffer_model::eso::{self, Condition, DecodeError, store};
 use coffer_model::{ObjectRef, tree};
@@ -33,7 +34,7 @@ pub struct External {
     pub source: Source,
     /// Whether others may write keys of the same Secret.
     merges: bool,
-    /// Without its labels and annotations, which no comparison needs.
+    /// Of its labels and annotations, it has only the list of optional entries, which a comparison needs.
     pub checked: ExternalSecret,
     /// The same with the newest versions, if it pins one.
     pub unpinned: Option<Box<ExternalSecret>>,
@@ -242,6 +243,8 @@ fn checked(object: &Object, decoded: Result<Spec, DecodeError>) -> Option<Extern
     reduced.metadata.namespace = Some(object.metadata.namespace.clone());
     reduced.metadata.uid = Some(object.metadata.uid.clone());
     reduced.metadata.generation = Some(object.metadata.generation);
+    let optional = object.metadata.annotations[OPTIONAL].as_str();
+    reduced.metadata.annotations = optional.map(|list| [(OPTIONAL.to_owned(), list.to_owned())].into());
     reduced.status = object.status.clone();
     reduced.problem = tree::measure(&object.spec).err();
     let mut checked = ExternalSecret::new(reduced, None, None)?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::annotations::names::{self, Kind, Mistake};
+use coffer_model::annotations::optional;
 use coffer_model::{Labels, Object, ObjectRef};
 use coffer_runtime::api::Resource;
 use coffer_runtime::events::Severity;
@@ -34,8 +35,7 @@ impl NameWarnings {
 }
 
 impl View {
-    /// Notes the mistakes of `object`, and records an event for each one that it did not have before. A mistake that
-    /// stops the refreshes is left to the Ready condition.
+    /// Notes the mistakes of `object`. One that stops the refreshes is left to the Ready condition.
     pub(crate) fn note_mistakes(&self, resource: &Resource, object: &Object) {
         // A target only repeats the annotations of its ExternalSecret.
         if !object.spec.is_object() {
@@ -44,9 +44,19 @@ impl View {
         let none = Labels::new();
         let labels = object.metadata.labels.as_ref().unwrap_or(&none);
         let annotations = object.metadata.annotations.as_ref().unwrap_or(&none);
-        let mistakes = in_metadata(Kind::of(resource.kind), labels, annotations, has_template(&object.spec));
+        let mistakes = in_metadata(Kind::of(resource.kind), labels, annotations, &object.spec);
         let harmless = mistakes.iter().filter(|mistake| !mistake.is_error);
-        let warnings = Vec::from_iter(harmless.take(MAX_MISTAKES).map(Mistake::to_string));
+        self.note_warnings(resource, object, harmless.map(Mistake::to_string));
+    }
+
+    /// Replaces the warnings about `object`, and records an event for each one that it did not have before.
+    pub(crate) fn note_warnings(
+        &self,
+        resource: &Resource,
+        object: &Object,
+        warnings: impl Iterator<Item = String>,
+    ) {
+        let warnings = Vec::from_iter(warnings.take(MAX_MISTAKES));
         if warnings.is_empty() {
             return self.name_warnings.forget(resource, object);
         }
@@ -63,23 +73,24 @@ impl View {
 }
 
 /// Whether the `spec` of an ExternalSecret has a template, which keeps its annotations from passing to the target.
-pub(crate) fn has_template(spec: &serde_json::Value) -> bool {
+fn has_template(spec: &serde_json::Value) -> bool {
     spec["target"]["template"].is_object()
 }
 
-/// The mistakes that the table of names reveals. The settings of a Secret are valid on an ExternalSecret whose target
-/// inherits them.
+/// The mistakes that the table of names reveals, and the optional entries that `spec` lacks. The settings of a Secret are
+/// valid on an ExternalSecret whose target inherits them.
 pub(crate) fn in_metadata(
     kind: Kind,
     labels: &Labels,
     annotations: &Labels,
-    has_template: bool,
+    spec: &serde_json::Value,
 ) -> Vec<Mistake> {
     let mut mistakes = names::mistakes(kind, labels, annotations);
     if kind != Kind::ExternalSecret {
         return mistakes;
     }
 
+    let has_template = has_template(spec);
     let is_for_target = |name: &str| {
         names::settings().iter().any(|setting| setting.name == name && setting.kinds.contains(&Kind::Secret))
     };
@@ -96,5 +107,6 @@ pub(crate) fn in_metadata(
         has_template
     });
     mistakes.extend(names::mistakes(Kind::Secret, &Labels::new(), &of_target));
+    mistakes.extend(optional::mistakes(annotations, spec));
     mistakes
 }

@@ -39,9 +39,15 @@ impl Controller {
             if is_plain_takeover(object, spec, &actions) { Severity::Normal } else { Severity::Warning };
         for action in actions {
             let result = match action {
-                Action::Copy { subject, keys, data } => {
-                    let what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
-                    self.keep_copy(object, &subject, &data, (copy_severity, "ValuesReplaced", &what))
+                Action::Copy { subject, keys, data, vanished } => {
+                    let mut what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
+                    let mut event = (copy_severity, "ValuesReplaced");
+                    if !vanished.is_empty() {
+                        what =
+                            format!("the store does not have the optional {}, and {what}", named(&vanished));
+                        event = (Severity::Warning, "OptionalEntryMissing");
+                    }
+                    self.keep_copy(object, &subject, &data, (event.0, event.1, &what))
                         .await
                         .map_err(End::from)
                 }

@@ -2,7 +2,7 @@
 
 use coffer_model::annotations::{self, credentials, key_changes, login};
 use coffer_model::secret::{Secret, SecretMap};
-use coffer_resolver::fetch::ReadStores;
+
 use coffer_resolver::managed;
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
@@ -26,6 +26,8 @@ pub(crate) enum Action {
         subject: ObjectKey,
         keys: Vec<String>,
         data: SecretMap,
+        /// The optional entries whose absence is a cause.
+        vanished: Vec<String>,
     },
     /// Records this generation as pending.
     Store(Box<Generation>),
@@ -101,7 +103,7 @@ fn delete(observed: &Observed<'_>, product: &Product) -> Result<Vec<Action>, Hol
         if loss.is_untried() && !writer::is_adopted(object) {
             return Err(Hold::UntriedDeletion);
         }
-        actions.extend(copy(observed, secret, loss.displaced()));
+        actions.extend(copy(observed, secret, &loss));
         actions.push(Action::DeleteTarget(proof));
     }
     Ok(actions)
@@ -141,7 +143,7 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         }
         Content::Generic(wanted) => {
             let mut wanted = wanted.clone();
-            generic::record_stores(object, &product.fetched.stores, &mut wanted);
+            generic::record(product.source_records(object), &mut wanted);
             (generic::as_secret(&wanted).data, Vec::new(), Action::WriteGeneric(wanted))
         }
     };
@@ -150,13 +152,13 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
     if let Some(existing) = existing {
         let loss = Loss::new(observed, product, existing, &new);
         loss.check(&dropped)?;
-        actions.extend(copy(observed, existing, loss.displaced()));
+        actions.extend(copy(observed, existing, &loss));
     }
     for earlier in observed.earlier.iter().filter(|_| sweeps) {
         let Some(proof) = Controlled::check(object, earlier) else { continue };
         let loss = Loss::new(observed, product, earlier, &new);
         loss.check_sources()?;
-        actions.extend(copy(observed, earlier, loss.displaced()));
+        actions.extend(copy(observed, earlier, &loss));
         deletions.push(Action::DeleteEarlier(proof));
     }
     let is_recorded = frozen.is_some()
@@ -173,13 +175,20 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
     Ok(Decision { actions, ending })
 }
 
-fn copy(observed: &Observed<'_>, secret: &Secret, keys: Vec<String>) -> Option<Action> {
+fn copy(observed: &Observed<'_>, secret: &Secret, loss: &Loss<'_>) -> Option<Action> {
+    let keys = loss.displaced();
+    let vanished = loss.vanished();
     (!keys.is_empty()).then(|| match observed.target.object() {
         Some(generic) => {
             let data = [("manifest.json".to_owned(), generic.to_string().into())].into();
-            Action::Copy { subject: writer::subject(observed.object), keys, data }
+            Action::Copy { subject: writer::subject(observed.object), keys, data, vanished }
         }
-        None => Action::Copy { subject: key_of(observed.object, secret), keys, data: secret.data.clone() },
+        None => Action::Copy {
+            subject: key_of(observed.object, secret),
+            keys,
+            data: secret.data.clone(),
+            vanished,
+        },
     })
 }
 
@@ -193,6 +202,7 @@ fn keep_discarded(object: &ExternalSecret, mut passwords: SecretMap, actions: &m
             subject: writer::subject(object),
             keys: passwords.keys().cloned().collect(),
             data: passwords,
+            vanished: Vec::new(),
         });
     }
 }
@@ -238,7 +248,7 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
         product.fetched.unmatched.write(object, secret);
         record_templates(object, product.templates.clone(), existing, secret);
     }
-    record_stores(object, &product.fetched.stores, secret);
+    record(product.source_records(object), secret);
     let Some(existing) = existing else { return Ok(wanted) };
     if let Some(result) = existing.annotation(login::RESULT).filter(|_| existing.data == secret.data) {
         secret
@@ -258,11 +268,13 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
     Ok(wanted)
 }
 
-fn record_stores(owner: &ExternalSecret, stores: &ReadStores, wanted: &mut Secret) {
-    let (annotations, name) =
-        (wanted.metadata.annotations.get_or_insert_default(), ReadStores::annotation(owner));
-    annotations.remove(&name);
-    annotations.extend(stores.record().map(|digest| (name, digest)));
+/// Sets the annotations that have a value, and removes the others.
+fn record(records: [(String, Option<String>); 2], wanted: &mut Secret) {
+    let annotations = wanted.metadata.annotations.get_or_insert_default();
+    for (name, value) in records {
+        annotations.remove(&name);
+        annotations.extend(value.map(|value| (name, value)));
+    }
 }
 
 /// A Secret without the record gets it with its next new value, so that a switch of operators causes no write.

@@ -2,10 +2,10 @@
 
 use coffer_model::secret::Secret;
 use coffer_resolver::ErrorKind;
-use coffer_resolver::fetch::FetchError;
+use coffer_resolver::fetch::{FetchError, Fetched};
 use coffer_resolver::spec::Spec;
 use coffer_runtime::api::ApiError;
-use coffer_types::time::Timestamp;
+use coffer_types::time::{Timestamp, rfc3339};
 
 use super::machine::{self, Ending, Next};
 use super::refusal::{Refusal, named};
@@ -47,6 +47,14 @@ impl End {
         Self { message: message.into(), ..self }
     }
 
+    /// Adds to a failure's message how long the credentials that the target keeps are valid, if they expire.
+    pub(super) fn with_expiry(mut self, expires: Option<Timestamp>) -> Self {
+        if let Some(expires) = expires {
+            self.message += &format!("; a credential in the secret is valid only until {}", rfc3339(expires));
+        }
+        self
+    }
+
     pub(super) fn with(self, delivery: Delivery) -> Self {
         Self { delivery, ..self }
     }
@@ -81,6 +89,15 @@ pub(super) fn fetch_failed(spec: &Spec, error: &FetchError) -> End {
         error.explain(spec)
     };
     failed(Ending::FetchFailed, error.to_string()).saying(appended_cause(&cause))
+}
+
+/// The part of the Ready message that names the optional entries which a sync has skipped, or "".
+pub(super) fn absent_optional_entries(spec: &Spec, fetched: &Fetched) -> String {
+    let items = Vec::from_iter(fetched.skipped.optional().map(|entry| entry.optional_item(spec)));
+    if items.is_empty() {
+        return String::new();
+    }
+    format!("; absent optional entries{}", appended_cause(&named(&items)))
 }
 
 pub(super) fn refused(target: &str, refusal: &Refusal) -> End {

@@ -6,7 +6,7 @@ use coffer_model::secret::Secret;
 use coffer_model::{hash, tree};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
-use coffer_resolver::fetch::ReadStores;
+
 use coffer_resolver::render::{TemplateSources, check_size, render_generic};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_template::{Engine, Meter};
@@ -89,11 +89,12 @@ pub(crate) fn is_intact(object: &Json, stored: Option<&str>) -> bool {
     metadata["labels"][MANAGED_LABEL] == "true" && matches(content_hash(object).unwrap_or_default())
 }
 
-pub(super) fn record_stores(owner: &ExternalSecret, stores: &ReadStores, wanted: &mut Json) {
-    if let Some(annotations) = wanted["metadata"]["annotations"].as_object_mut() {
-        let name = ReadStores::annotation(owner);
+/// Sets the annotations that have a value, and removes the others.
+pub(super) fn record(records: [(String, Option<String>); 2], wanted: &mut Json) {
+    let Some(annotations) = wanted["metadata"]["annotations"].as_object_mut() else { return };
+    for (name, value) in records {
         annotations.remove(&name);
-        annotations.extend(stores.record().map(|digest| (name, digest.into())));
+        annotations.extend(value.map(|value| (name, value.into())));
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::secret::{Secret, SecretMap};
-use coffer_resolver::fetch::ReadStores;
+use coffer_resolver::fetch::{NewlySkipped, ReadStores};
 use coffer_resolver::managed::Owned;
 use coffer_resolver::spec::{ExternalSecret, Source};
 
@@ -27,6 +27,8 @@ pub(super) struct Loss<'a> {
     lost: Vec<String>,
     /// Those of them that this ExternalSecret did not write.
     foreign: BTreeSet<String>,
+    /// An entry that was already skipped when `old` was written has given it no value, and so explains no loss.
+    newly_skipped: NewlySkipped,
 }
 
 impl<'a> Loss<'a> {
@@ -43,7 +45,8 @@ impl<'a> Loss<'a> {
         let lost = Vec::from_iter(lost.map(|(key, _)| key.clone()));
         let written = if lost.is_empty() { BTreeSet::new() } else { written(observed, old) };
         let foreign = BTreeSet::from_iter(select(&lost, |key| !written.contains(key)));
-        Self { observed, product, old, new, lost, foreign }
+        let newly_skipped = product.fetched.skipped.since(observed.object, old);
+        Self { observed, product, old, new, lost, foreign, newly_skipped }
     }
 
     /// The holds of a write to the target. `dropped` has the keys that it drops from a Secret which no operator has written.
@@ -103,7 +106,7 @@ impl<'a> Loss<'a> {
         hold(select(&self.lost, |key| next.keys().any(|it| it == key) && !is_own(key)), Hold::ExistingValue)
     }
 
-    /// What a source lacks after an edit may be mistyped instead of deleted.
+    /// What a source lacks after an edit may be mistyped instead of deleted. An optional entry gets a copy instead.
     pub(super) fn check_sources(&self) -> Result<(), Hold> {
         let (Observed { object, spec, .. }, fetched) = (self.observed, &self.product.fetched);
         let unmatched = fetched.unmatched.first_new(object, self.old);
@@ -113,10 +116,10 @@ impl<'a> Loss<'a> {
         if writer::is_adopted(object) || !(is_generator || self.is_untried()) {
             return Ok(());
         }
-        let entries = fetched.absent.iter().chain(fetched.stores.empty_entries());
+
         let may_be_missed = |key: &String| {
             unmatched.is_some() && !self.foreign.contains(key)
-                || entries.clone().any(|it| it.may_fill(spec, key))
+                || self.newly_skipped.required.iter().any(|it| it.may_fill(spec, key))
         };
         let is_missed =
             |key: &String| self.is_diminished(key) && may_be_missed(key) && !self.follows_template(key);
@@ -167,6 +170,14 @@ impl<'a> Loss<'a> {
         length == 0 || is_composed && length < self.old.data[key].len() && !self.foreign.contains(key)
     }
 
+    /// The optional entries that have become absent and may have given one of the lost keys its value.
+    pub(super) fn vanished(&self) -> Vec<String> {
+        let spec = self.observed.spec;
+        let entries = self.newly_skipped.optional.iter();
+        let causes = entries.filter(|entry| self.lost.iter().any(|key| entry.may_fill(spec, key)));
+        causes.map(|entry| entry.optional_item(spec)).collect()
+    }
+
     /// The lost keys that need a way back. A value that its own source has replaced needs none.
     pub(super) fn displaced(&self) -> Vec<String> {
         let (Observed { object, spec, stored, .. }, Product { fetched, generation, .. }) =
@@ -178,10 +189,7 @@ impl<'a> Loss<'a> {
         let is_recorded = stored.current().is_some() && !(is_earlier && stored.delivered().is_some());
         let is_only_copy = !is_recorded && (may_be_generated || writer::never_refreshes(spec));
         let lacks_source = fetched.unmatched.first_new(object, self.old).is_some()
-            || (self.product.is_empty
-                || !fetched.absent.is_empty()
-                || !fetched.stores.empty_entries().is_empty())
-                && self.is_untried();
+            || (self.product.is_empty || !self.newly_skipped.required.is_empty()) && self.is_untried();
         let passwords = stored.current().filter(|_| !is_rotation(self.product));
         let passwords = BTreeSet::from_iter(passwords.into_iter().flat_map(Generation::password_keys));
         let discards = !discarded(self.observed, self.product, self.new).is_empty();
@@ -194,6 +202,7 @@ impl<'a> Loss<'a> {
                 || gets_password(key)
                 || self.foreign.contains(key)
                 || lacks_source && self.is_diminished(key)
+                || self.newly_skipped.optional.iter().any(|entry| entry.may_fill(spec, key))
                 || passwords.contains(key)
                     && (discards || !self.new.contains_key(key) || spec.target.immutable)
         })

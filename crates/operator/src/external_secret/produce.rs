@@ -9,7 +9,7 @@ use coffer_model::hash;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget::Budget;
 use coffer_resolver::Error;
-use coffer_resolver::fetch::{FetchError, Fetched, Generate};
+use coffer_resolver::fetch::{FetchError, Fetched, Generate, ReadStores, Skipped};
 use coffer_resolver::render::{self, Rendered, TemplateSources};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_resolver::stores::Freshness;
@@ -32,7 +32,7 @@ pub(crate) enum Content {
 pub(crate) struct Product {
     /// Without its data.
     pub(crate) fetched: Fetched,
-    /// Whether no source gave a value.
+    /// Whether no source gave a value, although one is not optional.
     pub(crate) is_empty: bool,
     /// Whether a random call, such as the salt of a hash, gave a new result.
     pub(crate) is_random: bool,
@@ -46,11 +46,20 @@ pub(crate) struct Product {
 }
 
 impl Product {
+    /// The names and values of the target's annotations that say which stores were read, and what they lacked.
+    pub(super) fn source_records(&self, object: &ExternalSecret) -> [(String, Option<String>); 2] {
+        [
+            (ReadStores::annotation(object), self.fetched.stores.record()),
+            (Skipped::annotation(object), self.fetched.skipped.record()),
+        ]
+    }
+
     /// Equal for products that make the same Secret. `None` if a record or a generic target has to be compared.
     pub(super) fn fingerprint(&self, object: &ExternalSecret) -> Option<u64> {
         let (Ok(Content::Secret(content)), None) = (&self.content, &self.generation) else { return None };
         let credentials = self.credentials.as_ref().map(|it| serde_json::to_string(it).ok());
-        let sources = (&self.fetched.unmatched, self.fetched.stores.record(), &self.templates, credentials);
+        let Fetched { unmatched, stores, skipped, .. } = &self.fetched;
+        let sources = (unmatched, stores.record(), skipped.record(), &self.templates, credentials);
         Some(hash::fingerprint(
             &(&object.uid, object.generation, &content.labels, &content.annotations, sources),
             &content.data,
@@ -153,7 +162,8 @@ pub(crate) async fn render(
         );
     }
     next.generation.entries.extend(issued);
-    let is_empty = data.is_empty() && !next.generation.entries.iter().any(|entry| entry.opaque);
+    let has_opaque_value = next.generation.entries.iter().any(|entry| entry.opaque);
+    let is_empty = data.is_empty() && !has_opaque_value && !fetched.skipped.has_every_entry_of(spec);
     let input = if spec.has_generators() { data.clone() } else { SecretMap::new() };
     let draws = Draws::new(next.generation.draws.clone());
     let unread = reuse_hashes(view, (object, spec), sources, &draws).await.err();

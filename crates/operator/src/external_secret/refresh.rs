@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::controller::Controller;
 use super::decide::{Action, Decision, decide};
 use super::due::Due;
-use super::end::{End, failed, fetch_failed, refused};
+use super::end::{End, absent_optional_entries, failed, fetch_failed, refused};
 use super::indexes::Link;
 use super::machine::{self, Ending, Step, Why};
 use super::observe::{self, Observed, Target};
@@ -336,7 +336,7 @@ impl Refresh<'_> {
             {
                 Some(Ok(failed(Ending::AwaitsRotation, error.to_string()).saying(format!(": {error}"))))
             }
-            Some(Err(error)) => Some(Ok(fetch_failed(spec, &error))),
+            Some(Err(error)) => Some(Ok(fetch_failed(spec, &error).with_expiry(standing.expires))),
             None => None,
         };
         let delivery = match &end {
@@ -431,6 +431,9 @@ impl Refresh<'_> {
         }
         if end.ending == Ending::Synced && !product.fetched.absent.is_empty() {
             end.message = format!("; {} {}", product.fetched.absent.len(), LACKS_ENTRIES);
+        }
+        if end.ending == Ending::Synced {
+            end.message += &absent_optional_entries(spec, &product.fetched);
         }
         let kept =
             Vec::from_iter(product.generation.iter().flat_map(|it| it.imported.values.keys().cloned()));

@@ -1,4 +1,4 @@
-//! ClusterGenerators, and the administrator that one of them can share between tenants.
+//! ClusterGenerators, and the administrator or the central login that one of them can share between tenants.
 //!
 //! A tenant can write GeneratorStates. So only a spec that was read from the ClusterGenerator itself may name the
 //! Secrets of another namespace, and a state says no more than which one to read.
@@ -10,7 +10,7 @@ use coffer_providers::contract::Relation;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use serde_json::Value as Json;
 
-use super::{CLUSTER_GENERATORS, Resolved, Unresolved, find, read_spec};
+use super::{CLUSTER_GENERATORS, Resolved, Unresolved, find, read_manifest};
 use crate::context::shared::Shared;
 use crate::context::view::View;
 
@@ -37,11 +37,12 @@ pub(super) async fn resolve(view: &View, namespace: &str, name: &str) -> Result<
 }
 
 async fn read(view: &View, name: &str) -> Result<(Resolved, Vec<Namespaces>), Unresolved> {
-    let spec = read_spec(view, &CLUSTER_GENERATORS, &ObjectKey::new("", name)).await?;
+    let (spec, settings) = read_manifest(view, &CLUSTER_GENERATORS, &ObjectKey::new("", name)).await?;
     let mut outer: ClusterSpec = eso::decode_partly(&spec);
     let conditions = std::mem::take(&mut outer.conditions);
 
-    let mut resolved = Resolved::new(find(view, &outer.kind, CLUSTER_GENERATORS.kind)?, &outer.into_inner()?);
+    let mut resolved =
+        Resolved::new(find(view, &outer.kind, CLUSTER_GENERATORS.kind)?, &outer.into_inner()?, settings);
     if resolved.generator.shares_administrator(resolved.spec()) {
         resolved.shares_administrator = true;
         resolved.resource[ORIGIN] = name.into();

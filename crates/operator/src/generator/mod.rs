@@ -2,12 +2,13 @@
 
 mod cluster;
 mod entries;
+pub(crate) mod settings;
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use coffer_model::eso::generator::{GROUP, GeneratorRef, VERSION, group_of};
-use coffer_model::{Object, eso};
+use coffer_model::{Labels, Object, eso};
 use coffer_providers::contract::{Author, Cause, Generator, ProviderContext, Relation, SecretMap};
 use coffer_providers::login::Outcome;
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 pub(crate) use self::entries::{Generators, resolve_all};
+use self::settings::{Manifest, Settings};
 use crate::context::view::View;
 
 pub(crate) const CLUSTER_GENERATORS: Resource =
@@ -49,13 +51,22 @@ pub(crate) struct Resolved {
     shares_administrator: bool,
     /// Whether its spec is known to be that of a ClusterGenerator, which an administrator wrote.
     is_cluster_wide: bool,
+    /// Empty if it is from a GeneratorState.
+    settings: Box<Settings>,
 }
 
 impl Resolved {
-    fn new(generator: Arc<dyn Generator>, spec: &Json) -> Self {
+    fn new(generator: Arc<dyn Generator>, spec: &Json, settings: Settings) -> Self {
         let kind = generator.kind();
         let resource = json!({"apiVersion": resource(kind).api_version(), "kind": kind, "spec": spec});
-        Self { generator, resource, name: None, shares_administrator: false, is_cluster_wide: false }
+        Self {
+            generator,
+            resource,
+            name: None,
+            shares_administrator: false,
+            is_cluster_wide: false,
+            settings: Box::new(settings),
+        }
     }
 
     /// From the `spec.resource` of a GeneratorState. `None` if its kind is unknown.
@@ -66,6 +77,7 @@ impl Resolved {
             name: None,
             shares_administrator: false,
             is_cluster_wide: false,
+            settings: Box::default(),
         })
     }
 
@@ -109,14 +121,21 @@ impl Resolved {
         self.resource == other.resource
             && self.is_cluster_wide == other.is_cluster_wide
             && self.shares_administrator == other.shares_administrator
+            && self.settings == other.settings
     }
 
     /// The context for its calls, given that of the namespace that uses it.
     pub(crate) fn context(&self, context: &ProviderContext) -> ProviderContext {
-        let context = match self.is_cluster_wide {
+        let mut context = match self.is_cluster_wide {
             true => context.with_author(Author::Administrator),
             false => context.with_spec(self.kind(), self.spec()),
         };
+        if let Some(namespace) = &self.settings.login_namespace {
+            context = context.with_login_namespace(namespace);
+        }
+        if let Some(exchange) = &self.settings.exchange {
+            context = context.with_exchange(exchange.clone());
+        }
         if self.shares_administrator { context.with_cluster_scope() } else { context }
     }
 
@@ -168,9 +187,10 @@ pub(crate) async fn resolve(
         cluster::resolve(view, namespace, &reference.name).await?
     } else {
         let generator = find(view, &reference.kind, "generatorRef")?;
-        let spec =
-            read_spec(view, &resource(generator.kind()), &ObjectKey::new(namespace, &reference.name)).await?;
-        Resolved::new(generator, &spec)
+        let (spec, settings) =
+            read_manifest(view, &resource(generator.kind()), &ObjectKey::new(namespace, &reference.name))
+                .await?;
+        Resolved::new(generator, &spec, settings)
     };
     let name = GeneratorName { kind: reference.kind.clone(), name: reference.name.clone() };
     Ok(Resolved { name: Some(name), ..resolved })
@@ -186,13 +206,18 @@ fn implementation(view: &View, kind: &str) -> Option<Arc<dyn Generator>> {
 }
 
 /// The resource of a generator kind. Its static plural is allocated once per implemented kind.
-fn resource(kind: &'static str) -> Resource {
+pub(crate) fn resource(kind: &'static str) -> Resource {
     static PLURALS: LazyLock<Mutex<HashMap<&str, &str>>> = LazyLock::new(Mutex::default);
     let plural = *PLURALS.lock().entry(kind).or_insert_with(|| format!("{}s", kind.to_lowercase()).leak());
     Resource::namespaced(group_of(kind), VERSION, plural, kind)
 }
 
-async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<Json, Unresolved> {
+/// The spec of a generator, and the settings in its annotations.
+async fn read_manifest(
+    view: &View,
+    resource: &Resource,
+    key: &ObjectKey,
+) -> Result<(Json, Settings), Unresolved> {
     match view.api.get::<Object>(resource, key).await {
         Ok(Some(object)) if let Some(problem) = object.problem => {
             Err(Unresolved::Failed(problem.to_string()))
@@ -207,13 +232,33 @@ async fn read_spec(view: &View, resource: &Resource, key: &ObjectKey) -> Result<
                 );
                 view.note_spec(&about, resource.kind, &object.spec).await;
             }
-            Ok(object.spec)
+            let settings = checked_settings(view, resource, &object)?;
+            Ok((object.spec, settings))
         }
         Ok(_) => {
             Err(Unresolved::Failed(format!("{}.{} {:?} not found", resource.kind, resource.group, key.name)))
         }
         Err(error) => Err(Unresolved::Api(error)),
     }
+}
+
+/// Warns about the settings of a generator that have no effect, and fails for one that is invalid.
+fn checked_settings(view: &View, resource: &Resource, object: &Object) -> Result<Settings, Unresolved> {
+    let none = Labels::new();
+    let manifest = Manifest {
+        kind: resource.kind,
+        labels: object.metadata.labels.as_ref().unwrap_or(&none),
+        annotations: object.metadata.annotations.as_ref().unwrap_or(&none),
+        spec: &object.spec,
+    };
+    let (errors, harmless): (Vec<_>, Vec<_>) = manifest.mistakes().into_iter().partition(|it| it.is_error);
+    let ignored =
+        manifest.ignored_namespaces().into_iter().map(|it| format!("{}; {}", it.message, it.remedy));
+    view.note_warnings(resource, object, harmless.iter().map(ToString::to_string).chain(ignored));
+
+    let Some(error) = errors.first() else { return Ok(manifest.settings()) };
+    let name = object.metadata.name.as_deref().unwrap_or_default();
+    Err(Unresolved::Failed(format!("{} {name:?}: {error}", resource.kind)))
 }
 
 /// The last cause that a generator has reported.

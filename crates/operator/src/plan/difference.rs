@@ -6,7 +6,7 @@ use coffer_model::annotations::{
     HASH_ANNOTATION, MANAGED_LABEL, OWNER_LABEL, SOURCE_VERSIONS, TAKEN_OVER, TEMPLATES_PREFIX,
 };
 use coffer_resolver::bookkeeping::is_bookkeeping;
-use coffer_resolver::fetch::{STORES_PREFIX, UNMATCHED_PREFIX};
+use coffer_resolver::fetch::{SKIPPED_PREFIX, STORES_PREFIX, UNMATCHED_PREFIX};
 use serde_json::Value as Json;
 
 /// Metadata that only the operator reads.
@@ -48,6 +48,7 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
                 && !BOOKKEEPING.contains(&key.as_str())
                 && ![
                     UNMATCHED_PREFIX,
+                    SKIPPED_PREFIX,
                     STORES_PREFIX,
                     TEMPLATES_PREFIX,
                     "coffer.dev/merged-",

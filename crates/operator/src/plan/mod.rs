@@ -27,8 +27,11 @@ use crate::context::metrics::Metrics;
 pub use crate::context::reliant::ReliantObject;
 use crate::context::view::View;
 use crate::credential::observe::login;
+
+pub use crate::extensions::{Extension, Feature};
+use crate::generator::CLUSTER_GENERATORS;
 pub use crate::push_secret::planned::{Action, Effect, PushEntry};
-use crate::{OperatorConfig, Options, cluster, options};
+use crate::{OperatorConfig, Options, cluster, extensions, options};
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -111,6 +114,9 @@ pub struct Report {
     /// The labels and annotations that are meant for Coffer and would have no effect, sorted by kind and name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// The uses of features that the External Secrets Operator lacks: those of ExternalSecrets, then of PushSecrets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub extensions: Vec<Extension>,
 }
 
 /// A label or annotation that this operator would warn about.
@@ -189,14 +195,19 @@ pub fn run_with_consent(
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
         let mut items: Vec<Entry> = entries.buffered(config.concurrent.max(1)).collect().await;
         objects.iter().zip(&mut items).for_each(|(object, entry)| fields::judge(&view, object, entry));
+        let mut extensions = Vec::new();
         for object in &objects {
             if view.manages(object) {
                 login::rehearse(&view, object).await;
+                // The verdict already names a generator that cannot be read.
+                extensions
+                    .extend(extensions::of_external_secret(&view.api, object).await.unwrap_or_default());
             }
         }
         let mut demands = Demands::default();
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
-        let pushes = push::run(&view, &namespace, config.concurrent.max(1), &mut demands).await;
+        let pushes =
+            push::run(&view, &namespace, config.concurrent.max(1), &mut demands, &mut extensions).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
         let children = match has_cluster_stores(&view, &namespace) {
@@ -215,6 +226,7 @@ pub fn run_with_consent(
             own_secrets_not_checked,
             relies_on_trust: view.reliant_objects.all(),
             warnings: warnings(&view),
+            extensions,
         })
     }
     .boxed()
@@ -257,6 +269,11 @@ async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
     list(view, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
     list(view, &SECRET_STORES, namespace, &caches.secret_stores, keep_store).await?;
+    let mut specs = caches.external_secrets.select("", |_, object| object.spec.clone().ok()).into_iter();
+    if specs.any(|spec| spec.generators().any(|(_, it)| it.kind == CLUSTER_GENERATORS.kind)) {
+        list_namespaces_for_generators(view).await?;
+    }
+
     // Cluster-wide permissions are needed only if a ClusterSecretStore is in use.
     let users =
         caches.external_secrets.select("", |_, object| object.stores().into_iter().find(|key| key.cluster));
@@ -266,4 +283,12 @@ async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
     list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
     list(view, &SECRETS, "", &caches.secrets, keep_secret).await
+}
+
+/// Only a ClusterGenerator with `conditions` needs the namespaces. Without that permission, its users are unknown.
+async fn list_namespaces_for_generators(view: &View) -> Result<(), ApiError> {
+    match list(view, &NAMESPACES, "", &view.caches.namespaces, keep_namespace).await {
+        Err(error) if error.code == 403 => Ok(()),
+        result => result,
+    }
 }

@@ -2,7 +2,7 @@
 
 use coffer_model::Object;
 use coffer_resolver::CLUSTER_SECRET_STORES;
-use coffer_runtime::api::{ApiError, NAMESPACES, SECRETS};
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, SECRETS};
 use coffer_runtime::informer::Informer;
 use futures::StreamExt as _;
 
@@ -11,6 +11,8 @@ use crate::api::lookup::list;
 use crate::api::object::kept;
 use crate::context::caches::{keep_namespace, keep_secret, keep_store};
 use crate::context::view::View;
+use crate::extensions::{Extension, User};
+use crate::generator::CLUSTER_GENERATORS;
 use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 use crate::push_secret::planned::PushEntry;
 use crate::push_secret::rehearse;
@@ -20,6 +22,7 @@ pub(super) async fn run(
     namespace: &str,
     concurrent: usize,
     demands: &mut Demands,
+    extensions: &mut Vec<Extension>,
 ) -> Result<Vec<PushEntry>, ApiError> {
     if !view.settings.push_secrets {
         return Ok(Vec::new());
@@ -32,13 +35,28 @@ pub(super) async fn run(
         result => result?,
     }
     let (objects, caches) = (cache.select("", |_, object| Some(object.clone())), &view.caches);
-    if caches.namespaces.is_empty()
+    if caches.cluster_stores.is_empty()
         && super::has_cluster_stores(view, namespace)
         && objects.iter().any(|object| object.uses_cluster_stores())
     {
         list(view, &CLUSTER_SECRET_STORES, "", &caches.cluster_stores, keep_store).await?;
         list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
         list(view, &SECRETS, "", &caches.secrets, keep_secret).await?;
+    }
+    for object in &objects {
+        let Some(generator) = object.spec.as_ref().ok().and_then(|it| it.selector.generator_ref.as_ref())
+        else {
+            continue;
+        };
+        if generator.kind == CLUSTER_GENERATORS.kind && caches.namespaces.is_empty() {
+            super::list_namespaces_for_generators(view).await?;
+        }
+        let user =
+            User { kind: PUSH_SECRETS.kind, key: &ObjectKey::new(&object.meta.namespace, &object.meta.name) };
+        // The rehearsal names a generator that cannot be read.
+        extensions.extend(
+            user.through_generator(&view.api, &generator.kind, &generator.name).await.unwrap_or_default(),
+        );
     }
     objects.iter().for_each(|object| demands.add_push_secret(view, object));
     let entries =

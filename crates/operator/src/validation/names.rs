@@ -7,8 +7,9 @@ use coffer_resolver::spec::ExternalSecret;
 use serde_json::{Value as Json, json};
 
 use super::{Problem, Severity};
-use crate::context::mistakes::{has_template, in_metadata};
+use crate::context::mistakes::in_metadata;
 use crate::credential::settings;
+use crate::generator::settings::Manifest;
 
 /// Checks Coffer's labels and annotations in a manifest of any kind.
 pub fn check_names(manifest: &Json) -> Vec<Problem> {
@@ -17,6 +18,9 @@ pub fn check_names(manifest: &Json) -> Vec<Problem> {
     let kind = manifest["kind"].as_str().unwrap_or_default();
     if kind == "ExternalSecret" {
         return of_external_secret(manifest, &["metadata"], &["spec"]);
+    }
+    if matches!(Kind::of(kind), Kind::ClusterGenerator | Kind::WebhookGenerator) {
+        return of_generator(kind, metadata, spec);
     }
     // A target that was exported from a cluster has inherited the settings of its ExternalSecret.
     if metadata["labels"][MANAGED_LABEL].is_string() {
@@ -46,7 +50,7 @@ pub fn check_names(manifest: &Json) -> Vec<Problem> {
 fn of_external_secret(manifest: &Json, metadata_path: &[&str], spec_path: &[&str]) -> Vec<Problem> {
     let spec = at(manifest, spec_path);
     let (labels, annotations) = maps(at(manifest, metadata_path));
-    let mut mistakes = in_metadata(Kind::ExternalSecret, &labels, &annotations, has_template(spec));
+    let mut mistakes = in_metadata(Kind::ExternalSecret, &labels, &annotations, spec);
 
     // The rules about several fields need a valid spec. Most objects have no setting, and are not parsed.
     if annotations.keys().any(|name| names::is_meant_for_coffer(name))
@@ -71,6 +75,18 @@ fn of_external_secret(manifest: &Json, metadata_path: &[&str], spec_path: &[&str
     problems.extend(
         of_target.map(|mistake| Problem { severity: Severity::Warning, ..located(mistake, &target_path) }),
     );
+    problems
+}
+
+fn of_generator(kind: &str, metadata: &Json, spec: &Json) -> Vec<Problem> {
+    let (labels, annotations) = maps(metadata);
+    let manifest = Manifest { kind, labels: &labels, annotations: &annotations, spec };
+    let mut problems =
+        Vec::from_iter(manifest.mistakes().into_iter().map(|mistake| located(mistake, &["metadata"])));
+    for ignored in manifest.ignored_namespaces() {
+        let path = Vec::from_iter(ignored.path.iter().map(String::as_str));
+        problems.push(Problem::warning(&path, ignored.message).with_remedy(ignored.remedy).under(&["spec"]));
+    }
     problems
 }
 

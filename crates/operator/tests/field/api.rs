@@ -21,6 +21,9 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 
+/// The audience of a ServiceAccount token whose request names none.
+pub(crate) const AUDIENCE: &str = "https://api.test";
+
 /// Plural, namespace ("" for cluster-scoped objects), name.
 pub(crate) type Place = (String, String, String);
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
@@ -428,6 +431,9 @@ impl Server {
                 success(if partly { partial(object) } else { object.clone() })
             }),
             Method::POST if query.contains_key("dryRun") => success(body.clone()),
+            Method::POST if request.uri().path().ends_with("/token") => {
+                state.objects.get(&place).map_or_else(not_found, |_| success(token(&place, body)))
+            }
             Method::POST => {
                 let prefix = body["metadata"]["generateName"].as_str().unwrap_or_default();
                 let generated = format!("{prefix}{:05}", state.version);
@@ -547,6 +553,17 @@ fn parse(path: &str) -> (Place, bool) {
     }
     let part = |index: usize| parts.get(index).copied().unwrap_or_default();
     (place(part(0), namespace, part(1)), part(2) == "status")
+}
+
+/// The response to a TokenRequest. The token has no signature, and its claims repeat the request.
+fn token((_, namespace, name): &Place, request: &Json) -> Json {
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+
+    let spec = &request["spec"];
+    let audiences = spec.get("audiences").cloned().unwrap_or_else(|| json!([AUDIENCE]));
+    let claims =
+        json!({"sub": format!("{namespace}:{name}"), "aud": audiences, "seconds": spec["expirationSeconds"]});
+    json!({"status": {"token": format!("e30.{}.", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))}})
 }
 
 fn list(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: bool) -> (Answer, usize) {

@@ -9,7 +9,10 @@ use coffer_providers::contract::{Ambient, StaticEnvironment};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
+use crate::central_login::{CLUSTER_GENERATORS, ecr_generator, put_login};
+use crate::exchange::{WEBHOOKS, exchanging, put_account};
 use crate::generators::STATES;
+use crate::optional::optional;
 use crate::world::{
     CLUSTER_STORES, ES, Operator, SECRETS, STORES, World, encode, external_secret, generated, seconds,
 };
@@ -112,6 +115,49 @@ async fn only_a_trusted_namespace_and_a_cluster_store_use_the_operators_identity
             warnings.map(|it| it["count"].as_u64().unwrap()).sum::<u64>(),
             if is_trusted { 2 } else { 0 }
         );
+    }
+}
+
+#[tokio::test]
+async fn the_features_beyond_eso_give_an_isolated_namespace_nothing_more() {
+    for (trusted, is_trusted) in [("ns", true), ("", false)] {
+        let (world, servers) = world(trusted);
+        world.namespace("ns", json!({"registry": "yes"}));
+        world.api.put(STORES, "ns", "optional", store("optional", false));
+        world.api.put(
+            ES,
+            "ns",
+            "optional",
+            optional(external_secret("optional", "10m", &["a=key#k"]), "key"),
+        );
+
+        put_login(&world, "logins", "central");
+        world.api.put(CLUSTER_GENERATORS, "", "central", ecr_generator());
+        world.api.put(ES, "ns", "central", generated("ClusterGenerator", "central", "10m"));
+
+        put_account(&world, "ns");
+        world.api.put(WEBHOOKS, "ns", "exchange", exchanging("exchange"));
+        world.api.put(ES, "ns", "exchange", generated("Webhook", "exchange", "10m"));
+
+        world.api.put(
+            "stssessiontokens",
+            "ns",
+            "role",
+            json!({"spec": {"region": "us-east-2", "role": "app"}}),
+        );
+        world.api.put(ES, "ns", "role", generated("STSSessionToken", "role", "10m"));
+
+        let _operator = start(&world).await;
+        for (host, needs_trust) in [
+            ("optional", true),
+            ("api.ecr.eu-west-1.amazonaws.com", false),
+            ("exchange", false),
+            ("sts.us-east-2.amazonaws.com", true),
+        ] {
+            assert_eq!(servers.reached(host), is_trusted || !needs_trust, "{trusted} {host}");
+        }
+        // A login that is denied must not look like an absent entry.
+        assert_eq!(world.secret("optional").is_some(), is_trusted);
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use coffer_model::annotations::optional;
+use coffer_model::eso::external_secret::StoreRef;
 use coffer_providers::contract::RemoteRef;
 
 use crate::spec::{Source, Spec};
@@ -50,7 +52,22 @@ impl EntryPath {
         spec.target.template.is_some() || spec.data.get(index).is_some_and(|it| *it.secret_key == *key)
     }
 
-    fn reference(self, spec: &Spec) -> Option<&RemoteRef> {
+    /// What the entry reads, as `coffer.dev/optional` would name it.
+    pub fn optional_item(self, spec: &Spec) -> String {
+        self.reference(spec)
+            .map_or_else(|| self.to_string(), |it| optional::item(&it.remote.key, &it.property))
+    }
+
+    /// The entry's store, or else the ExternalSecret's.
+    pub(super) fn store(self, spec: &Spec) -> Option<&StoreRef> {
+        let own = match self {
+            Self::Data(index) => spec.data.get(index)?.store.as_deref(),
+            Self::DataFrom(index) => spec.data_from.get(index)?.store.as_ref(),
+        };
+        own.or(spec.store.as_ref())
+    }
+
+    pub(super) fn reference(self, spec: &Spec) -> Option<&RemoteRef> {
         match self {
             Self::Data(index) => Some(&spec.data.get(index)?.remote),
             Self::DataFrom(index) => match &spec.data_from.get(index)?.source {

@@ -3,13 +3,17 @@
 pub(crate) mod absence;
 mod dates;
 mod entry;
+mod optional;
 mod read_stores;
 mod reader;
 mod repeated;
 pub(crate) mod rewrite;
 mod search;
+mod skipped;
 mod unmatched;
 mod versions;
+
+use std::pin::pin;
 
 use async_trait::async_trait;
 use coffer_model::secret::SecretMap;
@@ -17,8 +21,10 @@ use coffer_types::time::Timestamp;
 
 pub use self::dates::VersionDates;
 pub use self::entry::{EntryPath, FetchError};
+use self::optional::OptionalReads;
 pub use self::read_stores::{PREFIX as STORES_PREFIX, ReadStores};
 use self::reader::Reader;
+pub use self::skipped::{NewlySkipped, PREFIX as SKIPPED_PREFIX, Skipped};
 pub use self::unmatched::{PREFIX as UNMATCHED_PREFIX, Unmatched};
 pub use self::versions::SourceVersions;
 use crate::spec::{DeletionPolicy, ExternalSecret, Spec};
@@ -30,8 +36,10 @@ use crate::{Error, ErrorKind, Resolver};
 pub struct Fetched {
     /// The values by key.
     pub data: SecretMap,
-    /// The entries that were left out because their store does not have them.
+    /// The entries that are not optional, and were left out because their store does not have them.
     pub absent: Vec<EntryPath>,
+    /// Those entries, the optional ones that are absent, and [`ReadStores::empty_entries`].
+    pub skipped: Skipped,
     /// Has only generators unless the deletion policy is `Retain`.
     pub unmatched: Unmatched,
     /// Empty if the deletion policy is `Retain`.
@@ -56,7 +64,7 @@ impl Resolver {
     /// Without `generators`, their entries are left out.
     ///
     /// # Errors
-    /// If an entry fails, or is absent under the deletion policy `Retain`.
+    /// If an entry fails, or is absent under the deletion policy `Retain` without being optional.
     pub async fn fetch(
         &self,
         owner: &ExternalSecret,
@@ -66,15 +74,16 @@ impl Resolver {
     ) -> Result<Fetched, FetchError> {
         let reader = Reader::new(self, owner, spec, freshness);
         let mut absent = Absent { spec, entries: Vec::new(), first: None };
+        let mut optional = OptionalReads::new(self, owner, spec);
         let mut maps = Vec::with_capacity(spec.data_from.len());
         for (index, entry) in spec.data_from.iter().enumerate() {
-            maps.push(
-                absent.sort(EntryPath::DataFrom(index), reader.from(index, entry).await)?.unwrap_or_default(),
-            );
+            let map = optional.read(EntryPath::DataFrom(index), pin!(reader.from(index, entry))).await;
+            maps.push(absent.sort(EntryPath::DataFrom(index), map)?.flatten().unwrap_or_default());
         }
         let mut values = SecretMap::new();
         for (index, entry) in spec.data.iter().enumerate() {
-            let value = absent.sort(EntryPath::Data(index), reader.value(entry).await)?;
+            let value = optional.read(EntryPath::Data(index), pin!(reader.value(entry))).await;
+            let value = absent.sort(EntryPath::Data(index), value)?.flatten();
             values.extend(value.map(|value| (entry.secret_key.to_string(), value)));
         }
         if spec.target.deletion == DeletionPolicy::Retain
@@ -101,7 +110,9 @@ impl Resolver {
         let expires = reader.expires();
         let (unmatched, mut stores, versions) = reader.finish();
         stores.has_empty_generator |= data.is_empty() && has_generators;
-        Ok(Fetched { data, absent: absent.entries, unmatched, stores, versions, expires, search_warnings })
+        let skipped =
+            Skipped::new(spec, &optional.absent, &[&absent.entries, stores.empty_entries()].concat());
+        Ok(Fetched { data, absent: absent.entries, skipped, unmatched, stores, versions, expires, search_warnings })
     }
 }
 

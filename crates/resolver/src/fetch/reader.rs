@@ -9,7 +9,7 @@ use coffer_providers::contract::{
     Document, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
 };
 use coffer_providers::property::Outline;
-use coffer_providers::strategies;
+use coffer_providers::{absence, strategies};
 use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
@@ -197,10 +197,12 @@ impl<'a> Reader<'a> {
         select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
     ) -> Result<T, Error> {
         let (client, remote) = (connection.client.clone(), remote.clone());
+        let is_optional = absence::is_reported();
         let work = move |meter: &Meter| -> Result<T, Error> {
             let document = outline.excerpt(meter, root, &remote)?;
             budget::pay_for_decoding(meter, document.content.expose())?;
-            select(client.as_ref(), &document, &remote).map_err(|error| match meter.exceeded() {
+            let selected = absence::reported_if(is_optional, || select(client.as_ref(), &document, &remote));
+            selected.map_err(|error| match meter.exceeded() {
                 Some(_) => Error::caused_by(ErrorKind::Limit, "", error),
                 None => Error::of_reference(error, &remote, Missing::Property),
             })
@@ -218,11 +220,15 @@ impl<'a> Reader<'a> {
         if let Some(document) = self.repeated.lock().get(&place) {
             return Ok(document);
         }
+        let is_optional = absence::is_reported();
         let read = || async {
-            let fetched = connection.client.fetch_leased(&remote.remote).await;
-            fetched.map(|(document, expires)| ReadResult::Document(document, expires))
+            match connection.client.fetch_leased(&remote.remote).await {
+                Err(ProviderError::NotFound) if is_optional => Ok(ReadResult::Absent),
+                result => result.map(|(document, expires)| ReadResult::Document(document, expires)),
+            }
         };
-        let what = || ReadKey::Key(remote.remote.clone());
+        let read_key = if is_optional { ReadKey::OptionalKey } else { ReadKey::Key };
+        let what = || read_key(remote.remote.clone());
         match self
             .budget
             .read(|| self.resolver.reads.get(connection.number, what(), self.freshness, read))
@@ -236,6 +242,7 @@ impl<'a> Reader<'a> {
                 self.repeated.lock().keep(place, &outline, &self.budget);
                 Ok(outline)
             }
+            ReadResult::Absent => Err(ProviderError::NotFound),
             ReadResult::Search(_) => Err(ProviderError::Retryable("the read gave a list".to_owned())),
         }
     }

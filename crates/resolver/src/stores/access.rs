@@ -151,6 +151,16 @@ impl Recording {
         }
     }
 
+    async fn read_service_account(&self, namespace: &str, name: &str) -> Result<Object, String> {
+        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
+        let account =
+            self.credentials.api.get::<Object>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, name)).await;
+        let account = account.map_err(|error| error.to_string())?;
+        account
+            .ok_or_else(|| format!("serviceaccounts {name:?} not found"))
+            .inspect_err(|_| self.note(namespace, Deleted::Lost))
+    }
+
     /// The Secrets that were read.
     pub fn secrets(&self) -> Vec<ObjectKey> {
         self.read.lock().keys().cloned().collect()
@@ -244,14 +254,16 @@ impl Access for Recording {
             .ok_or_else(|| format!("secrets {name:?} not found"))
     }
 
+    async fn service_account_labels(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<BTreeMap<String, String>, String> {
+        Ok(self.read_service_account(namespace, name).await?.metadata.labels)
+    }
+
     async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
-        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
-        let account =
-            self.credentials.api.get::<Object>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, name)).await;
-        let account = account.map_err(|error| error.to_string())?;
-        let Object { metadata, secrets } = account
-            .ok_or_else(|| format!("serviceaccounts {name:?} not found"))
-            .inspect_err(|_| self.note(namespace, Deleted::Lost))?;
+        let Object { metadata, secrets } = self.read_service_account(namespace, name).await?;
         let secrets = secrets.into_iter().map(|secret| secret.name).collect();
         Ok(ServiceAccount { annotations: metadata.annotations, secrets })
     }

@@ -66,6 +66,8 @@ impl Freshness {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ReadKey {
     Key(RemoteKey),
+    /// A provider reports more as absent for an optional entry, so its read is not shared with other entries.
+    OptionalKey(RemoteKey),
     Find(Find),
 }
 
@@ -75,6 +77,8 @@ pub(crate) enum ReadResult {
     /// With the time at which its values expire.
     Document(Document, Option<Timestamp>),
     Search(Arc<Search>),
+    /// The store lacks an optional key. Unlike a failure, that causes no back-off.
+    Absent,
 }
 
 /// The shared reads. The first part of a key is the connection's number.
@@ -111,7 +115,7 @@ impl Last {
         let size = match &self.result {
             Ok(ReadResult::Document(document, _)) => document.content.len(),
             Ok(ReadResult::Search(search)) => budget::size(&search.values),
-            Err(_) => 0,
+            Ok(ReadResult::Absent) | Err(_) => 0,
         };
         if SMALL < size { size } else { 0 }
     }

@@ -87,6 +87,7 @@ pub(super) async fn run(
             warning_table(report),
             own_secrets(report),
             trust_table(report),
+            extension_table(report),
             kind_list(&plan),
         ]
         .concat(),
@@ -250,6 +251,19 @@ fn trust_table(report: &Report) -> String {
         ]
     }));
     format!("\n{}\nThese objects work only in the namespaces of --trusted-namespaces.\n", columns(&rows, ""))
+}
+
+/// Empty if every manifest means the same to the External Secrets Operator.
+fn extension_table(report: &Report) -> String {
+    if report.extensions.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![["NAMESPACE", "OBJECT", "NEEDS COFFER"].map(str::to_owned).to_vec()];
+    rows.extend(report.extensions.iter().map(|extension| {
+        let object = format!("{}/{}", extension.kind, extension.name);
+        vec![extension.namespace.clone(), object, extension.detail.replace(char::is_control, " ")]
+    }));
+    format!("\n{}", columns(&rows, ""))
 }
 
 /// Empty if every field is known.

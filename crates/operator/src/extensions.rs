@@ -1,0 +1,137 @@
+//! The features of a manifest that is valid for the External Secrets Operator (ESO), but works only under Coffer.
+//!
+//! The plan lists the objects that use one, and the hand-back reports them as at risk.
+
+use std::collections::BTreeSet;
+
+use coffer_model::annotations::generators::{EXPIRES, IDENTITY, LOGIN_NAMESPACE};
+use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
+use coffer_model::{Labels, Object};
+use coffer_resolver::EXTERNAL_SECRETS;
+use coffer_resolver::spec::ExternalSecret;
+use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use serde::Serialize;
+
+use crate::generator::settings::Manifest;
+use crate::generator::{self, CLUSTER_GENERATORS};
+
+const STS: &str = "STSSessionToken";
+
+/// A feature that ESO lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Feature {
+    /// `coffer.dev/optional`.
+    OptionalEntries,
+    /// `coffer.dev/login-namespace`.
+    CentralLogin,
+    /// `coffer.dev/identity`, `coffer.dev/expires`, or the session of an IAM role.
+    ShortLivedToken,
+}
+
+/// One use of a [`Feature`] by an ExternalSecret or a PushSecret.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Extension {
+    /// The object's kind.
+    pub kind: String,
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// What it uses.
+    pub feature: Feature,
+    /// What ESO would do instead. It names the generator, if the feature is one of that.
+    pub detail: String,
+}
+
+/// The object whose features are wanted.
+#[derive(Clone, Copy)]
+pub(crate) struct User<'a> {
+    pub(crate) kind: &'a str,
+    pub(crate) key: &'a ObjectKey,
+}
+
+impl User<'_> {
+    /// What it uses through one generator. A generator that is missing or may not be read has no features.
+    pub(crate) async fn through_generator(
+        self,
+        api: &Api,
+        kind: &str,
+        name: &str,
+    ) -> Result<Vec<Extension>, ApiError> {
+        let (resource, namespace) = match kind {
+            "ClusterGenerator" => (CLUSTER_GENERATORS, ""),
+            "Webhook" => (generator::resource("Webhook"), self.key.namespace.as_str()),
+            STS => (generator::resource(STS), self.key.namespace.as_str()),
+            _ => return Ok(Vec::new()),
+        };
+        let object = match api.get::<Object>(&resource, &ObjectKey::new(namespace, name)).await {
+            Ok(object) => object.unwrap_or_default(),
+            // Released installations do not give the commands this permission.
+            Err(error) if error.code == 403 => {
+                tracing::warn!(kind, name, %error, "not checked: whether this generator works under ESO");
+                return Ok(Vec::new());
+            }
+            Err(error) => return Err(error),
+        };
+
+        let annotations = object.metadata.annotations.unwrap_or_default();
+        let manifest =
+            Manifest { kind, labels: &Labels::new(), annotations: &annotations, spec: &object.spec };
+        let describe = |(feature, effect)| self.extension(feature, format!("{kind}/{name}: {effect}"));
+        Ok(features(manifest).into_iter().map(describe).collect())
+    }
+
+    fn extension(self, feature: Feature, detail: String) -> Extension {
+        let ObjectKey { namespace, name } = self.key.clone();
+        Extension { kind: self.kind.to_owned(), namespace, name, feature, detail }
+    }
+}
+
+/// What an ExternalSecret uses itself and through its generators.
+pub(crate) async fn of_external_secret(
+    api: &Api,
+    object: &ExternalSecret,
+) -> Result<Vec<Extension>, ApiError> {
+    let user = User { kind: EXTERNAL_SECRETS.kind, key: &object.key };
+    let mut found = Vec::new();
+    if !OptionalEntries::of(&object.annotations).is_empty() {
+        let detail = format!(
+            "ESO ignores {OPTIONAL}, so an absent entry would fail the sync or trigger the deletion policy"
+        );
+        found.push(user.extension(Feature::OptionalEntries, detail));
+    }
+
+    let references = object.spec.iter().flat_map(|spec| spec.generators());
+    let generators = BTreeSet::from_iter(references.map(|(_, it)| (&it.kind, &it.name)));
+    for (kind, name) in generators {
+        found.extend(user.through_generator(api, kind, name).await?);
+    }
+    Ok(found)
+}
+
+/// The features of a generator, each with what ESO would do instead.
+fn features(manifest: Manifest<'_>) -> Vec<(Feature, String)> {
+    let settings = manifest.settings();
+    let exchange = settings.exchange.unwrap_or_default();
+    let spec = manifest.generator_spec();
+    let logs_in_as_role =
+        spec["auth"]["jwt"].is_object() || spec["role"].as_str().is_some_and(|it| !it.is_empty());
+
+    let mut features = Vec::new();
+    if settings.login_namespace.is_some() {
+        let effect = format!("ESO ignores {LOGIN_NAMESPACE}, and would read the login from this namespace");
+        features.push((Feature::CentralLogin, effect));
+    }
+    if exchange.identity.is_some() {
+        features.push((Feature::ShortLivedToken, format!("ESO ignores {IDENTITY}, and would send no token")));
+    } else if exchange.expires.is_some() {
+        let effect = format!("ESO ignores {EXPIRES}, and would replace the token only at the interval");
+        features.push((Feature::ShortLivedToken, effect));
+    } else if manifest.generator_kind() == STS && logs_in_as_role {
+        features.push((Feature::ShortLivedToken, "ESO cannot return the session of a role".to_owned()));
+    }
+    features
+}

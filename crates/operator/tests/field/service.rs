@@ -1,0 +1,61 @@
+//! An HTTP service for the real providers. It opens no socket, and responds for every host.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_providers::contract::{Ambient, StaticEnvironment};
+use parking_lot::Mutex;
+
+use crate::world::World;
+
+pub(crate) type Request = http::Request<Vec<u8>>;
+pub(crate) type Response = Result<Answer, HttpsError>;
+type Handler = Box<dyn Fn(&Request) -> Response + Send>;
+
+#[derive(Clone)]
+pub(crate) struct Service {
+    handler: Arc<Mutex<Handler>>,
+    requests: Arc<Mutex<Vec<Request>>>,
+}
+
+impl Service {
+    /// Becomes the whole network of the operators of `world`. They have no environment variables.
+    pub(crate) fn install(
+        world: &mut World,
+        handler: impl Fn(&Request) -> Response + Send + 'static,
+    ) -> Self {
+        let service = Self { handler: Arc::new(Mutex::new(Box::new(handler))), requests: Arc::default() };
+        let environment = Arc::new(StaticEnvironment::default());
+        world.options.ambient = Some(Ambient { network: Arc::new(service.clone()), environment });
+        service
+    }
+
+    pub(crate) fn respond_with(&self, handler: impl Fn(&Request) -> Response + Send + 'static) {
+        *self.handler.lock() = Box::new(handler);
+    }
+
+    /// The requests since the last call.
+    pub(crate) fn take(&self) -> Vec<Request> {
+        std::mem::take(&mut self.requests.lock())
+    }
+}
+
+pub(crate) fn answer(status: u16, body: impl ToString) -> Answer {
+    Answer { status, headers: http::HeaderMap::new(), body: body.to_string().into() }
+}
+
+impl Network for Service {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+        Ok(Arc::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl Transport for Service {
+    async fn round_trip(&self, request: Request) -> Response {
+        let response = self.handler.lock()(&request);
+        self.requests.lock().push(request);
+        response
+    }
+}

@@ -1,0 +1,65 @@
+//! Reads the entries that `coffer.dev/optional` names, and decides whether a failure shows that one is absent.
+
+use std::pin::Pin;
+
+use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
+use coffer_providers::absence::{self, Evidence};
+
+use super::EntryPath;
+use super::absence::Missing;
+use crate::spec::{ExternalSecret, Spec};
+use crate::{Error, ErrorKind, Resolver};
+
+/// The optional entries of one refresh.
+pub(super) struct OptionalReads<'a> {
+    resolver: &'a Resolver,
+    owner: &'a ExternalSecret,
+    spec: &'a Spec,
+    entries: OptionalEntries<'a>,
+    /// The entries that have been skipped so far.
+    pub(super) absent: Vec<EntryPath>,
+}
+
+impl<'a> OptionalReads<'a> {
+    pub(super) fn new(resolver: &'a Resolver, owner: &'a ExternalSecret, spec: &'a Spec) -> Self {
+        Self { resolver, owner, spec, entries: OptionalEntries::of(&owner.annotations), absent: Vec::new() }
+    }
+
+    /// Runs the `read` of any entry. `None` if the entry is optional and its store has shown that it is absent.
+    pub(super) async fn read<T>(
+        &mut self,
+        entry: EntryPath,
+        read: Pin<&mut impl Future<Output = Result<T, Error>>>,
+    ) -> Result<Option<T>, Error> {
+        let reference = entry.reference(self.spec);
+        if !reference.is_some_and(|it| self.entries.covers(&it.remote.key, &it.property)) {
+            return read.await.map(Some);
+        }
+        let error = match absence::reported(read).await {
+            Ok(value) => return Ok(Some(value)),
+            Err(error) => error,
+        };
+
+        let lacks_property = error.absence().is_some_and(|absence| absence.missing == Missing::Property);
+        let may_lack_key = !lacks_property && matches!(error.kind(), ErrorKind::Absent | ErrorKind::Read);
+        if may_lack_key && let Some(limitation) = self.limitation(entry) {
+            return Err(Error::new(ErrorKind::Read, format!("{error}; {limitation}")));
+        }
+        if error.kind() != ErrorKind::Absent {
+            return Err(error);
+        }
+        self.absent.push(entry);
+        Ok(None)
+    }
+
+    /// Why the store of `entry` cannot show that a key is absent, if that is so.
+    fn limitation(&self, entry: EntryPath) -> Option<String> {
+        let key = entry.store(self.spec)?.key(&self.owner.key.namespace);
+        let store = self.resolver.lookup.store(&key)?;
+        let (provider, _) = store.provider.as_ref().ok()?;
+        let Evidence::Inconclusive(reason) = absence::evidence(provider)? else { return None };
+        Some(format!(
+            "the provider {provider} cannot tell that a key is missing, because {reason}, so {OPTIONAL} skips none"
+        ))
+    }
+}

@@ -65,6 +65,8 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "memory::"),
     // operator/field checks each limit, cancellation and undecodable objects.
     ("coffer/peers", "isolation::"),
+    // CI exchanges one token with OpenBao. operator/field has the expiries, the outage and the restart.
+    ("coffer/peers", "guides::tokens::a_client_works_"),
     // CI has a few scenarios of each kind, and the simulation of restarts checks the rules.
     ("coffer/peers", "restart::the_remaining_scenarios_"),
     // CI reads the data of every release, and compares flags and JSON with the latest.

@@ -24,6 +24,7 @@ mod edge_cases;
 mod eso_chart;
 mod everyday_examples;
 mod expiry;
+mod guides;
 mod hand_back;
 mod helm;
 mod interchange;

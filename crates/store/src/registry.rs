@@ -50,6 +50,9 @@ pub struct Attributes {
     pub labels: Vec<(String, String)>,
     /// Selectable fields, such as `type`; name and namespace are the object's own.
     pub fields: Vec<(&'static str, String)>,
+    /// Selectable fields of a custom resource, under the names that its codec gives them.
+    #[deprecated(note = "the server leaves this empty, and uses `PreparedJson::selectable`")]
+    pub custom: Box<[(Arc<str>, String)]>,
     /// Whether the object is in an encoding or version that cannot be sent on as it is.
     pub needs_decoding: bool,
 }

@@ -132,8 +132,7 @@ impl View {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let attributes = Attributes {
             labels: labels.map(|(key, value)| (key.clone(), text(value))).collect(),
-            fields: Vec::new(),
-            needs_decoding: false,
+            ..Attributes::default()
         };
         Stored {
             namespace: stored.namespace.clone(),

@@ -97,9 +97,9 @@ mod tests {
         ] {
             let selection = selection(labels, fields);
             let attributes = Attributes {
-                needs_decoding: false,
                 labels: its_labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
                 fields: its_fields.iter().map(|(k, v)| (*k, (*v).to_owned())).collect(),
+                ..Attributes::default()
             };
             let stored = Stored {
                 namespace: "ns".to_owned(),

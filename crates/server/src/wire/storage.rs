@@ -142,7 +142,12 @@ impl ObjectCodec for StorageCodec {
         let mut fields: Vec<(&'static str, String)> =
             more.iter().zip(found.fields).map(|((name, path), text)| (*name, or_false(path, text))).collect();
         source_of_event(&mut fields);
-        Ok(Attributes { labels: found.labels, fields, needs_decoding: usual.is_some() })
+        Ok(Attributes {
+            labels: found.labels,
+            fields,
+            needs_decoding: usual.is_some(),
+            ..Attributes::default()
+        })
     }
 }
 

@@ -112,7 +112,16 @@ impl Resolver {
         stores.has_empty_generator |= data.is_empty() && has_generators;
         let skipped =
             Skipped::new(spec, &optional.absent, &[&absent.entries, stores.empty_entries()].concat());
-        Ok(Fetched { data, absent: absent.entries, skipped, unmatched, stores, versions, expires, search_warnings })
+        Ok(Fetched {
+            data,
+            absent: absent.entries,
+            skipped,
+            unmatched,
+            stores,
+            versions,
+            expires,
+            search_warnings,
+        })
     }
 }
 

@@ -26,7 +26,7 @@ impl Resolver {
         let result = Budget::current().read(shared).await;
         match result.map_err(|error| Error::of_read(error.context("error getting all secrets")))? {
             ReadResult::Search(search) => Ok(search),
-            ReadResult::Document(..) => {
+            ReadResult::Document(..) | ReadResult::Absent => {
                 Err(Error::new(ErrorKind::Read, "the search returned a single value"))
             }
         }

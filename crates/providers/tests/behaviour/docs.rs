@@ -12,6 +12,8 @@ use serde_json::Value as Json;
 
 const MARKER: &str = "<!-- Generated below. Update: cargo xtask generate -->";
 const WITNESS: &str = "Tested against:";
+/// The index says this once, and marks the rows to which it applies.
+const NEVER_RUN: &str = "Never run against the real service.";
 
 #[test]
 fn pages_match_the_specs() {
@@ -37,6 +39,7 @@ fn pages_match_the_specs() {
         page(&file, "spec", (entry.schema)().as_value(), witness, &mut problems);
         index += &format!("| [`{kind}`]({file}) | {witness} |\n");
     }
+    let index = format!("In both tables, † means: {NEVER_RUN}\n\n{}", index.replace(NEVER_RUN, "†"));
     update("README.md", &index, None, &mut problems);
     assert!(problems.is_empty(), "{problems:#?}");
 }

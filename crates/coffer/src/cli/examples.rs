@@ -107,6 +107,15 @@ const EXAMPLES: &[(&[&str], &[Example])] = &[
             "coffer template -f db.yaml --data values.json",
         )],
     ),
+    (
+        &["import"],
+        &[
+            ("Import ./.env", "coffer import secret/app"),
+            ("Preview another file", "coffer import secret/app -f production.env -n shop --dry-run"),
+            ("Also remove the keys of deleted lines", "coffer import secret/app --prune"),
+            ("Read from a pipe", "sops decrypt secrets.env | coffer import secret/app -f -"),
+        ],
+    ),
 ];
 
 /// Ends the help of the command at `path` with its examples, if it has any.

@@ -8,11 +8,7 @@ use clap::Args;
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Quotes, comments, export and values of several lines are read as Docker Compose, Node.js and\n\
-    python-dotenv read them. A line on which those disagree is named, and nothing is written.\n\n\
-    Import ./.env:           coffer import secret/app\n\
-    Preview another file:    coffer import secret/app -f production.env -n shop --dry-run\n\
-    Also drop deleted lines: coffer import secret/app --prune\n\
-    From a pipe:             sops decrypt secrets.env | coffer import secret/app -f -"
+    python-dotenv read them. A line on which those disagree is named, and nothing is written."
 )]
 pub(crate) struct Import {
     /// The Secret to create or update

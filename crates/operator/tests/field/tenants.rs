@@ -148,14 +148,16 @@ async fn the_features_beyond_eso_give_an_isolated_namespace_nothing_more() {
         world.api.put(ES, "ns", "role", generated("STSSessionToken", "role", "10m"));
 
         let _operator = start(&world).await;
-        for (host, needs_trust) in [
-            ("optional", true),
-            ("api.ecr.eu-west-1.amazonaws.com", false),
-            ("exchange", false),
-            ("sts.us-east-2.amazonaws.com", true),
-        ] {
+        for (host, needs_trust) in
+            [("optional", true), ("api.ecr.eu-west-1.amazonaws.com", false), ("exchange", false)]
+        {
             assert_eq!(servers.reached(host), is_trusted || !needs_trust, "{trusted} {host}");
         }
+        // Not even a trusted namespace gets the session of a role that the operator may assume.
+        assert!(
+            !servers.reached("sts.us-east-2.amazonaws.com")
+                && world.events("role").contains("only a ClusterGenerator")
+        );
         // A login that is denied must not look like an absent entry.
         assert_eq!(world.secret("optional").is_some(), is_trusted);
     }

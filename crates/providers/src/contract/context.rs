@@ -331,18 +331,26 @@ impl ProviderContext {
         self.0.base.access.service_account(namespace, &selector.name).await.map_err(ProviderError::Auth)
     }
 
-    /// The labels of the ServiceAccount that `selector` refers to.
-    pub(crate) async fn service_account_labels(
-        &self,
-        selector: &ServiceAccountSelector,
-    ) -> Result<BTreeMap<String, String>> {
+    /// Fails unless a ServiceAccount lets a generator exchange its token. It says so as the Secrets of a webhook do.
+    pub(crate) async fn require_opt_in(&self, selector: &ServiceAccountSelector) -> Result<()> {
         let namespace = self.namespace(selector.namespace.as_deref())?;
-        self.0
-            .base
-            .access
-            .service_account_labels(namespace, &selector.name)
-            .await
-            .map_err(ProviderError::Auth)
+        let labels = self.0.base.access.service_account_labels(namespace, &selector.name).await;
+        if labels
+            .map_err(ProviderError::Auth)?
+            .get("external-secrets.io/type")
+            .is_some_and(|it| it == "webhook")
+        {
+            return Ok(());
+        }
+        Err(ProviderError::Auth(format!(
+            "the ServiceAccount {} needs the label external-secrets.io/type=webhook before its token is exchanged",
+            selector.name
+        )))
+    }
+
+    /// Whether the spec is that of a cluster-wide object.
+    pub(crate) fn is_of_administrator(&self) -> bool {
+        self.0.authority.author == Author::Administrator
     }
 
     /// Requests a token for exactly `audiences`. Providers differ in how they add the selector's own.

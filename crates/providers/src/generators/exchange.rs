@@ -12,8 +12,6 @@ use crate::stores::webhook::select;
 
 /// The shortest lifetime that the API server grants.
 const TOKEN_SECONDS: i64 = 600;
-/// The label with which a ServiceAccount opts in, like the Secrets of a webhook.
-const OPT_IN: (&str, &str) = ("external-secrets.io/type", "webhook");
 /// A smaller number is a lifetime in seconds. As a Unix time, it would be before the year 2001.
 const EARLIEST_UNIX_TIME: f64 = 1e9;
 
@@ -22,12 +20,7 @@ pub(super) async fn token(identity: &Identity, context: &ProviderContext) -> Res
     let Identity { service_account: name, audience } = identity;
     let account = ServiceAccountSelector { name: name.clone(), ..ServiceAccountSelector::default() };
 
-    let (label, value) = OPT_IN;
-    if context.service_account_labels(&account).await?.get(label).is_none_or(|found| found != value) {
-        return Err(ProviderError::Auth(format!(
-            "the ServiceAccount {name} needs the label {label}={value} before its token is sent to a webhook"
-        )));
-    }
+    context.require_opt_in(&account).await?;
     if api_audiences(&account, context).await?.contains(audience) {
         return Err(config(
             "the API server accepts the audience in coffer.dev/identity, so the endpoint could act as the \

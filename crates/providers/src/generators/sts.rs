@@ -4,8 +4,8 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap};
-use crate::credentials::aws::{AccessKey, Auth, Identity, Session};
+use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
+use crate::credentials::aws::{AccessKey, Auth, Identity, JwtAuth, Session};
 
 /// The default of AWS, which every role allows.
 const ROLE_SESSION_SECONDS: i32 = 3600;
@@ -87,9 +87,26 @@ async fn role_session(
     mut parameters: Parameters,
     context: &ProviderContext,
 ) -> Result<AccessKey> {
+    if !context.is_of_administrator() {
+        check_tenants_login(&identity, context).await?;
+    }
+
     parameters.session_duration.get_or_insert(ROLE_SESSION_SECONDS);
     let identity = Identity { parameters: parameters.into_form(), ..identity };
     Session::for_generator(context, identity).await?.key().await
+}
+
+/// A session has all permissions of its role, also outside the cluster. So a namespace gets one only through a key that
+/// it has or a ServiceAccount that opts in, and not through the operator's identity even if it is trusted.
+async fn check_tenants_login(identity: &Identity, context: &ProviderContext) -> Result<()> {
+    match (&identity.jwt, &identity.secret_ref) {
+        (None, None) => Err(config(
+            "only a ClusterGenerator may return the session of a role that the operator's identity assumes; set \
+             auth.jwt or auth.secretRef",
+        )),
+        (Some(JwtAuth { service_account_ref: Some(account) }), _) => context.require_opt_in(account).await,
+        _ => Ok(()),
+    }
 }
 
 async fn user_session(

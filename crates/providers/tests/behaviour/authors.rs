@@ -271,6 +271,7 @@ async fn the_context_hides_the_identity_from_a_provider_without_a_rule() {
 #[tokio::test]
 async fn an_exchange_sends_no_token_of_an_account_that_has_not_opted_in() {
     let world = &processes()[0];
+    world.service_account("operator", &[], MARK);
     let spec = json!({"url": "https://store.test/", "body": "{{ .identity.token }}", "result": {}});
     for author in [Author::Isolated, Author::Trusted, Author::Administrator] {
         let recorder = Recorder::default();

@@ -84,6 +84,7 @@ pub(crate) struct Cluster {
     pub(crate) secret_labels: Mutex<BTreeMap<String, Strings>>,
     pub(crate) config_maps: Mutex<BTreeMap<String, Strings>>,
     pub(crate) accounts: Mutex<BTreeMap<String, ServiceAccount>>,
+    pub(crate) account_labels: Mutex<BTreeMap<String, Strings>>,
     /// Tokens by ServiceAccount. The pod's own is that of `operator`.
     pub(crate) tokens: Mutex<Strings>,
     /// The audiences and lifetime of each token request.
@@ -114,6 +115,11 @@ impl Access for Cluster {
 
     async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
         lookup(&self.accounts, namespace, name)
+    }
+
+    async fn service_account_labels(&self, namespace: &str, name: &str) -> Result<Strings, String> {
+        lookup(&self.accounts, namespace, name)?;
+        Ok(lookup(&self.account_labels, namespace, name).unwrap_or_default())
     }
 
     async fn service_account_token(

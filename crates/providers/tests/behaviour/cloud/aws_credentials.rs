@@ -178,6 +178,15 @@ async fn the_session_generator_returns_the_session_of_a_role() {
     let account = world.service_account("app", &[("eks.amazonaws.com/role-arn", "irsa")], "jwt");
     let jwt = json!({"jwt": {"serviceAccountRef": account}});
     let key = aws_spec(&world, "", "user", "secret")["auth"].clone();
+    for (changes, remedy) in
+        [(json!({"auth": jwt}), "needs the label"), (json!({"role": "app"}), "only a ClusterGenerator")]
+    {
+        assert_fails(generate(&world, "STSSessionToken", &spec(changes)).await, remedy);
+    }
+    assert!(world.network.reset().is_empty());
+
+    let labels = strings(&[("external-secrets.io/type", "webhook")]);
+    world.cluster.account_labels.lock().insert("app".to_owned(), labels);
     let short = json!({"sessionDuration": 1200});
     for (changes, expected_key, expected_calls) in [
         (json!({"auth": jwt}), "jwt-irsa", "AssumeRoleWithWebIdentity 3600"),

@@ -173,6 +173,27 @@ async fn only_the_stores_own_not_found_brings_a_default() {
 }
 
 #[tokio::test]
+async fn a_typo_in_a_json_value_brings_no_default() {
+    let world = World::new();
+    let put_value = |value: &str| {
+        let provider = json!({"fake": {"data": [{"key": "tls", "value": value}]}});
+        world.api.put(STORES, "ns", "s", json!({"spec": {"provider": provider}}));
+    };
+    put_value(r#"{"a": "x", "ca": "y"}"#);
+    world.api.put(ES, "ns", "es", optional(external_secret("s", "1m", &["ca=tls#ca"]), "tls#ca"));
+    let _operator = world.start("operator", |config| config.providers = coffer_providers::all()).await;
+
+    let padded = format!(r#"{{"padding": "{}", "a": "x, "ca": "y"}}"#, "p".repeat(100_000));
+    for (value, expected) in
+        [(r#"{"a": "x, "ca": "y"}"#, "ca=y"), (&padded, "ca=y"), ("text", "ca=y"), (r#"{"a": "x"}"#, "")]
+    {
+        put_value(value);
+        world.pass(seconds(500)).await;
+        assert_eq!(shown(world.secret("es")), expected, "{}", message(&world, "es"));
+    }
+}
+
+#[tokio::test]
 async fn a_provider_that_cannot_tell_says_so_and_removes_nothing() {
     for policy in POLICIES {
         let mut world = World::new();

@@ -100,6 +100,9 @@ pub enum PropertyRoot {
 }
 
 /// A connection to one store with one set of credentials.
+///
+/// Within [`crate::absence::reported`], its reads return [`ProviderError::NotFound`] for more missing keys and
+/// properties than those to which a deletion policy applies.
 #[async_trait]
 pub trait SecretsClient: Send + Sync {
     /// One remote read. What is made of it ([`SecretsClient::value`], [`SecretsClient::map`]) costs no other.

@@ -32,6 +32,7 @@ const ELEMENT: usize = 64;
 /// The value at `path` as gjson's `String()` prints it; `None` when there is none.
 ///
 /// Exceeding a limit is an error, never `None`, so that it cannot be mistaken for a deleted value.
+/// So is a malformed document within [`crate::absence::reported`], where a typo would otherwise bring a default.
 pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     if MAX_PATH < path.len() {
         return Err(ProviderError::Config(format!("property is longer than {MAX_PATH} bytes")));
@@ -45,7 +46,19 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     let found = found.map_err(|Exceeded| {
         ProviderError::Config(format!("property {path:?} exceeds the limit on depth or work"))
     })?;
+    if found.is_empty() && crate::absence::is_reported() {
+        meter.spend(text.len() / WORK_PER_STEP)?;
+        if !is_object_or_array(text) {
+            return Err(ProviderError::Config(format!(
+                "the value is no valid JSON object, so it cannot show that the property {path:?} is absent"
+            )));
+        }
+    }
     Ok((!found.is_empty()).then(|| scan::display(&found).into_owned()))
+}
+
+fn is_object_or_array(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
 }
 
 struct Exceeded;

@@ -43,7 +43,7 @@ impl<'a> OptionalReads<'a> {
         let lacks_property = error.absence().is_some_and(|absence| absence.missing == Missing::Property);
         let may_lack_key = !lacks_property && matches!(error.kind(), ErrorKind::Absent | ErrorKind::Read);
         if may_lack_key && let Some(limitation) = self.limitation(entry) {
-            return Err(Error::new(ErrorKind::Read, format!("{error}; {limitation}")));
+            return Err(Error::caused_by(ErrorKind::Read, &limitation, error));
         }
         if error.kind() != ErrorKind::Absent {
             return Err(error);
@@ -52,14 +52,15 @@ impl<'a> OptionalReads<'a> {
         Ok(None)
     }
 
-    /// Why the store of `entry` cannot show that a key is absent, if that is so.
+    /// The start of an error message, if the store of `entry` cannot show that a key is absent.
     fn limitation(&self, entry: EntryPath) -> Option<String> {
         let key = entry.store(self.spec)?.key(&self.owner.key.namespace);
         let store = self.resolver.lookup.store(&key)?;
         let (provider, _) = store.provider.as_ref().ok()?;
         let Evidence::Inconclusive(reason) = absence::evidence(provider)? else { return None };
         Some(format!(
-            "the provider {provider} cannot tell that a key is missing, because {reason}, so {OPTIONAL} skips none"
+            "the read has failed, as it also does for a key in {OPTIONAL} that does not exist (the provider \
+             {provider} cannot tell that a key is missing, because {reason}): "
         ))
     }
 }

@@ -7,7 +7,7 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::absence::absent;
+use crate::absence::absent_if;
 use crate::contract::{Result, SecretMap, config};
 use crate::go_json;
 use crate::json::{Numbers, canonical};
@@ -93,9 +93,9 @@ impl Values {
     pub(super) fn property(&self, name: &str) -> Result<SecretBytes> {
         let is_hidden =
             |field: &Field| field.name() == name && matches!(&*field.kind, "fileRef" | "oneTimeCode");
-        let value = self.all()?.remove(name).filter(|_| !self.fields.iter().flatten().any(is_hidden));
-        value
-            .ok_or_else(|| absent(config(format!("the record {:?} has no value named {name:?}", self.title))))
+        let is_selectable = !self.fields.iter().flatten().any(is_hidden);
+        let missing = || config(format!("the record {:?} has no value named {name:?}", self.title));
+        self.all()?.remove(name).filter(|_| is_selectable).ok_or_else(|| absent_if(is_selectable, missing()))
     }
 
     /// The whole record. As upstream, an attachment's title is in the member `type`.

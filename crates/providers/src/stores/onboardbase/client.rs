@@ -56,11 +56,13 @@ impl Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
-        let value = self.secrets().await?.remove(key).filter(|value| !value.is_empty());
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        value
-            .map(Document::new)
-            .ok_or_else(|| absent(ProviderError::Retryable(format!("secret {key} not found"))))
+        let missing = || ProviderError::Retryable(format!("secret {key} not found"));
+        match self.secrets().await?.remove(key) {
+            None => Err(absent(missing())),
+            Some(value) if value.is_empty() => Err(missing()),
+            Some(value) => Ok(Document::new(value)),
+        }
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {

@@ -54,34 +54,27 @@ pub(crate) struct User<'a> {
 }
 
 impl User<'_> {
-    /// What it uses through one generator. A generator that is missing or may not be read has no features.
+    /// What it uses through one generator. A generator that does not exist has no features.
     pub(crate) async fn through_generator(
         self,
         api: &Api,
         kind: &str,
         name: &str,
-    ) -> Result<Vec<Extension>, ApiError> {
+    ) -> Result<Option<Extension>, ApiError> {
         let (resource, namespace) = match kind {
             "ClusterGenerator" => (CLUSTER_GENERATORS, ""),
             "Webhook" => (generator::resource("Webhook"), self.key.namespace.as_str()),
             STS => (generator::resource(STS), self.key.namespace.as_str()),
-            _ => return Ok(Vec::new()),
+            _ => return Ok(None),
         };
-        let object = match api.get::<Object>(&resource, &ObjectKey::new(namespace, name)).await {
-            Ok(object) => object.unwrap_or_default(),
-            // Released installations do not give the commands this permission.
-            Err(error) if error.code == 403 => {
-                tracing::warn!(kind, name, %error, "not checked: whether this generator works under ESO");
-                return Ok(Vec::new());
-            }
-            Err(error) => return Err(error),
-        };
+        let object =
+            api.get::<Object>(&resource, &ObjectKey::new(namespace, name)).await?.unwrap_or_default();
 
         let annotations = object.metadata.annotations.unwrap_or_default();
         let manifest =
             Manifest { kind, labels: &Labels::new(), annotations: &annotations, spec: &object.spec };
         let describe = |(feature, effect)| self.extension(feature, format!("{kind}/{name}: {effect}"));
-        Ok(features(manifest).into_iter().map(describe).collect())
+        Ok(feature(manifest).map(describe))
     }
 
     fn extension(self, feature: Feature, detail: String) -> Extension {
@@ -90,48 +83,47 @@ impl User<'_> {
     }
 }
 
-/// What an ExternalSecret uses itself and through its generators.
+/// What an ExternalSecret uses itself and through each of its generators, or why a generator could not be read.
 pub(crate) async fn of_external_secret(
     api: &Api,
     object: &ExternalSecret,
-) -> Result<Vec<Extension>, ApiError> {
+) -> Vec<Result<Extension, ApiError>> {
     let user = User { kind: EXTERNAL_SECRETS.kind, key: &object.key };
     let mut found = Vec::new();
     if !OptionalEntries::of(&object.annotations).is_empty() {
         let detail = format!(
             "ESO ignores {OPTIONAL}, so an absent entry would fail the sync or trigger the deletion policy"
         );
-        found.push(user.extension(Feature::OptionalEntries, detail));
+        found.push(Ok(user.extension(Feature::OptionalEntries, detail)));
     }
 
     let references = object.spec.iter().flat_map(|spec| spec.generators());
     let generators = BTreeSet::from_iter(references.map(|(_, it)| (&it.kind, &it.name)));
     for (kind, name) in generators {
-        found.extend(user.through_generator(api, kind, name).await?);
+        found.extend(user.through_generator(api, kind, name).await.transpose());
     }
-    Ok(found)
+    found
 }
 
-/// The features of a generator, each with what ESO would do instead.
-fn features(manifest: Manifest<'_>) -> Vec<(Feature, String)> {
+/// The feature of a generator, with what ESO would do instead.
+fn feature(manifest: Manifest<'_>) -> Option<(Feature, String)> {
     let settings = manifest.settings();
     let exchange = settings.exchange.unwrap_or_default();
     let spec = manifest.generator_spec();
     let logs_in_as_role =
         spec["auth"]["jwt"].is_object() || spec["role"].as_str().is_some_and(|it| !it.is_empty());
 
-    let mut features = Vec::new();
     if settings.login_namespace.is_some() {
         let effect = format!("ESO ignores {LOGIN_NAMESPACE}, and would read the login from this namespace");
-        features.push((Feature::CentralLogin, effect));
-    }
-    if exchange.identity.is_some() {
-        features.push((Feature::ShortLivedToken, format!("ESO ignores {IDENTITY}, and would send no token")));
+        Some((Feature::CentralLogin, effect))
+    } else if exchange.identity.is_some() {
+        Some((Feature::ShortLivedToken, format!("ESO ignores {IDENTITY}, and would send no token")))
     } else if exchange.expires.is_some() {
         let effect = format!("ESO ignores {EXPIRES}, and would replace the token only at the interval");
-        features.push((Feature::ShortLivedToken, effect));
+        Some((Feature::ShortLivedToken, effect))
     } else if manifest.generator_kind() == STS && logs_in_as_role {
-        features.push((Feature::ShortLivedToken, "ESO cannot return the session of a role".to_owned()));
+        Some((Feature::ShortLivedToken, "ESO cannot return the session of a role".to_owned()))
+    } else {
+        None
     }
-    features
 }

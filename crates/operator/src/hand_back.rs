@@ -54,6 +54,8 @@ pub enum Outcome {
     WouldPrepare,
     /// ESO may still replace a value.
     AtRisk,
+    /// The caller may not read its generator. Released roles lack that permission, so this is no risk.
+    NotChecked,
 }
 
 impl std::fmt::Display for Outcome {
@@ -62,6 +64,7 @@ impl std::fmt::Display for Outcome {
             Self::Prepared => "prepared",
             Self::WouldPrepare => "would prepare",
             Self::AtRisk => "at risk",
+            Self::NotChecked => "not checked",
         })
     }
 }
@@ -97,7 +100,7 @@ impl Entry {
 pub struct Report {
     /// The number of ExternalSecrets and PushSecrets.
     pub examined: usize,
-    /// Those that needed preparation or are at risk.
+    /// Those that needed preparation, are at risk or could not be checked.
     pub items: Vec<Entry>,
 }
 
@@ -140,7 +143,8 @@ pub fn run(
         let (examined, mut items) = (findings.len() + pushes.len(), Vec::new());
         for (object, finding) in findings {
             let extensions = extensions::of_external_secret(&view.api, &object).await;
-            items.extend(extension_risks(&EXTERNAL_SECRETS, &object.key, extensions));
+            let entry = |extension| Entry::new(&EXTERNAL_SECRETS, &object.key, extension_risk(extension));
+            items.extend(extensions.into_iter().map(entry));
 
             let key = object.target();
             let result = match (finding, results.get(&key)) {
@@ -287,17 +291,15 @@ async fn generator_risk(api: &Api, kind: &str, name: &str) -> Option<String> {
     })
 }
 
-/// An entry for each feature of an object that ESO lacks. Its Secret is prepared nevertheless.
-fn extension_risks(
-    resource: &Resource,
-    key: &ObjectKey,
-    extensions: Result<Vec<Extension>, ApiError>,
-) -> Vec<Entry> {
-    let risks = match extensions {
-        Ok(extensions) => Vec::from_iter(extensions.into_iter().map(|extension| extension.detail)),
-        Err(error) => vec![format!("its generator cannot be read: {error}")],
-    };
-    risks.into_iter().map(|why| Entry::new(resource, key, at_risk(why))).collect()
+/// The result for a feature that ESO lacks. It has a row of its own, and the object's Secret is prepared nevertheless.
+fn extension_risk(extension: Result<Extension, ApiError>) -> (Outcome, String) {
+    match extension {
+        Ok(extension) => at_risk(extension.detail),
+        Err(error) if error.code == 403 => {
+            (Outcome::NotChecked, format!("its generator may need Coffer, and cannot be read: {error}"))
+        }
+        Err(error) => at_risk(format!("its generator cannot be read: {error}")),
+    }
 }
 
 async fn renew(
@@ -343,10 +345,9 @@ async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Vec<Entry>>, A
     for (key, risk, [kind, name]) in risks.select("", |key, it| Some((key.clone(), it.0, it.1.clone()))) {
         let risk = generator_risk(&view.api, &kind, &name).await.or(risk.map(str::to_owned));
         let user = User { kind: PUSH_SECRETS.kind, key: &key };
-        let mut own =
-            extension_risks(&PUSH_SECRETS, &key, user.through_generator(&view.api, &kind, &name).await);
-        own.extend(risk.map(|why| Entry::new(&PUSH_SECRETS, &key, at_risk(why))));
-        entries.push(own);
+        let extension = user.through_generator(&view.api, &kind, &name).await.transpose();
+        let results = extension.map(extension_risk).into_iter().chain(risk.map(at_risk));
+        entries.push(results.map(|result| Entry::new(&PUSH_SECRETS, &key, result)).collect());
     }
     Ok(entries)
 }

@@ -27,7 +27,6 @@ use crate::context::metrics::Metrics;
 pub use crate::context::reliant::ReliantObject;
 use crate::context::view::View;
 use crate::credential::observe::login;
-
 pub use crate::extensions::{Extension, Feature};
 use crate::generator::CLUSTER_GENERATORS;
 pub use crate::push_secret::planned::{Action, Effect, PushEntry};
@@ -201,7 +200,7 @@ pub fn run_with_consent(
                 login::rehearse(&view, object).await;
                 // The verdict already names a generator that cannot be read.
                 extensions
-                    .extend(extensions::of_external_secret(&view.api, object).await.unwrap_or_default());
+                    .extend(extensions::of_external_secret(&view.api, object).await.into_iter().flatten());
             }
         }
         let mut demands = Demands::default();

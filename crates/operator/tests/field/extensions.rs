@@ -62,4 +62,17 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
         assert_eq!(entry.map(|it| it.result), Some(hand_back::Outcome::AtRisk), "{object}");
     }
     assert!(handed.items.iter().all(|it| it.object != "ExternalSecret/plain"));
+
+    world.api.forbid(WEBHOOKS);
+    let handed = hand_back::run(world.config("hand-back"), world.options.clone(), true).await.unwrap();
+    let unchecked = handed.items.iter().filter(|it| it.result == hand_back::Outcome::NotChecked);
+    assert_eq!(
+        Vec::from_iter(unchecked.map(|it| it.object.as_str())),
+        [
+            "ExternalSecret/exchange",
+            "ExternalSecret/expiring",
+            "ExternalSecret/plain-webhook",
+            "PushSecret/push"
+        ]
+    );
 }

@@ -41,13 +41,13 @@ impl Controller {
             let result = match action {
                 Action::Copy { subject, keys, data, vanished } => {
                     let mut what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
-                    let mut event = (copy_severity, "ValuesReplaced");
+                    let (mut severity, mut reason) = (copy_severity, "ValuesReplaced");
                     if !vanished.is_empty() {
                         what =
                             format!("the store does not have the optional {}, and {what}", named(&vanished));
-                        event = (Severity::Warning, "OptionalEntryMissing");
+                        (severity, reason) = (Severity::Warning, "OptionalEntryMissing");
                     }
-                    self.keep_copy(object, &subject, &data, (event.0, event.1, &what))
+                    self.keep_copy(object, &subject, &data, (severity, reason, &what))
                         .await
                         .map_err(End::from)
                 }

@@ -2,7 +2,6 @@
 
 use coffer_model::annotations::{self, credentials, key_changes, login};
 use coffer_model::secret::{Secret, SecretMap};
-
 use coffer_resolver::managed;
 use coffer_resolver::render::Rendered;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
@@ -143,7 +142,7 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         }
         Content::Generic(wanted) => {
             let mut wanted = wanted.clone();
-            generic::record(product.source_records(object), &mut wanted);
+            generic::set_or_remove_annotations(product.source_records(object), &mut wanted);
             (generic::as_secret(&wanted).data, Vec::new(), Action::WriteGeneric(wanted))
         }
     };
@@ -248,7 +247,7 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
         product.fetched.unmatched.write(object, secret);
         record_templates(object, product.templates.clone(), existing, secret);
     }
-    record(product.source_records(object), secret);
+    set_or_remove_annotations(product.source_records(object), secret);
     let Some(existing) = existing else { return Ok(wanted) };
     if let Some(result) = existing.annotation(login::RESULT).filter(|_| existing.data == secret.data) {
         secret
@@ -269,7 +268,7 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
 }
 
 /// Sets the annotations that have a value, and removes the others.
-fn record(records: [(String, Option<String>); 2], wanted: &mut Secret) {
+fn set_or_remove_annotations(records: [(String, Option<String>); 2], wanted: &mut Secret) {
     let annotations = wanted.metadata.annotations.get_or_insert_default();
     for (name, value) in records {
         annotations.remove(&name);

@@ -6,7 +6,6 @@ use coffer_model::secret::Secret;
 use coffer_model::{hash, tree};
 use coffer_providers::budget::Budget;
 use coffer_providers::contract::SecretMap;
-
 use coffer_resolver::render::{TemplateSources, check_size, render_generic};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_template::{Engine, Meter};
@@ -90,7 +89,7 @@ pub(crate) fn is_intact(object: &Json, stored: Option<&str>) -> bool {
 }
 
 /// Sets the annotations that have a value, and removes the others.
-pub(super) fn record(records: [(String, Option<String>); 2], wanted: &mut Json) {
+pub(super) fn set_or_remove_annotations(records: [(String, Option<String>); 2], wanted: &mut Json) {
     let Some(annotations) = wanted["metadata"]["annotations"].as_object_mut() else { return };
     for (name, value) in records {
         annotations.remove(&name);

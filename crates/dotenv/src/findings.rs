@@ -34,6 +34,9 @@ pub enum Problem {
     /// The line has no `=`.
     #[error("expected NAME=VALUE; start a comment with #, and put a value of several lines in quotes")]
     NoAssignment,
+    /// The line is the end of unquoted base64 that has several lines.
+    #[error("this looks like the end of the base64 value above; join the lines of that value")]
+    WrappedValue,
     /// The name cannot be a key of a Secret.
     #[error("the name is not a valid key; use 1 to 253 of the characters A-Z, a-z, 0-9, '_', '-' and '.'")]
     InvalidName,

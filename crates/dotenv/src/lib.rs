@@ -16,6 +16,7 @@
 
 mod findings;
 mod value;
+mod wrapped;
 
 use std::collections::BTreeMap;
 
@@ -47,10 +48,16 @@ pub fn parse(bytes: &[u8]) -> Result<EnvFile, Vec<AtLine<Problem>>> {
     let mut file = EnvFile::default();
     let mut problems = Vec::new();
     let mut line_of_name = BTreeMap::new();
+    let mut previous_line = "";
 
     while !reader.rest.is_empty() {
         let line = reader.line;
+        let text = first_line(reader.rest);
+        let is_wrapped = wrapped::continues(previous_line, text);
+        previous_line = text;
+
         match reader.assignment() {
+            Ok(_) if is_wrapped => problems.push(AtLine { line, finding: Problem::WrappedValue }),
             Ok(None) => {}
             Ok(Some((name, value))) => {
                 let repeated = line_of_name.insert(name, line).map(|earlier| Warning::Repeated { earlier });

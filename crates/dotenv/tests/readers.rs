@@ -133,6 +133,22 @@ fn a_file_that_is_not_text_is_rejected_at_its_first_such_line() {
 }
 
 #[test]
+fn the_end_of_wrapped_base64_is_not_taken_for_a_name() {
+    for (width, next_line, is_rejected) in [
+        (64, "hidden==", true),
+        (76, "hiddenX=", true),
+        (64, "API=", false),
+        (64, "debug=", false),
+        (63, "hidden==", false),
+    ] {
+        let text = format!("KEY={}\n{next_line}\n", "a".repeat(width));
+
+        let problem = parse(text.as_bytes()).err().map(|problems| (problems[0].line, problems[0].finding));
+        assert_eq!(problem, is_rejected.then_some((2, Problem::WrappedValue)), "{text}");
+    }
+}
+
+#[test]
 fn a_repeated_name_keeps_its_last_value_with_a_warning() {
     let file = parse(b"A=first\n\nexport A=last\n").expect("valid");
 

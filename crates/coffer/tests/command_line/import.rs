@@ -84,6 +84,8 @@ fn an_import_creates_updates_and_prunes_and_names_each_key() {
     let preview = cluster.import(first, "secret/app --dry-run");
     assert_prints(&preview, &["secret/app created in namespace default (dry run)", added]);
     assert!(cluster.stored("app").is_empty());
+    let misplaced = cluster.import(first, "secret/app --dry-run -n absent");
+    assert!(misplaced.code == 1 && misplaced.stderr.contains("create the namespace"), "{}", misplaced.stderr);
     assert_prints(&cluster.import(first, "secret/app"), &["secret/app created in namespace default", added]);
     assert_eq!(cluster.stored("app"), ["A=hidden 1", "B=hidden$x", "C=hidden", "EMPTY="]);
 

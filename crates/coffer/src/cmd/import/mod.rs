@@ -10,8 +10,10 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_trace::text::{count, printable};
+use http::header::CONTENT_TYPE;
+use http::{Method, Request};
 use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use self::plan::{Action, FIELD_MANAGER, Plan};
 use crate::cli::Global;
@@ -40,14 +42,9 @@ pub(crate) async fn run(global: &Global, flags: &Import) -> Result<Exit, Failure
     let has_changes = plan.keys().any(Action::writes);
     if has_changes {
         check_may_write(&secret, &plan, flags)?;
-    }
-    if has_changes && !flags.dry_run {
-        let written = if is_new {
-            create(&api, &key, secret, values).await
-        } else {
-            update(&api, &key, &secret, &values, &plan).await
-        };
-        written.map_err(|error| failure(&url, &error))?;
+        let write =
+            if is_new { creation(&key, secret, values) } else { update(&key, &secret, &values, &plan) };
+        write.send(&api, flags.dry_run).await.map_err(|error| failure(&url, &error))?;
     }
 
     let outcome = match (is_new, has_changes) {
@@ -113,26 +110,51 @@ fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), F
         .next("to replace those values, which keeps no copy of them, add --overwrite"))
 }
 
-async fn create(api: &Api, key: &ObjectKey, mut secret: Secret, values: SecretMap) -> Result<(), ApiError> {
+/// The one request that changes the Secret.
+struct Write {
+    method: Method,
+    path: String,
+    content_type: &'static str,
+    body: Json,
+}
+
+impl Write {
+    /// In a dry run, the server authorizes and validates the request, and stores nothing.
+    async fn send(self, api: &Api, is_dry_run: bool) -> Result<(), ApiError> {
+        let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
+        let request = Request::builder()
+            .method(self.method)
+            .uri(format!("{}?fieldManager={FIELD_MANAGER}{dry_run}", self.path))
+            .header(CONTENT_TYPE, self.content_type)
+            .body(self.body.to_string().into_bytes())
+            .map_err(|error| ApiError::unreachable(error.to_string()))?;
+        api.request::<IgnoredAny>(request).await.map(drop)
+    }
+}
+
+fn creation(key: &ObjectKey, mut secret: Secret, values: SecretMap) -> Write {
     secret.data = values;
-    api.create::<IgnoredAny>(&SECRETS, key, "", &secret, FIELD_MANAGER).await.map(drop)
+    Write {
+        method: Method::POST,
+        path: SECRETS.path(&key.namespace, "", ""),
+        content_type: "application/json",
+        body: json!(secret),
+    }
 }
 
 /// Patches the keys that change, and only in the version of the Secret that the plan is based on.
-async fn update(
-    api: &Api,
-    key: &ObjectKey,
-    secret: &Secret,
-    values: &SecretMap,
-    plan: &Plan,
-) -> Result<(), ApiError> {
+fn update(key: &ObjectKey, secret: &Secret, values: &SecretMap, plan: &Plan) -> Write {
     let names = plan.iter().filter(|(action, _)| action.writes()).flat_map(|(_, names)| names);
     // A key that the file lacks becomes null, which removes it.
     let encoded = |name: &String| values.get(name).map(|value| STANDARD.encode(value.expose()));
     let data = BTreeMap::from_iter(names.map(|name| (name, encoded(name))));
 
-    let patch = json!({"metadata": {"resourceVersion": secret.resource_version()}, "data": data});
-    api.merge_patch::<IgnoredAny>(&SECRETS, key, "", &patch, FIELD_MANAGER).await.map(drop)
+    Write {
+        method: Method::PATCH,
+        path: SECRETS.path(&key.namespace, &key.name, ""),
+        content_type: "application/merge-patch+json",
+        body: json!({"metadata": {"resourceVersion": secret.resource_version()}, "data": data}),
+    }
 }
 
 fn failure(url: &str, error: &ApiError) -> Failure {

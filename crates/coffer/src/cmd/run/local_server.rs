@@ -2,9 +2,11 @@
 //!
 //! That directory may come from somebody else's repository or archive, and nobody has named its kubeconfig.
 //! So the file may hold credentials, but may not say to run a program or to send the content of another file.
+//! Its server has to be on this machine, because that server chooses the variables of the command.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
+use std::net::IpAddr;
 use std::os::fd::IntoRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -30,6 +32,8 @@ enum Unusable {
     OtherOwner,
     #[error("its user has more than embedded credentials, and so may run a program or read a file")]
     NotSelfContained,
+    #[error("its server is not on this machine")]
+    RemoteServer,
     #[error("it is not a kubeconfig of coffer up")]
     Invalid,
     #[error(transparent)]
@@ -68,6 +72,9 @@ fn load_local(sources: Sources) -> Result<Config, Unusable> {
     if !has_only_embedded_credentials(document) {
         return Err(Unusable::NotSelfContained);
     }
+    if !has_only_local_servers(document) {
+        return Err(Unusable::RemoteServer);
+    }
 
     let kubeconfig = Some(private_copy(document)?);
     Sources { kubeconfig, ..sources }.load().map_err(|_| Unusable::Invalid)
@@ -81,10 +88,46 @@ fn has_only_embedded_credentials(document: &Json) -> bool {
     document["users"].as_array().is_some_and(|users| users.iter().all(is_embedded))
 }
 
+fn has_only_local_servers(document: &Json) -> bool {
+    let is_local = |entry: &Json| {
+        let cluster = &entry["cluster"];
+        cluster["proxy-url"].is_null() && cluster["server"].as_str().is_some_and(is_loopback)
+    };
+    document["clusters"].as_array().is_some_and(|clusters| clusters.iter().all(is_local))
+}
+
+fn is_loopback(url: &str) -> bool {
+    let Ok(url) = url.parse::<http::Uri>() else { return false };
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
 /// The path of a copy in memory, which lasts as long as the process. A client reads its kubeconfig again to renew
 /// its credentials, and by then the original may have been replaced with one that was never checked.
 fn private_copy(document: &Json) -> std::io::Result<PathBuf> {
     let mut copy = File::from(memfd_create("kubeconfig", MemfdFlags::CLOEXEC)?);
     copy.write_all(document.to_string().as_bytes())?;
     Ok(format!("/proc/self/fd/{}", copy.into_raw_fd()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_loopback_address_without_a_proxy_is_local() {
+        for (cluster, expected) in [
+            (json!({"server": "https://127.0.0.1:6443"}), true),
+            (json!({"server": "https://[::1]:6443"}), true),
+            (json!({"server": "https://localhost:6443"}), true),
+            (json!({"server": "https://localhost.example.com"}), false),
+            (json!({"server": "https://127.0.0.1@example.com"}), false),
+            (json!({"server": "https://127.0.0.1:6443", "proxy-url": "http://example.com"}), false),
+        ] {
+            let document = json!({"clusters": [{"cluster": cluster}]});
+            assert_eq!(has_only_local_servers(&document), expected, "{cluster}");
+        }
+    }
 }

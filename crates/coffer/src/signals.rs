@@ -55,7 +55,7 @@ pub(crate) fn ended() {
 #[expect(clippy::exit, reason = "whatever still runs is what the user does not want to wait for")]
 fn end_at_once() {
     say(
-        "coffer: exited immediately; if it has run pods, their Secret files stay on the tmpfs until the next start",
+        "coffer: exited immediately; if pods ran, their Secret files may remain on the tmpfs until the next start with this directory",
     );
     std::process::exit(i32::from(Exit::Problem as u8));
 }

@@ -43,6 +43,8 @@ const HEALTHY: &str = "ok";
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// The limit on open connections. A plugin normally serves only the API server on its own machine.
 const MAX_CONNECTIONS: usize = 64;
+/// The pause after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The least time between two warnings about rejections of one kind. Servers retry every few seconds.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -117,9 +119,9 @@ impl Plugin {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => stream,
                     Err(error) => {
-                        // The likely cause is a lack of file descriptors, which only the end of a connection fixes.
+                        // The likely cause is a lack of file descriptors, which an immediate retry does not cure.
                         tracing::warn!(%error, "a connection could not be accepted");
-                        connections.join_next().await;
+                        self.clock.sleep(ACCEPT_PAUSE).await;
                         continue;
                     }
                 },

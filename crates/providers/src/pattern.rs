@@ -1,6 +1,6 @@
 //! The regular expressions of searches and stores, which pay for their work.
 //!
-//! They have the dialect of [`crate::strategies::compile_name`], in which `\w` includes all of Unicode.
+//! They have the dialect of the crate `regex`, in which `\w` includes all of Unicode.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::budget::{Budget, INLINE_MEMORY, INLINE_STEPS};
 use crate::contract::{Find, ProviderError, Result, SecretMap};
 
 /// The compiled sizes that are tried in turn, each with the steps that the attempt costs.
-const SIZES: [(usize, usize); 3] = [(32 << 10, 500), (1 << 20, 10_000), (10 << 20, 400_000)];
+const SIZES: [(usize, usize); 4] =
+    [(32 << 10, 500), (1 << 20, 10_000), (4 << 20, 100_000), (10 << 20, 400_000)];
 /// At worst, each byte of a name costs one step for each so many bytes of compiled pattern.
 const SIZE_PER_STEP: usize = 16 << 10;
 /// Few patterns come near their worst case, so a search pays for one of this many of those steps.

@@ -117,6 +117,7 @@ pub fn decode_map(strategy: &str, map: SecretMap) -> Result<SecretMap, String> {
 ///
 /// # Errors
 /// When it is no regular expression.
+#[deprecated(note = "use `pattern::NamePattern`, which pays for its work")]
 pub fn compile_name(pattern: &str) -> Result<regex::Regex, ProviderError> {
     regex::Regex::new(pattern).map_err(|error| crate::pattern::invalid(pattern, &error))
 }

@@ -156,7 +156,8 @@ impl Account {
 
     /// Waits for an [`Admission`], and returns whether it came in time.
     async fn admit(&self) -> bool {
-        let Seat { pool, namespace, admission, .. } = &*self.seat;
+        let Seat { pool, namespace, .. } = &*self.seat;
+        let admission = self.seat.admission();
         let admitted = pin!(admission.get_or_init(|| pool.admit(namespace)));
         let Some(clock) = &pool.clock else {
             admitted.await;
@@ -194,12 +195,20 @@ struct Seat {
     inline: AtomicUsize,
     /// How many computations wait for the pool.
     waiting: AtomicUsize,
-    admission: OnceCell<Admission>,
+    /// [`Budget::end_reads`] may replace it with an empty one.
+    admission: Mutex<Arc<OnceCell<Admission>>>,
+}
+
+impl Seat {
+    fn admission(&self) -> Arc<OnceCell<Admission>> {
+        self.admission.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 impl Budget {
     fn new(pool: Arc<Pool>, namespace: &str, admission: OnceCell<Admission>) -> Self {
         let namespace = namespace.to_owned();
+        let admission = Mutex::new(Arc::new(admission));
         let seat = Seat { pool, namespace, inline: 0.into(), waiting: 0.into(), admission };
         Self::seated(Arc::new(seat))
     }
@@ -269,7 +278,7 @@ impl Budget {
         &self,
         work: impl Fn(&Meter) -> T + Send + Sync + 'static,
     ) -> Result<T, Limit> {
-        let Seat { pool, namespace, admission, inline, .. } = &*self.0.seat;
+        let Seat { pool, namespace, inline, .. } = &*self.0.seat;
         let work = Arc::new(move |meter: &Meter| METER.sync_scope(meter.clone(), || work(meter)));
         let stages = [
             (None, INLINE_STEPS, INLINE_MEMORY),
@@ -284,7 +293,7 @@ impl Budget {
             }
             let (thread, allowance, memory) = stages[stage];
             let left = limits::STEPS.saturating_sub(self.0.steps.load(Relaxed));
-            let admitted = admission.initialized();
+            let admitted = self.0.seat.admission().initialized();
             let room = if admitted { limits::DATA } else { SMALL_DATA + SHARE };
             let (steps, data) = (allowance.min(left), room.saturating_sub(self.0.data.load(Relaxed)));
             let meter = Meter::new(steps, memory, data);

@@ -1,10 +1,11 @@
 //! What the responses of stores cost a reconcile.
 //!
 //! A response needs room before it is buffered, under the same rules as fetched data. The room stays with the reconcile
-//! until that ends, so it also covers the value that is taken from the response. A response for which there is no room
-//! is dropped, and requested again after the wait.
+//! until its reads end, so it also covers the value that is taken from the response. A response for which there is no
+//! room is dropped, and requested again after the wait.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, PoisonError};
 
 use coffer_http::BodyGate;
 use coffer_template::{Limit, limits};
@@ -41,6 +42,16 @@ impl Budget {
         }
     }
 
+    /// Stops being a large reconcile if only responses made it one. The caller must hold nothing but counted data.
+    pub fn end_reads(&self) {
+        let seat = &self.0.seat;
+        // A rehearsal shares the seat with data that this budget does not count.
+        let is_alone = Arc::strong_count(seat) == 1;
+        if is_alone && seat.admission().initialized() && self.0.cover(self.0.data.load(Relaxed)) {
+            *seat.admission.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
+        }
+    }
+
     /// Whether a failure may be due to this budget. Other reconciles must not share such a failure.
     pub fn is_exhausted(&self) -> bool {
         self.exceeded().is_some() || self.0.lacks_room.load(Relaxed)
@@ -49,12 +60,12 @@ impl Budget {
     /// Takes room for `bytes` if that needs no wait, and returns whether the reconcile has it.
     pub fn try_hold(&self, bytes: usize) -> bool {
         let seat = &self.0.seat;
-        if seat.admission.initialized() || self.0.cover(bytes) {
+        let admission = seat.admission();
+        if admission.initialized() || self.0.cover(bytes) {
             return true;
         }
         // tokio would otherwise report a free permit as pending when the task has run for long.
-        let admit =
-            tokio::task::unconstrained(seat.admission.get_or_init(|| seat.pool.admit(&seat.namespace)));
+        let admit = tokio::task::unconstrained(admission.get_or_init(|| seat.pool.admit(&seat.namespace)));
         let is_admitted = admit.now_or_never().is_some();
         if is_admitted {
             self.0.repay();

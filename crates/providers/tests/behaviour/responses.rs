@@ -5,6 +5,7 @@ use std::sync::Arc;
 use coffer_providers::budget::{Budget, Pool};
 use coffer_providers::client::{HttpClient, Options, Request};
 use coffer_providers::contract::ProviderError;
+use coffer_providers::pattern::NamePattern;
 use coffer_sim::mocks::{self, Mock, MockServer, Response};
 
 use crate::world::World;
@@ -89,4 +90,25 @@ async fn a_write_waits_before_it_is_sent_and_is_never_repeated() {
         "{error}"
     );
     assert_eq!(server.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn a_reconcile_stays_large_after_its_reads_only_for_data_that_it_keeps() {
+    for (kept, stays_large) in [(1000, false), (LARGE, true)] {
+        let (pool, holder) = busy_pool();
+        holder.keep(kept).await.unwrap();
+        holder.for_rehearsal().end_reads();
+        assert!(!pool.budget("busy").try_hold(LARGE));
+
+        holder.end_reads();
+        assert_eq!(pool.budget("busy").try_hold(LARGE), !stays_large);
+    }
+}
+
+#[tokio::test]
+async fn a_reconcile_can_compile_many_ordinary_patterns_for_names() {
+    let budget = Arc::<Pool>::default().budget("ns");
+    for _ in 0..15 {
+        budget.clone().scope(NamePattern::new(r"^[\w-]{1,63}$")).await.unwrap();
+    }
 }

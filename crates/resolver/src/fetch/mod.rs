@@ -86,6 +86,7 @@ impl Resolver {
             let value = absent.sort(EntryPath::Data(index), value)?.flatten();
             values.extend(value.map(|value| (entry.secret_key.to_string(), value)));
         }
+        reader.end_reads();
         if spec.target.deletion == DeletionPolicy::Retain
             && let Some((entry, cause)) = absent.first.take()
         {

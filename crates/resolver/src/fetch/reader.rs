@@ -74,6 +74,12 @@ impl<'a> Reader<'a> {
         std::mem::take(&mut self.warnings.lock())
     }
 
+    /// Gives back the room that only the responses needed.
+    pub(super) fn end_reads(&self) {
+        self.repeated.lock().clear();
+        self.budget.end_reads();
+    }
+
     pub(super) fn finish(self) -> (Unmatched, ReadStores, SourceVersions) {
         (self.unmatched.into_inner(), self.stores.into_inner(), self.versions.into_inner())
     }
@@ -90,7 +96,7 @@ impl<'a> Reader<'a> {
                 Error::of_reference(error, &entry.remote, Missing::Key)
             })?;
             let root = connection.client.property_root();
-            self.select(&connection, (document, root), &entry.remote, |client, document, remote| {
+            self.select(&connection, document, root, &entry.remote, |client, document, remote| {
                 client.value(document, remote)
             })
             .await?
@@ -120,7 +126,8 @@ impl<'a> Reader<'a> {
                         document.map_err(|error| Error::of_reference(error, remote, Missing::Key))?;
                     self.select(
                         &connection,
-                        (document, PropertyRoot::Unknown),
+                        document,
+                        PropertyRoot::Unknown,
                         remote,
                         |client, document, remote| client.map(document, remote),
                     )
@@ -192,7 +199,8 @@ impl<'a> Reader<'a> {
     async fn select<T: Send + 'static>(
         &self,
         connection: &Connection,
-        (outline, root): (Arc<Outline>, PropertyRoot),
+        outline: Arc<Outline>,
+        root: PropertyRoot,
         remote: &RemoteRef,
         select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
     ) -> Result<T, Error> {

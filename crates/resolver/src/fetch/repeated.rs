@@ -38,6 +38,11 @@ impl<'a> Repeated<'a> {
         self.documents.get(place).cloned()
     }
 
+    pub(super) fn clear(&mut self) {
+        self.documents.clear();
+        self.bytes = 0;
+    }
+
     pub(super) fn keep(&mut self, place: (StoreKey, RemoteKey), outline: &Arc<Outline>, budget: &Budget) {
         let bytes = self.bytes + outline.document().content.len();
         let fits = || bytes <= ALWAYS_KEPT || bytes <= limits::DATA && budget.try_hold(bytes);

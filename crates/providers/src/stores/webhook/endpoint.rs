@@ -243,7 +243,7 @@ impl Endpoint {
             Operation::Push(value) if spec.body.is_empty() => Some(value.clone()),
             _ => None,
         };
-        // A push may hold a lock on its remote key, so it must not wait for room for data.
+        // A push may hold a lock on its remote key, so its request does not stay counted as data.
         let counts = matches!(operation, Operation::Read | Operation::Generate);
         let (templates, is_push) = (self.templates.clone(), matches!(operation, Operation::Push(_)));
         let render = move |meter: &Meter| -> Result<Request> {

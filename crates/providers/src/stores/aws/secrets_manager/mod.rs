@@ -27,11 +27,19 @@ pub(super) struct SecretsManager {
     context: ProviderContext,
     /// Held during a push, so that pushes of two properties do not overwrite each other.
     writing: tokio::sync::Mutex<()>,
+    checked: search::Checked,
 }
 
 impl SecretsManager {
     pub(super) fn new(api: Api, names: Names, deletion: Deletion, context: &ProviderContext) -> Self {
-        Self { api, names, deletion, context: context.clone(), writing: tokio::sync::Mutex::default() }
+        Self {
+            api,
+            names,
+            deletion,
+            context: context.clone(),
+            writing: tokio::sync::Mutex::default(),
+            checked: search::Checked::default(),
+        }
     }
 
     async fn read(&self, name: String, version: &str) -> Result<Option<Document>> {

@@ -3,12 +3,14 @@
 //! AWS treats the key and the value of a tag as two independent prefixes, so `service: shop` also finds
 //! `service=shop-admin`. ESO delivers such secrets, and users may depend on them, so they only get a warning.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value as Json, json};
 
 use super::{SecretsManager, payload, secret_name};
-use crate::budget::{Found, Listing};
+use crate::budget::{Budget, Found, Listing};
 use crate::contract::{Find, ProviderError, Result, Search, SecretMap};
 use crate::pattern::NamePattern;
 use crate::stores::aws::tags;
@@ -18,6 +20,37 @@ use crate::stores::cloud::{self, list, string};
 const EXCLUDED: [&str; 3] = ["AccessDeniedException", "ResourceNotFoundException", "InvalidRequestException"];
 /// The most secrets that a warning names.
 const MAX_NAMED: usize = 10;
+/// The most searches that [`Checked`] remembers.
+const MAX_CHECKED: usize = 4096;
+
+/// The searches by tags that have no warning as long as they find the same names, and so need no list.
+#[derive(Default)]
+pub(super) struct Checked {
+    hasher: RandomState,
+    fingerprints: Mutex<HashSet<u64>>,
+}
+
+impl Checked {
+    fn fingerprint(&self, find: &Find, values: &SecretMap) -> u64 {
+        self.hasher.hash_one((find, Vec::from_iter(values.keys())))
+    }
+
+    fn fingerprints(&self) -> MutexGuard<'_, HashSet<u64>> {
+        self.fingerprints.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn contains(&self, fingerprint: u64) -> bool {
+        self.fingerprints().contains(&fingerprint)
+    }
+
+    fn insert(&self, fingerprint: u64) {
+        let mut fingerprints = self.fingerprints();
+        if MAX_CHECKED <= fingerprints.len() {
+            fingerprints.clear();
+        }
+        fingerprints.insert(fingerprint);
+    }
+}
 
 /// The names that a listing has returned.
 #[derive(Default)]
@@ -40,12 +73,21 @@ impl SecretsManager {
         }
 
         let values = self.read_batches(find, &pattern).await?;
-        if find.tags.is_empty() || values.is_empty() {
+        let fingerprint = self.checked.fingerprint(find, &values);
+        if find.tags.is_empty() || values.is_empty() || self.checked.contains(fingerprint) {
             return Ok(with_warning(values, &BTreeSet::new()));
         }
         // A batch has no tags. The list serves only the warning, so its failure withholds no value.
-        let listed = self.list_secrets(find).await.unwrap_or_default();
-        Ok(with_warning(values, &listed.inexact))
+        let listed = match self.list_secrets(find).await {
+            Err(error) if Budget::current().is_exhausted() => return Err(error),
+            Err(ProviderError::Retryable(_)) => return Ok(with_warning(values, &BTreeSet::new())),
+            result => result.unwrap_or_default(),
+        };
+        let search = with_warning(values, &listed.inexact);
+        if search.warnings.is_empty() {
+            self.checked.insert(fingerprint);
+        }
+        Ok(search)
     }
 
     async fn list_secrets(&self, find: &Find) -> Result<Listed> {

@@ -14,7 +14,6 @@ use coffer_runtime::queue::Outcome;
 use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::denial;
@@ -56,7 +55,7 @@ pub(crate) struct Meta {
     pub(crate) labels: Labels,
     pub(crate) annotations: Labels,
     pub(crate) finalizers: Vec<String>,
-    deletion_timestamp: Option<IgnoredAny>,
+    deletion_timestamp: Option<String>,
 }
 
 impl Meta {
@@ -70,6 +69,10 @@ impl Meta {
 
     pub(crate) fn is_deleting(&self) -> bool {
         self.deletion_timestamp.is_some()
+    }
+
+    pub(crate) fn deleted_at(&self) -> Option<Timestamp> {
+        self.deletion_timestamp.as_ref()?.parse().ok()
     }
 
     pub(crate) fn has_finalizer(&self, finalizer: &str) -> bool {

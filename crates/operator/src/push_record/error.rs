@@ -66,6 +66,12 @@ pub(crate) enum Refusal {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OtherPushSecret(pub(crate) Option<String>);
 
+impl OtherPushSecret {
+    pub(crate) fn is_in_own_namespace(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
 impl fmt::Display for OtherPushSecret {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
@@ -131,6 +137,11 @@ pub(crate) enum Error {
     Write { key: String, store: String, cause: Box<Self> },
     #[error("PushSecret {0} has the same remote key, and has not reached its store yet")]
     SuccessorPending(String),
+    #[error(
+        "a PushSecret in another namespace may be taking over, and its store is unavailable; the deletion waits for \
+         at most five minutes"
+    )]
+    ClaimPending,
     #[error("{0}: {1}")]
     At(String, Box<Self>),
 

@@ -37,7 +37,12 @@ async fn present_address(stores: &mut Stores<'_>, receipt: &Receipt) -> Result<O
 
     // An edit may have led the store to another account, so only the secret itself can then show that it is the same.
     let is_unedited = receipt.store_version.as_ref().is_none_or(|it| *it == remote.store_version);
-    let is_same = is_unedited
-        || receipt.identity.is_some() && remote.identity(&receipt.entry).await? == receipt.identity;
-    Ok(is_same.then_some(present))
+    if is_unedited || receipt.identity.is_none() {
+        return Ok(is_unedited.then_some(present));
+    }
+    match remote.identity(&receipt.entry).await {
+        // A deletion has no later pass, and would leave the value behind.
+        Err(error) if stores.object.meta.is_deleting() => Err(error),
+        identity => Ok(identity.is_ok_and(|it| it == receipt.identity).then_some(present)),
+    }
 }

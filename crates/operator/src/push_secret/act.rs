@@ -69,7 +69,7 @@ impl Actor<'_, '_> {
                     // if the store has let this PushSecret see the address.
                     let may_claim = match error {
                         Error::Refused(Refusal::Rival(_, rival)) => {
-                            rival.0.is_some() || !target.has(Content::Unknown)
+                            rival.is_in_own_namespace() || !target.has(Content::Unknown)
                         }
                         _ => false,
                     };

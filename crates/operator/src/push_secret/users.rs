@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coffer_model::eso::push_secret::{DataTo, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::Find;
+use coffer_providers::contract::{Find, ProviderError};
 use coffer_providers::pattern::NamePattern;
 use coffer_resolver::spec::{ExternalSecret, Source};
 use coffer_runtime::api::ObjectKey;
@@ -14,7 +14,7 @@ use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::future::join_all;
 
-use super::observed::{Content, Stored, Target, User, Want};
+use super::observed::{Content, Target, User, Want};
 use super::source;
 use super::stores::Stores;
 use crate::api::conditions::DELETED;
@@ -24,6 +24,8 @@ use crate::push_record::object::PushSecret;
 
 /// How long a deletion waits for the stores of another namespace, which may have been made to hang.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its deletion a PushSecret tries again while those stores are unavailable.
+const PROOF_PERIOD: Duration = Duration::from_secs(300);
 
 /// A living PushSecret that has written to the address of `target`.
 pub(super) fn rival(
@@ -78,14 +80,31 @@ pub(super) async fn wants(
         wants.extend(receipts.into_iter().map(|receipt| Want { owner: owner.clone(), receipt }));
     }
 
-    wants.extend(join_all(claims).await.into_iter().flatten());
-    if stores.stop.is_cancelled() { Err(Error::Stopping) } else { Ok(wants) }
+    let claims = join_all(claims).await;
+    if stores.stop.is_cancelled() {
+        return Err(Error::Stopping);
+    }
+    // The period belongs to this object, so no claimant can extend it.
+    let end = object.meta.deleted_at().and_then(|it| it.checked_add(PROOF_PERIOD).ok());
+    if claims.iter().any(|it| it.is_undecided) && end.is_some_and(|end| stores.view.clock.now() < end) {
+        return Err(Error::ClaimPending);
+    }
+    wants.extend(claims.into_iter().flat_map(|it| it.proven));
+    Ok(wants)
+}
+
+/// What a PushSecret of another namespace has shown.
+#[derive(Default)]
+struct Claims {
+    proven: Vec<Want>,
+    /// Whether its store was too slow, or failed in a way that may pass.
+    is_undecided: bool,
 }
 
 /// The addresses of `unwanted` that a PushSecret of another namespace wants and can reach. Anybody can name an address,
 /// so a claim counts only if the claimant's own store shows the value, or if ESO has listed the entry.
-async fn proven_claims(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[Receipt]) -> Vec<Want> {
-    let mut proven = Vec::new();
+async fn proven_claims(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[Receipt]) -> Claims {
+    let mut claims = Claims::default();
     let prove = async {
         let mut theirs = Stores::select(stores.view, owner.clone(), stores.stop);
         for receipt in intentions(&mut theirs, unwanted).await {
@@ -94,21 +113,26 @@ async fn proven_claims(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[
                 continue;
             }
             let Ok(remote) = theirs.open(&receipt.store).await else { continue };
-            let is_listed = receipt.ownership != Ownership::Intended;
-            let sees_value = |stored: Stored| stored.content == Content::Different;
-            if is_listed || remote.inspect(&receipt.entry, at, None).await.is_ok_and(sees_value) {
-                proven.push(Want { owner: owner.clone(), receipt });
+            // Only the entries that ESO has listed are more than intentions here.
+            if receipt.ownership == Ownership::Intended {
+                let stored = remote.inspect(&receipt.entry, at, None).await;
+                claims.is_undecided |= matches!(stored, Err(Error::Inspect(ProviderError::Retryable(_))));
+                if !stored.is_ok_and(|it| it.content == Content::Different) {
+                    continue;
+                }
             }
+            claims.proven.push(Want { owner: owner.clone(), receipt });
         }
     };
 
     let budget = stores.view.resolver.pool.budget(&owner.meta.namespace);
-    tokio::select! {
+    let has_timed_out = tokio::select! {
         biased;
-        () = budget.scope(Box::pin(prove)) => {}
-        () = stores.view.clock.sleep(PROOF_TIMEOUT) => {}
-    }
-    proven
+        () = budget.scope(Box::pin(prove)) => false,
+        () = stores.view.clock.sleep(PROOF_TIMEOUT) => true,
+    };
+    claims.is_undecided |= has_timed_out;
+    claims
 }
 
 /// Whether `want` may be for the value of `receipt`. Equal names in other backends are ordinary between namespaces.

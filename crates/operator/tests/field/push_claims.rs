@@ -42,8 +42,10 @@ async fn a_claim_from_another_namespace_counts_only_if_its_store_reaches_the_add
         claim(&test, json!({"memory": store}), has_source).await;
 
         test.delete("p").await;
-        if fault == hangs {
-            test.world.pass(seconds(70)).await;
+        if fault == hangs || fault == Fault::Unavailable {
+            test.world.pass(seconds(200)).await;
+            assert_eq!(test.backends.shown(), "main/k=1", "{store} {fault:?}");
+            test.world.pass(seconds(600)).await;
         }
         assert_eq!((test.get("p"), &*test.backends.shown()), (Json::Null, expected), "{store} {fault:?}");
         if expected.is_empty() {
@@ -94,6 +96,8 @@ async fn a_receipt_without_an_account_stays_valid_unless_its_store_has_moved() {
             test.backends.set("two/k", "", "foreign");
         }
         test.delete("p").await;
+        // The name of an event comes from the time.
+        test.world.clock.advance(seconds(1));
         let _operator = start_aws(&test).await;
         assert_eq!((test.get("p"), &*test.backends.shown()), (Json::Null, expected));
         test.expect_event("p", event);

@@ -38,7 +38,9 @@ pub(crate) async fn measure(count: usize) {
     let server = KubeApiserver::start_with_roles(&etcd, &ApiserverOptions::default());
     let kubectl = server.kubectl();
     install_crds(&kubectl);
-    let kubeconfig = server.install(&Release::of(Controller::Operator)).kubeconfig;
+    // The chart's role permits only the Lease that it names. This one is the operator's default.
+    let release = Release::of(Controller::Operator).set("leaderElectionID=external-secrets-controller");
+    let kubeconfig = server.install(&release).kubeconfig;
     let mut command = servers::coffer();
     command.args(["operator", "--live-addr=0", "--enable-leader-election"]);
 

@@ -151,8 +151,9 @@ impl Controller {
             Err(error) => {
                 let context =
                     current.map(|_| format!("unable to update secret {}: ", key.name)).unwrap_or_default();
-                let remedy =
-                    current.map(|it| super::end::changed_type(&error, it, &secret)).unwrap_or_default();
+                let remedy = current
+                    .map(|it| super::end::changed_type(&error, object, it, &secret))
+                    .unwrap_or_default();
                 return Err(failed(
                     Ending::WriteFailed,
                     context + &without_rendered_text(&error.message) + &remedy,

@@ -3,7 +3,7 @@
 use coffer_model::secret::Secret;
 use coffer_resolver::ErrorKind;
 use coffer_resolver::fetch::{FetchError, Fetched};
-use coffer_resolver::spec::Spec;
+use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::ApiError;
 use coffer_types::time::{Timestamp, rfc3339};
 
@@ -119,14 +119,24 @@ pub(super) fn refused(target: &str, refusal: &Refusal) -> End {
 }
 
 /// The remedy for an update that the API server has rejected, if it would change the type of the Secret, or "".
-pub(super) fn changed_type(error: &ApiError, current: &Secret, wanted: &Secret) -> String {
+pub(super) fn changed_type(
+    error: &ApiError,
+    owner: &ExternalSecret,
+    current: &Secret,
+    wanted: &Secret,
+) -> String {
     let [old, new] = [current, wanted].map(|it| it.secret_type.as_deref().unwrap_or("Opaque"));
     if error.code != 422 || old == new {
         return String::new();
     }
+    // Any other Secret may hold the keys of other writers, and may not be created again.
+    let deletion = if super::target::is_controlled_by(current, owner) {
+        ", or delete the Secret, which is then created again with the new type and with new generated values"
+    } else {
+        ""
+    };
     format!(
-        "; the type of a Secret cannot change from {old} to {new}. Undo the edit of target.template.type, or delete \
-         the Secret, which is then created again with the new type and with new generated values"
+        "; the type of a Secret cannot change from {old} to {new}. Undo the edit of target.template.type{deletion}"
     )
 }
 

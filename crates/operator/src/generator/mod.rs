@@ -158,7 +158,7 @@ pub(crate) fn is_local(kind: &str) -> bool {
 }
 
 /// Why a `generatorRef` cannot be used.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Unresolved {
     #[error("unable to get generator: {0}")]
     Unsupported(String),

@@ -202,14 +202,17 @@ impl Controller {
 
         // A spec can have patterns to compile.
         let checked = Budget::current().run(move |_| provider.check(&spec, &scope)).await;
-        if let Some(error) = checked.map_err(ProviderError::from).flatten().err().or(forbidden_address) {
+        if let Err(error) = checked.map_err(ProviderError::from).flatten() {
             return verdict(Err(Failed::Validate(error)), capabilities);
         }
         if is_referent {
             // Its credentials lie with who uses it: there is nothing to connect with yet.
             return verdict(Ok(Validation::Unknown), capabilities);
         }
-        verdict(self.validate_login(store).await, capabilities)
+        let validation = self.validate_login(store).await.and_then(|validation| {
+            forbidden_address.map_or(Ok(validation), |error| Err(Failed::Validate(error)))
+        });
+        verdict(validation, capabilities)
     }
 
     /// The error for a store whose namespace may not reach its `address`. Many validations send no request, and so

@@ -84,7 +84,7 @@ async fn a_store_that_isolation_rejects_is_not_ready_and_names_the_setting() {
             Some("http://localhost:8087 is a local address"),
         ),
         (
-            json!({"vault": {"server": "https://vault", "auth": pod_login}}),
+            json!({"vault": {"server": "http://127.0.0.1:8200", "auth": pod_login}}),
             "",
             Some("without serviceAccountRef"),
         ),
@@ -233,6 +233,14 @@ async fn a_changed_type_has_a_remedy_that_works() {
     let remedy =
         "cannot change from Opaque to example.com/new. Undo the edit of target.template.type, or delete";
     assert!(message(&object).contains(remedy), "{}", message(&object));
+
+    let mut shared = external_secret("s", "1h", &["k=k"]);
+    shared["spec"]["target"] = json!({"creationPolicy": "Merge", "template": {"type": "example.com/new"}});
+    world.api.put(SECRETS, "ns", "shared", json!({"type": "Opaque"}));
+    world.api.put(ES, "ns", "shared", shared);
+    world.settle().await;
+    let object = world.api.get(ES, "ns", "shared").unwrap();
+    assert!(message(&object).ends_with("Undo the edit of target.template.type"), "{}", message(&object));
 
     world.api.delete_object(SECRETS, "ns", "es");
     world.pass(seconds(10)).await;

@@ -26,7 +26,7 @@ pub(crate) struct Case {
 }
 
 /// Each case is built only when it is needed, from the URL of a server that runs [`respond`].
-pub(crate) const CASES: [fn(&str) -> Case; 24] = [
+pub(crate) const CASES: [fn(&str) -> Case; 25] = [
     windows_without_a_date,
     too_many_windows,
     missing_entries,
@@ -40,6 +40,7 @@ pub(crate) const CASES: [fn(&str) -> Case; 24] = [
     large_search,
     rewrites,
     generator_entries,
+    missing_generators,
     large_generator,
     templates,
     template_items,
@@ -174,6 +175,17 @@ fn generator_entries(_: &str) -> Case {
     });
     let subject = external_secret(json!({"dataFrom": from}));
     case("`dataFrom[].sourceRef.generatorRef`", [generator("UUID", json!({}))], subject, SYNCED)
+}
+
+fn missing_generators(_: &str) -> Case {
+    let reference = |index: usize| json!({"kind": "UUID", "name": format!("g{}", index / 100)});
+    let from = many(5000, |index| json!({"sourceRef": {"generatorRef": reference(index)}}));
+    case(
+        "`dataFrom[].sourceRef.generatorRef.name`",
+        [],
+        external_secret(json!({"dataFrom": from})),
+        "not found",
+    )
 }
 
 fn large_generator(_: &str) -> Case {

@@ -313,6 +313,7 @@ async fn an_isolated_author_reaches_no_name_that_resolves_to_loopback() {
     }
     let context = context.with_author(Author::Stranger);
     let spec = json!({"url": format!("http://store.test:{port}/"), "result": {}});
-    assert!(format!("{:?}", use_store("webhook", &spec, &context).await).contains("an isolated namespace"));
+    let result = format!("{:?}", use_store("webhook", &spec, &context).await);
+    assert!(result.contains("only with --ambient-credentials=all"), "{result}");
     assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }

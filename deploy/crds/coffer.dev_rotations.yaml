@@ -202,6 +202,35 @@ spec:
               reason:
                 description: The reason of the conditions, unless all is well.
                 type: string
+              request:
+                description: The last request for a refresh, and what has become of
+                  it.
+                properties:
+                  generation:
+                    description: The generation that the Secret had after the refresh.
+                    minimum: 0
+                    type: integer
+                  id:
+                    description: The value of the ExternalSecret's annotation `force-sync`,
+                      up to 100 characters.
+                    type: string
+                  outcome:
+                    default: Pending
+                    description: How far the request has come.
+                    enum:
+                    - Pending
+                    - Unchanged
+                    - Delivered
+                    - Stalled
+                    - Finished
+                    - Undone
+                    type: string
+                  replaced:
+                    description: The generation that the Secret had when the request
+                      arrived.
+                    minimum: 0
+                    type: integer
+                type: object
               secret:
                 description: The name of the Secret.
                 type: string
@@ -213,6 +242,21 @@ spec:
                 description: The number of items in `credentials`.
                 minimum: 0
                 type: integer
+              warnings:
+                description: The consumers that read only the password when the last
+                  credential was issued. They delay no rotation.
+                items:
+                  description: Something that a person should know about a workload
+                    of the rotation's own namespace.
+                  properties:
+                    message:
+                      description: The problem and its remedies.
+                      type: string
+                    workload:
+                      description: The workload, as `KIND/NAME`.
+                      type: string
+                  type: object
+                type: array
             type: object
         type: object
     served: true

@@ -228,7 +228,7 @@ pub(crate) struct Notes<'a> {
     pub(crate) untested: Option<&'a Untested>,
     /// A database's user, and the statement that ends its hand-made password.
     pub(crate) ending_of_password: Option<(String, String)>,
-    /// Whether the request has succeeded with the delivery, because the caller does not wait.
+    /// Whether the request has ended with the delivery, and has not waited for the rest.
     pub(crate) is_delivered: bool,
     /// Whether the request was an emergency, and its credentials are revoked.
     pub(crate) has_revoked_leak: bool,
@@ -242,8 +242,10 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         (Stage::Finished, Some(remainder)) => result(rotation, remainder),
         (stage, _) if notes.is_delivered => {
             let revoked = if notes.has_revoked_leak { ", and the leaked credential is revoked" } else { "" };
+            let value =
+                if rotation.current().is_some_and(|it| it.restores.is_some()) { "earlier" } else { "new" };
             format!(
-                "The new value is delivered{revoked}.\nThe rotation continues ({stage}): {}.",
+                "The {value} value is delivered{revoked}.\nThe rotation continues ({stage}): {}.",
                 printable(&position.obstacle)
             )
         }

@@ -214,7 +214,8 @@ async fn report(
 
     let mut notes =
         print::Notes { remainder: has_succeeded.then_some(remainder), untested, ..Default::default() };
-    notes.is_delivered = *outcome == Some(Outcome::Delivered);
+    notes.is_delivered = !flags.status
+        && matches!(outcome, Some(Outcome::Delivered | Outcome::Shortfall(Shortfall::Unrevocable(_))));
     // An emergency succeeds only after its revocations.
     notes.has_revoked_leak = flags.emergency && has_succeeded;
     if *outcome == Some(Outcome::Finished) && rotation.left_valid().is_some() {

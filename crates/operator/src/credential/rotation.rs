@@ -161,7 +161,14 @@ impl Rotator<'_> {
 
         // The record is stored first, so that no undo can restore what the actions revoke.
         ledger.companion.record = next.record;
-        ledger.companion.store(shared, object, existing, self.was_blocked).await?;
+        match ledger.companion.store(shared, object, existing, self.was_blocked).await {
+            // A receipt only informs, so it is no reason to hold a refresh.
+            Err(Failure::Lasting(_)) if ledger.companion.record.request != stored.request => {
+                ledger.companion.record.request.clone_from(&stored.request);
+                ledger.companion.store(shared, object, existing, self.was_blocked).await?;
+            }
+            result => result?,
+        }
         let record = &ledger.companion.record;
         owner.announce(&stored, record);
         for (reason, message) in next.warnings {

@@ -303,6 +303,15 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
 
 /// Says that a credential which Coffer has not issued still works, and how to end it.
 fn left_valid(generation: &Generation, notes: &Notes<'_>) -> String {
+    if !generation.clients.is_empty() {
+        let clients = Vec::from_iter(generation.clients.iter().map(ToString::to_string));
+        return format!(
+            "\nDo not end the credential of generation {} yet. These programs have logged in with it after the restarts: {}\n\
+             Give them the Secret's login first. Coffer has not issued that credential, so it stays valid.",
+            generation.number,
+            printable(&clients.join("; "))
+        );
+    }
     let ending = match &notes.ending_of_password {
         Some((user, statement)) => format!(
             "end it. If it is the password of {}, run:\n    {}",
@@ -342,6 +351,9 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
         }
         None if rotation.kept_until.is_some() => {
             format!("{found}. Coffer keeps the earlier credential for an undo.")
+        }
+        None if rotation.left_valid().is_some_and(|it| !it.clients.is_empty()) => {
+            "No pod has an earlier value from the Secret.".to_owned()
         }
         None if !is_foreign && rotation.left_valid().is_some() => format!("{found}."),
         None if is_foreign || not_revoked.is_empty() => format!("{found}. Coffer has revoked nothing."),
@@ -438,7 +450,11 @@ mod tests {
         let recognized =
             json!({"number": 1, "fate": "kept", "hasOriginal": true, "keptUntil": "2027-01-02T00:00:00Z"});
 
+        let in_use =
+            json!({"number": 1, "fate": "unused", "clients": [{"application": "legacy", "quietSeconds": 0}]});
+
         for (stage, first, expected, is_advised) in [
+            ("finished", in_use, "legacy", false),
             ("finished", json!({"number": 1, "fate": "unused"}), "generation 1 still works unless", true),
             ("retiring", recognized, "Coffer revokes it after 2027-01-02T00:00:00Z", false),
             ("finished", json!({"number": 1, "fate": "revoked"}), "of generation 1 are revoked", false),

@@ -13,6 +13,7 @@ mod watch;
 
 use coffer_model::annotations::login::CONSUMER_WOULD_FAIL;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
+use coffer_model::eso::Condition;
 use coffer_model::rotation_status::{Question, Shortfall};
 use coffer_operator::rotation_requests::request::{
     Companion, Follower, Outcome, Position, Progress, Remainder,
@@ -150,11 +151,15 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
 }
 
 /// Whether the operator has yet to act on a first request, or on a manifest that was applied just before a wait, or
-/// holds the first delivery.
+/// holds the first delivery, or fails at it.
 fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
     let annotations = &subject.object.annotations;
-    let is_held = subject.object.status.conditions.iter().any(|it| it.reason == CONSUMER_WOULD_FAIL);
-    is_held || annotations.contains_key(ROTATE) || flags.wait && annotations.contains_key(RETIRE)
+    let ready = Condition::ready(&subject.object.status.conditions);
+    let is_held = ready.is_some_and(|it| it.reason == CONSUMER_WOULD_FAIL);
+    let is_failing = ready.is_some_and(|it| !it.holds());
+    is_held
+        || annotations.contains_key(ROTATE)
+        || (flags.wait || is_failing) && annotations.contains_key(RETIRE)
 }
 
 /// Works out what the request will do, and fails if it must not be sent.

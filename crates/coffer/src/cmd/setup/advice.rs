@@ -276,8 +276,16 @@ impl Advice<'_> {
                 holders += &format!(" and {} more", all.len() - MAX_HOLDERS);
             }
             remarks.push(format!(
-                "These may hold the Secret's values too, and a rotation waits for them: {holders}"
+                "These may hold the Secret's values too: {holders}. A rotation waits for a copy, but not for Helm's \
+                 record of a release; a rollback to that release brings the old password back."
             ));
+        }
+        if ["postgres", "root"].contains(&self.proposal.login.user.as_str()) {
+            remarks.push(
+                "The application seems to log in as the server's superuser. Do not run the statements above for that \
+                 user: give the application a user of its own first, and run setup again."
+                    .to_owned(),
+            );
         }
         remarks
     }

@@ -197,7 +197,9 @@ fn require_editable(manifest: &Json) -> Result<(), Failure> {
 
     if spec.generators().any(|(_, it)| it.kind == KIND) {
         return Err(
-            problem("has a DatabaseLogin already").next(format!("see: coffer rotate es/{name} --status"))
+            problem("has a DatabaseLogin already").next(format!(
+                "to change its settings, edit that DatabaseLogin, and run: coffer refresh es/{name}\n  see: coffer rotate es/{name} --status"
+            ))
         );
     }
     if let Some(parent) = controller(&metadata_of(manifest)) {

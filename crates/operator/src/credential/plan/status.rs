@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::credentials::{Credentials, STORES};
 use coffer_model::annotations::login::{DELAYED, WAITING};
-use coffer_model::annotations::rotation::{self, ROTATE, Rotation};
+use coffer_model::annotations::rotation::{self, ConsumerWarning, Generation, ROTATE, Rotation};
 use coffer_model::eso::Condition;
 use coffer_model::rotation_status::{Emergency, Owner, Shortfall, Status};
 use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
@@ -46,7 +46,20 @@ pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status 
     // A refresh that only waits for a kept credential is part of that wait, which has a date.
     owner.is_pending &= record.kept_until.is_none() || owner.ready.is_none_or(|it| it.reason != WAITING);
     owner.shortfall = shortfall(object, record).filter(|_| !owner.is_pending);
-    Status::new(&owner, record)
+
+    let mut status = Status::new(&owner, record);
+    status.warnings.extend(record.left_valid().into_iter().flat_map(client_warnings));
+    status
+}
+
+/// A warning for each program that logs in with a hand-made credential. It quotes nothing from the server.
+fn client_warnings(generation: &Generation) -> impl Iterator<Item = ConsumerWarning> {
+    let message = format!(
+        "A program has logged in with the credential of generation {} after the restarts, so do not end that yet. \
+         coffer rotate --status names the program.",
+        generation.number
+    );
+    generation.clients.iter().map(move |it| ConsumerWarning::new(it.workload.clone(), message.clone()))
 }
 
 /// Whether an edit of an annotation causes a refresh.
@@ -84,6 +97,8 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
     if !generations.is_empty() && spec.reads_stores() && !generated.entries.contains_key(STORES) {
         sources.push("the stores".to_owned());
     }
+    sources
+        .extend(record.left_valid().map(|it| format!("generation {}, which it has not issued", it.number)));
     (!sources.is_empty()).then_some(Shortfall::Unrevocable(sources))
 }
 
@@ -94,4 +109,28 @@ pub fn unrevocable_sources(spec: &Spec, credentials: &Credentials) -> Vec<String
     let generators = spec.generators().filter(|(index, _)| !has_state(*index));
     let leases = credentials.entries.contains_key(STORES).then(|| "the leases of the stores".to_owned());
     generators.map(|(_, it)| format!("{}/{}", it.kind, it.name)).chain(leases).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_hand_made_credential_outlasts_an_emergency_and_its_clients_are_warned_of() {
+        let metadata = json!({"name": "db", "annotations": {rotation::REVOKE: "second"}});
+        let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
+        let object = ExternalSecret::parse(&json!({"metadata": metadata, "spec": spec})).unwrap();
+
+        for has_original in [false, true] {
+            let first = json!({"number": 1, "fate": "unused", "hasOriginal": has_original, "clients": [{}]});
+            let generations = json!([first, {"number": 2, "fate": "revoked", "states": ["second"]},
+                {"number": 3, "states": ["third"]}]);
+            let record = serde_json::from_value(json!({"generations": generations})).unwrap();
+
+            assert_eq!(shortfall(&object, &record).is_none(), has_original);
+            assert_eq!(of(&object, &record, Timestamp::UNIX_EPOCH).warnings.is_empty(), has_original);
+        }
+    }
 }

@@ -100,19 +100,17 @@ impl Coverage {
         let target = rotatable_target(object, spec, target, record)?;
 
         let credentials = Credentials::of(&target.metadata, &object.key.name).unwrap_or_default();
-        let mut leaked_generations = Vec::new();
         let Scope { revokes, unrevocable } = match emergency {
             Some(states) => match Scope::of_emergency(object, &credentials, record, states) {
                 Ok(scope) => scope,
-                // A person has to revoke these values, and can do so sooner if their holders restart at once.
-                Err(NotRevocable::NoCredential(_)) => {
-                    leaked_generations = held_generations(record);
-                    Scope::default()
-                }
+                Err(NotRevocable::NoCredential(_)) => Scope::default(),
                 Err(why) => return Err(Refusal::Emergency(why)),
             },
             None => Scope::of_rotation(&credentials, record),
         };
+        // A person has to revoke such values, and can do so sooner if their holders restart at once.
+        let is_by_hand = emergency.is_some() && revokes.is_empty();
+        let leaked_generations = if is_by_hand { held_generations(record) } else { Vec::new() };
         let leases = credentials.entries.values().filter(|it| it.lease.is_some());
 
         Ok(Self {

@@ -11,7 +11,6 @@ use coffer_runtime::events::Severity;
 use super::controller::Controller;
 use super::machine;
 use super::refusal::Hold;
-use crate::credential::ledger;
 use crate::generated::{NextGeneration, Stored};
 use crate::generator;
 
@@ -28,8 +27,7 @@ impl Controller {
         next: &NextGeneration,
     ) -> Option<Hold> {
         let target = stored.target.as_ref()?;
-        let is_emergency = ledger::leaked(object).any(|name| !name.is_empty());
-        if is_emergency || machine::has_reason(&object.status, machine::REJECTED) {
+        if self.has_leaked_credential(object) || machine::has_reason(&object.status, machine::REJECTED) {
             return None;
         }
 

@@ -90,10 +90,13 @@ impl Controller {
         }
         let caches = &self.shared.caches;
         let has_target = spec.target.manifest.is_some() || caches.secrets.get(&object.target()).is_some();
-        let mut leaked = ledger::leaked(object);
-        let is_valid =
-            |name: &str| caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some();
-        has_target && !object.status.synced.is_empty() && !leaked.any(is_valid)
+        has_target && !object.status.synced.is_empty() && !self.has_leaked_credential(object)
+    }
+
+    /// Whether a credential that an emergency names is not revoked yet. The annotation outlasts that.
+    pub(super) fn has_leaked_credential(&self, object: &ExternalSecret) -> bool {
+        let states = &self.shared.caches.generator_states;
+        ledger::leaked(object).any(|name| states.get(&ObjectKey::new(&object.key.namespace, name)).is_some())
     }
 
     /// Whether the target has to be rendered again because of an edit to a `templateFrom` source.

@@ -185,7 +185,7 @@ fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
 
 pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, values: &SearchValues) -> Option<Subject> {
     let current = record.current()?;
-    let is_emergency = record.previous().iter().any(|it| owner.policy.has_leaked(it));
+    let is_emergency = owner.policy.is_emergency(record);
     // The copies that can follow by themselves are found by their old values, so those count at first.
     let revoked = values.revoked.iter().filter(|_| !record.revoked_copies.is_empty());
     let inquiry = Inquiry {

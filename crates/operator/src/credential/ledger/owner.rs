@@ -108,10 +108,14 @@ impl Policy {
             || generation.states.iter().any(|name| self.leaked.contains(name))
     }
 
-    /// Whether the pause stops the rotation. An emergency goes on until nobody has a value that it has revoked.
+    /// Whether somebody may still have a replaced value that an emergency names. The annotation outlasts that.
+    pub(crate) fn is_emergency(&self, record: &Rotation) -> bool {
+        record.previous().iter().any(|it| record.verified <= it.number && self.has_leaked(it))
+    }
+
+    /// Whether the pause stops the rotation.
     pub(crate) fn pauses(&self, record: &Rotation) -> bool {
-        self.is_paused
-            && !record.previous().iter().any(|it| record.verified <= it.number && self.has_leaked(it))
+        self.is_paused && !self.is_emergency(record)
     }
 }
 

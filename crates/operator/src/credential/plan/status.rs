@@ -99,6 +99,10 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
     }
     sources
         .extend(record.left_valid().map(|it| format!("generation {}, which it has not issued", it.number)));
+    // The spec may have lost the source of the leaked values.
+    if sources.is_empty() {
+        sources.extend(generations.iter().map(|number| format!("generation {number}")));
+    }
     (!sources.is_empty()).then_some(Shortfall::Unrevocable(sources))
 }
 

@@ -367,8 +367,10 @@ fn release_generations(
     for generation in previous.iter_mut().filter(|it| !it.fate.has_ended()) {
         let is_copy = |name: &String| ledger.records.get(name).is_some_and(|it| it.is_copy);
         generation.states.retain(|name| seen(name).is_none() || !is_copy(name));
-        generation.spare |=
-            evidence == Evidence::Proven && !current.logged_in && outlasts_retirement(generation);
+        generation.spare |= evidence == Evidence::Proven
+            && !current.logged_in
+            && outlasts_retirement(generation)
+            && !facts.policy.has_leaked(generation);
 
         let own = Vec::from_iter(generation.states.iter().filter(|name| seen(name).is_some()));
         let unconfirmed = Vec::from_iter(own.iter().filter(|name| !generation.revoked.contains(**name)));

@@ -244,7 +244,7 @@ spec:
                 type: integer
               warnings:
                 description: The consumers that read only the password when the last
-                  credential was issued. They delay no rotation.
+                  credential was issued, and the clients of a hand-made login.
                 items:
                   description: Something that a person should know about a workload
                     of the rotation's own namespace.

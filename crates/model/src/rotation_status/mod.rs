@@ -61,7 +61,7 @@ pub struct Status {
     /// The credentials that the server accepts for this namespace, and that have no record.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<ListedLeftover>,
-    /// The consumers that read only the password when the last credential was issued. They delay no rotation.
+    /// The consumers that read only the password when the last credential was issued, and the clients of a hand-made login.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ConsumerWarning>,
     /// The last request for a refresh, and what has become of it.

@@ -116,6 +116,42 @@ def saved_login(api: str, server: Server) -> None:
         team.check_secrecy()
 
 
+def saved_pool(api: str, server: Server) -> None:
+    """A restarted pod that has opened its only session before the watch holds its login too."""
+    with Team(api, server, "pool") as team:
+        if not shows_addresses(server):
+            server.query("GRANT pg_read_all_stats TO manager")
+            team.callback(server.query, "REVOKE pg_read_all_stats FROM manager")
+        team.add_external_secret()
+        first = team.settle()
+        team.hold(first)
+        team.rotate()
+        until("the delivery", lambda: team.record()["generations"][-1]["number"] == 2)
+
+        # A pod that has started in the second of a delivery may have either value.
+        time.sleep(3)
+        container = {"name": "shop", "image": "shop", "envFrom": [{"secretRef": {"name": "db"}}]}
+        team.create("Pod", "shop", spec={"schedulerName": "none", "containers": [container]})
+        now = time.strftime("%FT%TZ", time.gmtime())
+        running = {"name": "shop", "ready": True, "started": True, "state": {"running": {"startedAt": now}}}
+        status = {
+            "phase": "Running",
+            "startTime": now,
+            "podIPs": [{"ip": server.host}],
+            "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": now}],
+            "containerStatuses": [running],
+        }
+        team.send("PATCH", "Pod", "shop/status", {"status": status})
+        pool = open_session(team, first)
+        team.send("DELETE", "Secret", "copy")
+        until("the stall", lambda: reason(team) == STALLED)
+        assert clients(team)[0]["workload"] == "Pod/shop" and len(team.enabled()) == 2
+
+        pool.communicate()
+        team.send("DELETE", "Pod", "shop")
+        team.settle()
+
+
 def brief_sessions(api: str, server: Server) -> None:
     """With the default times, a program that connects for 200 ms every five seconds is noticed. A deadline ends that."""
     with Team(api, server, "brief", flags=DEFAULT_SETTLING) as team:
@@ -154,9 +190,11 @@ def hand_made_in_use(api: str, server: Server) -> None:
 
 def bystanders(api: str, server: Server) -> None:
     """The server's own processes, failed logins and the checks of another operator are no clients."""
+    # The search must not find the checker's copies, because that namespace stands for another cluster.
+    searches = ["--rotation-settling-time=20s", "--rotation-limit-search"]
     checks = ["--login-check-interval=1s"]
     with (
-        Team(api, server, "bystanders", flags=["--rotation-settling-time=20s"]) as team,
+        Team(api, server, "bystanders", flags=searches) as team,
         Team(api, server, "checker", flags=checks) as checker,
     ):
         team.configure(tls={"mode": "require"})
@@ -204,7 +242,8 @@ def bystanders(api: str, server: Server) -> None:
             assert server.engine != "postgresql" or len(workers) > 1, "no query has had a worker"
         earlier.communicate()
         team.settle()
-        assert not warnings(team), warnings(team)
+        # On MySQL, that warning is about the routine which the second login cannot read.
+        assert warnings(team) <= {"GeneratorWarning"}, warnings(team)
 
 
 def behind_pgbouncer(api: str, server: Server) -> None:
@@ -332,6 +371,6 @@ def parsec(api: str, server: Server) -> None:
 
 CASES = [
     *(saved_login, brief_sessions, hand_made_in_use, bystanders, behind_pgbouncer, without_process),
-    *(disabled_predecessor, crowd, parsec),
+    *(saved_pool, disabled_predecessor, crowd, parsec),
 ]
 ENGINES = {"behind_pgbouncer": "postgresql", "crowd": "postgresql", "without_process": "mysql", "parsec": "mysql"}

@@ -18,7 +18,9 @@ def run(postgres: Postgres, logs: Path) -> None:
     assert to_revocation <= 10, f"the first revocation takes {to_revocation} commands"
     commands = follow(page, logs / "tutorial", environment)
 
-    warnings = ["kubectl", "get", "events", "--field-selector=type=Warning,involvedObject.kind!=Node", "-o=name"]
+    # The test's cluster has no DNS server, which its kubelet reports for each pod.
+    selector = "type=Warning,involvedObject.kind!=Node,reason!=MissingClusterDNS"
+    warnings = ["kubectl", "get", "events", f"--field-selector={selector}", "-o=name"]
     assert not subprocess.check_output(warnings, text=True), subprocess.check_output(warnings[:-1], text=True)
     log = postgres.log.read_text()
     assert not re.search(r"\[app\w*\] FATAL", log), "a login has failed"

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use coffer_operator::holders::PodAddress;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use kube::Client;
 use serde_json::Value as Json;
 
 use crate::workloads::{JOBS, PODS, REPLICA_SETS, for_each, listed_controller};
 
 /// The pods that have not ended, each with its workload as [`crate::workloads`] lists it.
-pub(crate) async fn pod_addresses(client: &Client, namespace: &str) -> Result<Vec<PodAddress>, ApiError> {
+pub(crate) async fn pod_addresses(client: &Client, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
+    let namespace = &secret.namespace;
     let mut controllers = BTreeMap::new();
     for resource in [&REPLICA_SETS, &JOBS] {
         let note = |object: Json| {
@@ -21,7 +22,8 @@ pub(crate) async fn pod_addresses(client: &Client, namespace: &str) -> Result<Ve
     }
 
     let mut addresses = Vec::new();
-    for_each(client, &PODS, namespace, |pod| addresses.extend(addresses_of(&pod, &controllers))).await?;
+    let note = |pod| addresses.extend(addresses_of(&pod, &secret.name, &controllers));
+    for_each(client, &PODS, namespace, note).await?;
     Ok(addresses)
 }
 
@@ -30,7 +32,7 @@ fn name(object: &Json) -> &str {
 }
 
 /// `controllers` has the controller of each ReplicaSet and Job.
-fn addresses_of(pod: &Json, controllers: &BTreeMap<String, String>) -> Vec<PodAddress> {
+fn addresses_of(pod: &Json, secret: &str, controllers: &BTreeMap<String, String>) -> Vec<PodAddress> {
     // A node's address is also that of every pod whose traffic the node masquerades.
     let has_own_address = pod["spec"]["hostNetwork"] != true;
     let has_ended = pod["status"]["phase"] == "Succeeded" || pod["status"]["phase"] == "Failed";
@@ -40,11 +42,34 @@ fn addresses_of(pod: &Json, controllers: &BTreeMap<String, String>) -> Vec<PodAd
 
     let owner = listed_controller(pod).unwrap_or_else(|| format!("Pod/{}", name(pod)));
     let workload = controllers.get(&owner).unwrap_or(&owner);
-    let addresses =
-        pod["status"]["podIPs"].as_array().into_iter().flatten().filter_map(|it| it["ip"].as_str());
-    addresses
-        .map(|address| PodAddress::new(address.to_owned(), name(pod).to_owned(), workload.clone()))
-        .collect()
+    let created = pod["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok());
+    let consumer_since = created.filter(|_| names_secret(&pod["spec"], secret));
+
+    let with_address = |address: &str| {
+        let mut found = PodAddress::new(address.to_owned(), name(pod).to_owned(), workload.clone());
+        found.consumer_since = consumer_since;
+        found
+    };
+    items(&pod["status"]["podIPs"]).filter_map(|it| it["ip"].as_str()).map(with_address).collect()
+}
+
+fn items(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Whether a variable or a volume of the pod `spec` is from `secret`.
+fn names_secret(spec: &Json, secret: &str) -> bool {
+    let has_variable = |container: &Json| {
+        items(&container["env"]).any(|it| it["valueFrom"]["secretKeyRef"]["name"] == secret)
+            || items(&container["envFrom"]).any(|it| it["secretRef"]["name"] == secret)
+    };
+    let has_files = |volume: &Json| {
+        volume["secret"]["secretName"] == secret
+            || items(&volume["projected"]["sources"]).any(|it| it["secret"]["name"] == secret)
+    };
+
+    let mut containers = items(&spec["containers"]).chain(items(&spec["initContainers"]));
+    containers.any(has_variable) || items(&spec["volumes"]).any(has_files)
 }
 
 #[cfg(test)]
@@ -68,7 +93,7 @@ mod tests {
                 "spec": {"hostNetwork": has_host_network}, "status": {"phase": phase, "podIPs": [{"ip": "10.0.0.7"}]}});
 
             let expected = expected.map(|it| PodAddress::new("10.0.0.7".into(), "web-1-x".into(), it.into()));
-            assert_eq!(addresses_of(&pod, &controllers), Vec::from_iter(expected));
+            assert_eq!(addresses_of(&pod, "db", &controllers), Vec::from_iter(expected));
         }
     }
 }

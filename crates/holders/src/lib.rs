@@ -129,8 +129,8 @@ impl Holders for Tracer {
         workloads(&self.client, namespace).await
     }
 
-    async fn pod_addresses(&self, namespace: &str) -> Result<Vec<PodAddress>, ApiError> {
-        addresses::pod_addresses(&self.client, namespace).await
+    async fn pod_addresses(&self, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
+        addresses::pod_addresses(&self.client, secret).await
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {

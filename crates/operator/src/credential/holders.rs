@@ -108,8 +108,8 @@ pub trait Holders: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// The addresses of the pods in `namespace` that have not ended, except for those that use their node's.
-    async fn pod_addresses(&self, _namespace: &str) -> Result<Vec<PodAddress>, ApiError> {
+    /// The addresses of the pods in the namespace of `secret` that have not ended, except for those that use their node's.
+    async fn pod_addresses(&self, _secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
         Ok(Vec::new())
     }
 
@@ -127,12 +127,14 @@ pub struct PodAddress {
     pub(crate) address: String,
     pub(crate) pod: String,
     pub(crate) workload: String,
+    /// When the pod was created, if it uses the rotated Secret.
+    pub consumer_since: Option<Timestamp>,
 }
 
 impl PodAddress {
     /// `workload` is `KIND/NAME` of the item of [`Holders::workloads`] that stands for the pod.
     pub fn new(address: String, pod: String, workload: String) -> Self {
-        Self { address, pod, workload }
+        Self { address, pod, workload, consumer_since: None }
     }
 }
 

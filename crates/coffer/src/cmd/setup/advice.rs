@@ -187,6 +187,9 @@ impl Advice<'_> {
             Engine::Postgresql => lines.extend([
                 format!("CREATE ROLE {admin} LOGIN CREATEROLE PASSWORD '...' IN ROLE pg_signal_backend;"),
                 format!("GRANT {} TO {admin} WITH ADMIN OPTION;", identifier(login.engine, &login.user)),
+                format!(
+                    "GRANT pg_read_all_stats TO {admin}; -- optional: shows which pod keeps an old login"
+                ),
             ]),
             Engine::Mysql => {
                 let pattern = grant_pattern(&login.database);

@@ -148,7 +148,7 @@ impl Searches {
         }
 
         let watcher = Watcher {
-            namespace: key.namespace.clone(),
+            secret: owner.object.target(),
             holders: rotations.holders.clone(),
             clock: owner.shared.clock.clone(),
             settling_time: rotations.settling_time,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coffer_model::annotations::sessions::Client;
 use coffer_providers::contract::ProviderError;
 use coffer_resolver::login_keys::Consumer;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
@@ -45,7 +45,8 @@ pub(crate) struct Assignment {
 
 /// What all watches of one rotation work with.
 pub(crate) struct Watcher {
-    pub(crate) namespace: String,
+    /// The rotated Secret.
+    pub(crate) secret: ObjectKey,
     pub(crate) holders: Arc<dyn Holders>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) settling_time: Duration,
@@ -112,7 +113,7 @@ impl Watcher {
     async fn run(&self, Assignment { login, source, recorded }: Assignment, publish: Publish<'_>) {
         let Some(source) = source else { return publish(Vec::new(), Coverage::Complete, &login) };
         let begun = self.clock.monotonic();
-        let clients = Clients::new(login.state.clone(), recorded);
+        let clients = Clients::new(login.state.clone(), login.replaced, recorded);
         let mut watch = LoginWatch { watcher: self, login: &login, publish, clients, begun };
 
         loop {
@@ -184,10 +185,10 @@ impl LoginWatch<'_> {
     }
 
     async fn look_up_pods(&mut self) -> Result<(), ApiError> {
-        let Watcher { holders, namespace, .. } = self.watcher;
-        let has_lost_pod = self.clients.locate(holders.pod_addresses(namespace).await?);
+        let Watcher { holders, secret, .. } = self.watcher;
+        let has_lost_pod = self.clients.locate(holders.pod_addresses(secret).await?);
         if has_lost_pod {
-            self.clients.release_departed(&unfinished(&holders.workloads(namespace).await?));
+            self.clients.release_departed(&unfinished(&holders.workloads(&secret.namespace).await?));
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Which programs still log in with a replaced login, and when each has stopped. Pure.
 //!
 //! The first list of a watch has the sessions from before the last known holder had gone. Any other session proves
-//! that its client has the old password. The first row that applies says when such a client stops counting:
+//! that its client has the old password. So does an earlier one from a pod that has only ever had a later login in its
+//! Secret, and does not use that. The first row that applies says when such a client stops counting:
 //!
 //! | The client | It stops counting |
 //! |---|---|
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::sessions::Client;
 use coffer_providers::login::{Origin, Session, SessionList};
+use coffer_types::time::Timestamp;
 
 use crate::credential::holders::PodAddress;
 
@@ -76,6 +78,8 @@ impl Tracked {
 pub(crate) struct Clients {
     /// See [`Client::state`].
     state: String,
+    /// When the target lost the login.
+    replaced: Timestamp,
     tracked: Vec<Tracked>,
     /// The monotonic time of the last list, with the IDs in it that prove nothing new.
     last: Option<(Duration, BTreeSet<u64>)>,
@@ -84,15 +88,17 @@ pub(crate) struct Clients {
     successor_peers: BTreeSet<Peer>,
     /// When each of those has first opened a session with the old login.
     first_strays: BTreeMap<Peer, Duration>,
+    /// Whether a session has had an address, which may be that of a pod.
+    has_seen_address: bool,
     /// `None` until the pods have been listed.
     pods: Option<Vec<PodAddress>>,
 }
 
 impl Clients {
     /// Continues with the clients that a record has.
-    pub(crate) fn new(state: String, recorded: Vec<Client>) -> Self {
+    pub(crate) fn new(state: String, replaced: Timestamp, recorded: Vec<Client>) -> Self {
         let track = |client: Client| Tracked { quiet: Duration::from_secs(client.quiet_seconds), client };
-        Self { state, tracked: recorded.into_iter().map(track).collect(), ..Self::default() }
+        Self { state, replaced, tracked: recorded.into_iter().map(track).collect(), ..Self::default() }
     }
 
     /// As a record has them.
@@ -134,6 +140,7 @@ impl Clients {
 
         let mut has_further_client = false;
         for session in list.watched.iter().filter(|it| it.origin == Origin::Client) {
+            self.has_seen_address |= !session.address.is_empty();
             has_further_client |= self.note(Peer::of(session), !known.contains(&session.id), now);
         }
         self.tracked.retain(|it| it.quiet < if it.client.shared { SHARED_QUIET } else { QUIET });
@@ -154,11 +161,14 @@ impl Clients {
             }
             return false;
         }
-        if !is_new {
+        if !is_new && !self.is_later_consumer(&peer) {
             return false;
         }
 
         let is_shared = self.successor_peers.iter().any(|it| peer.may_be(it));
+        if is_shared && !is_new {
+            return false;
+        }
         if is_shared && now < *self.first_strays.entry(peer.clone()).or_insert(now) + BURST {
             if MAX_PEERS < self.first_strays.len() {
                 self.first_strays.pop_first();
@@ -177,6 +187,14 @@ impl Clients {
         client.shared = is_shared;
         self.tracked.push(Tracked { client, quiet: Duration::ZERO });
         true
+    }
+
+    /// Whether `peer` is a pod that has got the Secret after the login was replaced, and so cannot have it from there.
+    ///
+    /// A pooler that was restarted meanwhile has sessions of earlier holders, but does not use their Secret.
+    fn is_later_consumer(&self, peer: &Peer) -> bool {
+        let mut pods = self.pods.iter().flatten().filter(|pod| pod.address == peer.address);
+        pods.any(|pod| Some(self.replaced) <= pod.consumer_since)
     }
 
     fn release_switched(&mut self, now: Duration) {
@@ -204,10 +222,11 @@ impl Clients {
         }
     }
 
-    /// Whether a list of the namespace's pods could name a client, or end its hold.
+    /// Whether a list of the namespace's pods could reveal a client, name one, or end its hold.
     pub(crate) fn needs_pods(&self) -> bool {
         let may_be_named = |it: &Tracked| !it.client.address.is_empty() && it.quiet < ADDRESS_LIFETIME;
-        self.tracked.iter().any(|it| !it.client.pod.is_empty() || may_be_named(it))
+        let is_first_lookup = self.has_seen_address && self.pods.is_none();
+        is_first_lookup || self.tracked.iter().any(|it| !it.client.pod.is_empty() || may_be_named(it))
     }
 
     /// Names the clients that are among `pods`. Returns whether the pod of one has gone.
@@ -347,7 +366,7 @@ mod tests {
         let mut server = Server::with_client();
         server.show(3600, &[session(1, "a")], &[]);
         server.show(12 * 3600 + 10, &[], &[]);
-        server.clients = Clients::new(String::new(), server.clients.recorded());
+        server.clients = Clients::new(String::new(), Timestamp::UNIX_EPOCH, server.clients.recorded());
         server.show(12 * 3600, &[], &[]);
         assert_eq!(server.addresses(), ["a"]);
         server.show(1, &[], &[]);

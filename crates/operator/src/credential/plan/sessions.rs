@@ -12,6 +12,7 @@ use coffer_model::annotations::rotation::{Fate, Generation, RETIRE_AFTER, Rotati
 use coffer_model::annotations::sessions::Client;
 use coffer_types::time::{Timestamp, rfc3339};
 
+use super::deadline;
 use super::findings::{Report, shortened};
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::owner::Policy;
@@ -28,6 +29,8 @@ pub(crate) struct WatchedLogin {
     pub(crate) generation: u64,
     /// Its GeneratorState, or "" if Coffer has not issued it.
     pub(crate) state: String,
+    /// When the target lost it.
+    pub(crate) replaced: Timestamp,
     /// Whether Coffer would revoke it now.
     pub(crate) is_due: bool,
 }
@@ -71,7 +74,8 @@ pub(super) fn watched_logins(record: &Rotation, ledger: &Ledger, policy: &Policy
 
     let mut logins = Vec::new();
     for earlier in record.previous().iter().filter(|it| it.fate == Fate::Kept && !policy.has_leaked(it)) {
-        let login = |state, is_due| WatchedLogin { generation: earlier.number, state, is_due };
+        let replaced = deadline::replaced(record, earlier);
+        let login = |state, is_due| WatchedLogin { generation: earlier.number, state, replaced, is_due };
         if earlier.states.is_empty() && !earlier.has_foreign_credential() {
             logins.push(login(String::new(), false));
         }
@@ -176,7 +180,7 @@ pub(super) fn show_hold(record: &mut Rotation, has_settled: bool, findings: &[Fi
     });
 
     let obstacle = format!(
-        "{} has logged in with generation {} after its last known holder had gone, so it may have saved that login. \
+        "{} has logged in with generation {} although no search finds that value, so it may have saved that login. \
          Make it use the Secret's present login, or set {RETIRE_AFTER} to go on without it{}",
         describe(&clients),
         held.number,

@@ -22,6 +22,8 @@ pub(crate) struct Clients {
     pub(crate) are_listed: bool,
     /// The value with which a program connects for one of every five seconds. No search finds it.
     pub(crate) program: Option<String>,
+    /// Whether the program keeps one session open instead.
+    pub(crate) has_pool: bool,
     /// Whether each login has sessions that prove nothing: an idle one of a pooler, workers, and Coffer's checks.
     pub(crate) has_bystanders: bool,
     /// Whether a watch never gets a connection.
@@ -61,9 +63,12 @@ impl Watch {
             return sessions;
         }
 
-        let is_connected = outside.clients.program.as_ref() == Some(login) && second.is_multiple_of(5);
+        let has_pool = outside.clients.has_pool;
+        let is_connected =
+            outside.clients.program.as_ref() == Some(login) && (has_pool || second.is_multiple_of(5));
         if is_connected && self.services.mistake != Some(Mistake::MissesSessions) {
-            sessions.push(Session::new(1000 + 3 * second, Origin::Client, ADDRESS, "shop"));
+            let id = if has_pool { 999 } else { 1000 + 3 * second };
+            sessions.push(Session::new(id, Origin::Client, ADDRESS, "shop"));
         }
         if outside.clients.has_bystanders {
             let is_confused = self.services.mistake == Some(Mistake::CountsOwnSessions);

@@ -541,7 +541,7 @@ impl Holders for Services {
         Ok(if is_overlooked { Vec::new() } else { self.outside.lock().manifests.clone() })
     }
 
-    async fn pod_addresses(&self, _: &str) -> Result<Vec<PodAddress>, coffer_runtime::api::ApiError> {
+    async fn pod_addresses(&self, _: &ObjectKey) -> Result<Vec<PodAddress>, coffer_runtime::api::ApiError> {
         Ok(self.outside.lock().pods.clone())
     }
 

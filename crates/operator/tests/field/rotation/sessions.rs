@@ -106,6 +106,29 @@ async fn the_hold_ends_after_a_day_of_watching_and_not_by_a_jump_of_the_clock() 
 }
 
 #[tokio::test]
+async fn a_pool_from_before_the_watch_holds_only_in_a_consumer_that_is_younger_than_the_delivery() {
+    // The pod is a restarted application, an older one, a restarted pooler, or a pooler that uses both logins.
+    for (address, age, holds) in [
+        (ADDRESS, Some(0), true),
+        (ADDRESS, Some(10), false),
+        (ADDRESS, None, false),
+        ("10.0.0.9", Some(0), false),
+    ] {
+        let mut site = listing().await;
+        let mut pod = PodAddress::new(address.into(), "shop-1".into(), "Deployment/shop".into());
+        pod.consumer_since = age.map(|age| site.world.clock.now() - seconds(age));
+        site.outside().pods = vec![pod];
+        site.outside().clients.program = Some(value(1));
+        site.outside().clients.has_pool = true;
+        site.outside().clients.has_bystanders = true;
+        site.outside().leaked.extend((!holds).then(|| value(1)));
+
+        site.rotate_and_pass(100).await;
+        assert_eq!(site.condition(), if holds { STALLED } else { "Ready Rotated" }, "{address}, {age:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_client_holds_only_its_own_generation() {
     let mut site = stalled().await;
     for current in 3..8 {

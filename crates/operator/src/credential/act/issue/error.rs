@@ -22,7 +22,8 @@ pub(super) enum Error {
     #[error("the new credential has not logged in: {0}")]
     Untried(String),
     #[error(
-        "no credential is free until that of GeneratorState {0} is retired. To revoke it now, set its \
+        "no credential is free until that of GeneratorState {0} is retired. A rotation does that once nobody holds it \
+         and coffer.dev/keep-for has passed, which you can shorten. To revoke it now, whoever holds it, set its \
          spec.garbageCollectionDeadline to a past time"
     )]
     Held(String),

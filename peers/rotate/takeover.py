@@ -152,4 +152,31 @@ def fixed_name(api: str, server: Server) -> None:
         assert team.accepts(team.delivered())
 
 
-CASES = [hand_made, from_a_store, fixed_name]
+def undo_of_takeover(api: str, server: Server) -> None:
+    """An undo restores the hand-made login only while the server accepts it."""
+    for name, keys in [("undokeys", ["DB_USER", "DB_PASSWORD"]), ("undourl", ["URL"])]:
+        with Application(api, server, name) as team:
+            values = {key: team.values()[key] for key in keys}
+            team.create("Secret", "db", stringData=values)
+            address = [f"--host={server.host}", f"--port={server.port}", f"--database={team.role}"]
+            flags = [f"--engine={server.engine}", "--tls-mode=require", *address]
+            manifests, advice = team.set_up("secret/db", *flags, *(["--role"] if server.engine == "mysql" else []))
+            team.create_administrator(advice)
+            # The copy keeps the takeover unfinished.
+            team.create("Secret", "copy", stringData=values)
+            team.apply(manifests)
+            until("the takeover", lambda: len(team.record().get("generations", [])) == 2)
+            delivered = team.login()
+
+            statement = "ALTER ROLE {} {}" if server.engine == "postgresql" else "ALTER USER {} ACCOUNT {}"
+            disabled, enabled = ("NOLOGIN", "LOGIN") if server.engine == "postgresql" else ("LOCK", "UNLOCK")
+            server.query(statement.format(team.role, disabled))
+            team.rotate("--undo", "--wait", code=1)
+            assert team.login() == delivered and len(team.enabled()) == 1
+
+            server.query(statement.format(team.role, enabled))
+            team.rotate("--undo")
+            assert team.next_login(delivered) == values
+
+
+CASES = [hand_made, from_a_store, fixed_name, undo_of_takeover]

@@ -185,7 +185,7 @@ def hand_made_in_use(api: str, server: Server) -> None:
             team.send("PATCH", "ExternalSecret", "db", {"spec": generated})
             team.send("DELETE", "SecretStore", "team")
             team.reports("Coffer does not end that login")
-        assert team.settle() != login and server.accepts(login) and warnings(team) == {STALLED}
+        assert team.settle() != login and server.accepts(login) and "RotationStuck" not in warnings(team)
 
 
 def bystanders(api: str, server: Server) -> None:

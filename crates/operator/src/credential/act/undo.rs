@@ -111,7 +111,10 @@ impl Owner<'_> {
         let values = companion.values(generation).filter(|values| !values.is_empty());
         let replaced = record.current().and_then(|current| companion.values(current));
         let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
-        let outcomes = Box::pin(self.try_generation(generation, values)).await;
+        let mut outcomes = Box::pin(self.try_generation(generation, values)).await;
+        if outcomes.is_empty() && generation.states.is_empty() {
+            outcomes = Box::pin(self.try_hand_made(companion, generation)).await?;
+        }
         if outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_))) {
             return Ok(None);
         }

@@ -16,8 +16,8 @@ use crate::generator::Resolved;
 
 /// An issued credential, with the generator that may query its server.
 pub(crate) struct Issued {
-    by: Resolved,
-    context: ProviderContext,
+    pub(super) by: Resolved,
+    pub(super) context: ProviderContext,
     state: Json,
 }
 
@@ -136,7 +136,7 @@ impl Owner<'_> {
     }
 
     /// The credential of the GeneratorState `name`.
-    async fn issued(&self, name: &str) -> Result<Option<Issued>, ApiError> {
+    pub(super) async fn issued(&self, name: &str) -> Result<Option<Issued>, ApiError> {
         let key = self.beside(name);
         let Some(object) = ledger::get(self.shared, &key).await? else { return Ok(None) };
         let Some(by) = Box::pin(super::identity::generator_of(self.shared, &key, &object)).await? else {

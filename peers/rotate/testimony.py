@@ -20,6 +20,8 @@ from team import GENERATOR, Team, open_session
 # The default of --rotation-settling-time.
 DEFAULT_SETTLING = ["--rotation-settling-time=30s"]
 STALLED = "OldLoginInUse"
+# The number of logins that are due at once.
+CROWD = 200
 
 
 def reason(team: Team) -> str:
@@ -305,11 +307,11 @@ def disabled_predecessor(api: str, server: Server) -> None:
 
 
 def crowd(api: str, server: Server) -> None:
-    """200 logins that are watched at once share one connection, and an emergency passes them."""
+    """Many logins that are watched at once share one connection, and an emergency passes them."""
     # No watch ends during the case.
     with Team(api, server, "crowd", flags=["--rotation-settling-time=1h"]) as team:
         spec = team.send("GET", "DatabaseLogin", "db")["spec"]
-        names = [f"db{index}" for index in range(200)]
+        names = [f"db{index}" for index in range(CROWD)]
         # A role has at most 100 enabled logins.
         roles = [f"crowd{index}" for index in range(10)]
         for role in roles:
@@ -340,7 +342,7 @@ def crowd(api: str, server: Server) -> None:
         begun = time.monotonic()
         team.rotate("--emergency")
         until("the revocation", lambda: not server.accepts(leaked))
-        print(f"{server.name}: an emergency beside 200 watches takes {time.monotonic() - begun:.1f} s", flush=True)
+        print(f"{server.name}: an emergency beside {CROWD} watches takes {time.monotonic() - begun:.1f} s", flush=True)
         assert count(2) >= len(names)
 
 

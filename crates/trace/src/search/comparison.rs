@@ -58,6 +58,9 @@ pub(crate) async fn check<'a>(
                 source.evidence = format!("the store was not read: {}", source.not_asked);
             }
         }
+        if let Some(absent) = absent_optional_entries(&external.source) {
+            source.evidence += &format!("; the last sync reported {absent}");
+        }
         if let Some((unpinned, secret)) = external.unpinned.as_deref().zip(secret)
             && options.mode().waits()
             && source.verdict == Verdict::Current
@@ -74,6 +77,11 @@ pub(crate) async fn check<'a>(
     let owner = secret.and_then(Secret::owner).map(|owner| owner.object);
     sources.sort_by_key(|(external, _)| Some(&external.object) != owner.as_ref());
     sources
+}
+
+/// The part of the Ready message that names the absent optional entries. It is only quoted, and decides nothing.
+fn absent_optional_entries(source: &Source) -> Option<&str> {
+    source.message.split("; ").find(|part| part.starts_with("absent optional entries"))
 }
 
 /// `variant` distinguishes the specs that are derived from one generation.

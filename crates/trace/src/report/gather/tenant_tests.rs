@@ -1,4 +1,4 @@
-//! What the objects of the namespace `far` mean for a rotation of `ns/db`.
+//! What the objects of the namespace `far` mean for a rotation of `ns/db`, and what a report on it says.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_inventory::text;
@@ -66,13 +66,17 @@ fn respond(objects: &[Stored], path: &str) -> Option<Json> {
     }
 }
 
-async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
+async fn trace_with(objects: Vec<Stored>, options: &Options) -> Trace {
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
         let absent = (404, json!({"status": "Failure", "code": 404, "reason": "NotFound"}));
         let (code, body) = respond(&objects, request.uri().path()).map_or(absent, |it| (200, it));
         let body = kube::client::Body::from(body.to_string().into_bytes());
         std::future::ready(http::Response::builder().status(code).body(body))
     });
+    report(&Client::new(service, "ns"), "ns", &["db".to_owned()], options).await.unwrap().items.remove(0)
+}
+
+async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
     let issued = vec![[("token".to_owned(), OLD.to_owned().into())].into()];
     let options = Options {
         follow_copies: true,
@@ -82,7 +86,7 @@ async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
         value_search: Some(Arc::new(ValueSearch::new(Vec::new()).with_issued(issued))),
         ..Options::new(Arc::new(SystemClock::new()))
     };
-    report(&Client::new(service, "ns"), "ns", &["db".to_owned()], &options).await.unwrap().items.remove(0)
+    trace_with(objects, &options).await
 }
 
 fn is_held(trace: &Trace) -> bool {
@@ -183,5 +187,54 @@ async fn a_hidden_reader_holds_until_it_has_synced_after_the_push() {
         let copies = trace(objects, Some(Isolation::new("ns"))).await.copies;
         let copy = copies.iter().find(|it| it.object.namespace.as_deref() == Some("far")).unwrap();
         assert_eq!(copy.lacks_value, holds, "{synced} {version}");
+    }
+}
+
+#[tokio::test]
+async fn a_report_calls_no_absent_secret_stale_and_a_wait_still_holds_for_it() {
+    for (exists, has_synced, expected) in [
+        (false, false, None),
+        (false, true, Some(Verdict::Unknown)),
+        (true, false, Some(Verdict::Stale)),
+        (true, true, Some(Verdict::Stale)),
+    ] {
+        let mut neighbour = reader("ns", 2);
+        neighbour.1["metadata"]["name"] = "neighbour".into();
+        if !has_synced {
+            neighbour.1["status"] = json!({});
+        }
+        let mut target = secret("ns", OTHER, 1, json!({}));
+        target.1["metadata"]["name"] = "neighbour".into();
+        let mut objects =
+            vec![secret("ns", NEW, CHANGE, json!({})), store("ns", "source"), reader("ns", 2), neighbour];
+        objects.extend(exists.then_some(target));
+
+        let verdict = |trace: Trace| {
+            trace.life.copies.iter().find(|it| it.object == "Secret/neighbour").map(|it| it.verdict)
+        };
+        let options = Options::new(Arc::new(SystemClock::new()));
+        assert_eq!(verdict(trace_with(objects.clone(), &options).await), expected, "{exists} {has_synced}");
+
+        let waited = verdict(trace_with(objects, &Options { follow_copies: true, ..options }).await);
+        assert!(waited.is_some_and(|it| it != Verdict::Current), "{exists} {has_synced}: {waited:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_report_names_the_absent_optional_entries() {
+    for (message, addition) in [
+        ("secret synced", ""),
+        (
+            "secret synced; absent optional entries: shop/eu, shop/tls#ca",
+            "; the last sync reported absent optional entries: shop/eu, shop/tls#ca",
+        ),
+    ] {
+        let mut writer = reader("ns", 2);
+        writer.1["status"]["conditions"] = json!([{"type": "Ready", "status": "True", "message": message}]);
+        let objects = vec![secret("ns", NEW, CHANGE, json!({})), store("ns", "source"), writer];
+
+        let trace = trace_with(objects, &Options::new(Arc::new(SystemClock::new()))).await;
+        let source = trace.life.source.unwrap();
+        assert_eq!(source.evidence, format!("the store was not read: not requested{addition}"));
     }
 }

@@ -219,6 +219,11 @@ impl Follower<'_> {
                 if is_absent && by_target[&key].iter().all(|it| it.may_be_elsewhere) {
                     continue;
                 }
+                // A wait examines the pods of an absent copy, because they may keep a value. A report does not.
+                if !self.options.mode().waits() && subject.as_ref().is_ok_and(Subject::is_absent) {
+                    found.extend(self.deleted_copy(&key).map(|it| (it.copy.object.clone(), it)));
+                    continue;
+                }
                 let fix = Some(self.options.command(
                     "coffer trace",
                     &key.namespace,
@@ -287,6 +292,14 @@ impl Follower<'_> {
             self.options.copies.remember(&root.key, &found);
         }
         found
+    }
+
+    /// What a report says about the absent Secret `key`. It is no copy if no ExternalSecret has ever written it.
+    fn deleted_copy(&self, key: &ObjectKey) -> Option<Followed> {
+        let has_synced = self.inventory.writers(key).iter().any(|writer| writer.refreshed().is_some());
+        let message = "it does not exist, but a pod may still have an earlier value".to_owned();
+        let copy = OtherCopy { message, ..OtherCopy::secret(CopyKind::SameValue, key) };
+        has_synced.then_some(Followed { copy, subject: None })
     }
 
     /// Drops the `links` from `source` that are mere claims of another namespace, and marks those that isolation blinds.

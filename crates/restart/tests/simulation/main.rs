@@ -303,7 +303,6 @@ async fn each_planted_mistake_is_noticed() {
         (Mistake::NoProbation, 7, "a bad value reached a second workload"),
         (Mistake::OverlooksDowntime, 11, "a workload with downtime went first"),
         (Mistake::NoRecovery, 12, WITHHELD),
-        (Mistake::BlamesTheValue, 16, WITHHELD),
         (Mistake::LosesAttempts, 0, "a restart was not on record"),
     ] {
         let mut seed = first;

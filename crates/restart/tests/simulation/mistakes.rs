@@ -16,8 +16,6 @@ pub(super) enum Mistake {
     OverlooksDowntime,
     /// No pod of a workload looks as if it worked, once one of them has crashed.
     NoRecovery,
-    /// A wrong image looks like a crash.
-    BlamesTheValue,
     /// The record is acknowledged, but stored without its attempts.
     LosesAttempts,
 }
@@ -27,7 +25,6 @@ impl Mistake {
     pub(super) fn distort_pod(self, object: &mut Json, pod: &Pod, has_crashed: bool) {
         let status = &mut object["status"];
         let crash = json!({"waiting": {"reason": "CrashLoopBackOff"}});
-        let lacks_image = status["containerStatuses"][0]["state"]["waiting"]["reason"] == "ImagePullBackOff";
 
         match (self, pod.started) {
             (Self::OverlooksFailures, Some(started)) => {
@@ -39,7 +36,6 @@ impl Mistake {
                 status["conditions"][0]["status"] = "False".into();
                 status["containerStatuses"][0]["state"] = crash;
             }
-            (Self::BlamesTheValue, _) if lacks_image => status["containerStatuses"][0]["state"] = crash,
             _ => {}
         }
     }

@@ -4,6 +4,7 @@ use coffer_resolver::spec::ExternalSecret;
 use serde_json::json;
 
 use super::findings::{Report, Unheld};
+use super::sessions::{Coverage, Finding, SessionFacts};
 use super::when_unused::Refreshes;
 use super::*;
 use crate::credential::ledger::owner::Policy;
@@ -65,6 +66,8 @@ fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
     let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
     let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
     let untried = Unheld { at: Duration::ZERO, is_in_use: false, is_untried: true };
+    let logins = sessions::watched_logins(&ledger.companion.record, &ledger, &Policy::default());
+    let unused = |login| Finding { login, clients: Vec::new(), coverage: Coverage::Complete };
     let facts = RotationFacts {
         object: &object,
         spec: object.spec.as_deref().unwrap(),
@@ -75,7 +78,7 @@ fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
         is_isolated: false,
         has_two_slots: false,
         report: Ok(Report { proof: Some(untried), ..Report::waiting() }),
-        sessions: Default::default(),
+        sessions: SessionFacts { findings: logins.into_iter().map(unused).collect(), open: None },
         refreshes: &Refreshes::default(),
     };
     let seen =

@@ -14,6 +14,7 @@ use super::remote::Remote;
 use super::status::StatusWriter;
 use super::stores::Stores;
 use super::values::{GENERATOR_STATE_KEY, subject};
+use crate::api::object::ADOPT;
 use crate::credential::act::issue::Run;
 use crate::credential::act::notes;
 use crate::credential::observe::pushed;
@@ -23,6 +24,7 @@ use crate::push_record::generation::GenerationStamp;
 use crate::push_record::ledger::{Ownership, Receipt, Tokens};
 
 const LEFT: &str = "LeftInStore";
+const NO_RECEIPT: &str = "that one gets no receipt, so it will delete the value only with the annotation";
 const REPLACED: &str = "ValueReplaced";
 
 pub(super) struct Actor<'r, 'a> {
@@ -293,14 +295,20 @@ impl Actor<'_, '_> {
                 }
                 Ok(Removal::HandOver(want, reason)) => {
                     self.keep_generated_tokens(&[receipt]).await?;
-                    self.status
+                    let has_passed = self
+                        .status
                         .hand_over(receipt, want)
                         .await
                         .map_err(Error::api("pass a receipt to another PushSecret"))?;
                     self.keep_copied_tokens(&[receipt]).await?;
                     self.status.ledger.remove(receipt);
                     let message = format!("did not delete {}: {reason}", receipt.describe());
-                    self.status.all.event(&self.stores.object.meta, Severity::Normal, "HandedOver", &message);
+                    if has_passed {
+                        let meta = &self.stores.object.meta;
+                        self.status.all.event(meta, Severity::Normal, "HandedOver", &message);
+                    } else {
+                        self.warn(LEFT, &format!("{message}; {NO_RECEIPT} {ADOPT}: \"true\""));
+                    }
                 }
             }
         }

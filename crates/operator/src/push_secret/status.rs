@@ -78,7 +78,8 @@ impl<'a> StatusWriter<'a> {
     }
 
     /// Passes `receipt` on to the PushSecret that still wants its address, so that the last one deletes the value.
-    pub(super) async fn hand_over(&self, receipt: &Receipt, want: &Want) -> Result<(), ApiError> {
+    /// Returns `false` if that one is in another namespace and may not have the receipt.
+    pub(super) async fn hand_over(&self, receipt: &Receipt, want: &Want) -> Result<bool, ApiError> {
         let heir = self.all.cache.get(&want.owner.meta.key());
         let heir = heir
             .filter(|it| it.meta.uid == want.owner.meta.uid && !it.meta.is_deleting())
@@ -104,10 +105,13 @@ impl<'a> StatusWriter<'a> {
             passed.version.get_or_insert_default();
         }
         let mut ledger = heir.ledger.clone();
+        let mut is_entitled = true;
         match ledger.get(&passed.key()) {
             Some(known) if known.ownership.is_written() || passed.ownership <= known.ownership => {}
             // Without a receipt, another tenant keeps the way back when it overwrites the value.
-            Some(known) if !is_local && known.ownership == Ownership::Skipped && !heir.seeds() => {}
+            Some(known) if !is_local && known.ownership == Ownership::Skipped && !heir.seeds() => {
+                is_entitled = false;
+            }
             known => {
                 passed.request = known.and_then(|it| it.request.clone());
                 passed.stale &= known.is_none_or(|it| it.stale);
@@ -121,7 +125,7 @@ impl<'a> StatusWriter<'a> {
         // A conflict is not retried here, because the heir may no longer be one.
         writer.write(&ledger, json!({})).await?;
         self.all.push_again(&heir);
-        Ok(())
+        Ok(is_entitled)
     }
 
     async fn write(&mut self, ledger: &Ledger, mut status: Json) -> Result<(), ApiError> {

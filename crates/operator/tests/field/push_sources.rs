@@ -540,6 +540,36 @@ async fn a_blocked_push_secret_of_another_namespace_does_not_get_the_address() {
 }
 
 #[tokio::test]
+async fn another_namespace_that_takes_over_with_another_value_deletes_it_only_if_it_adopts() {
+    for (adopts, expected) in [(false, "main/k=moved"), (true, "")] {
+        let test = Pushing::new();
+        let api = &test.world.api;
+        test.world.namespace("other", json!({}));
+        let store = json!({"marker": true, "versions": "all"});
+        test.store("s", store.clone());
+        test.start().await;
+        test.apply("p", push_secret(&["a>k"])).await;
+        api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": store}}}));
+        api.put(SECRETS, "other", "source", json!({"data": {"a": encode("moved")}}));
+        api.put(PUSHES, "other", "heir", push_secret(&["a>k"]));
+        test.world.settle().await;
+
+        test.delete("p").await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), "main/k=moved");
+        test.expect_event("p", "that one gets no receipt");
+
+        api.edit(PUSHES, "other", "heir", |object| {
+            object["metadata"]["annotations"]["coffer.dev/adopt"] = adopts.to_string().into();
+        });
+        test.world.settle().await;
+        test.remove("/apis/external-secrets.io/v1alpha1/namespaces/other/pushsecrets/heir").await;
+        test.world.pass(seconds(60)).await;
+        assert_eq!(test.backends.shown(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_source_that_is_created_again_keeps_its_address_from_a_blocked_neighbour() {
     let all_keys = with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]));
     for (owner, is_partial) in [(push_secret(&["a>a"]), false), (all_keys, true)] {

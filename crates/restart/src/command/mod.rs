@@ -70,6 +70,8 @@ pub struct Request {
     /// With an earlier time, it continues that request, and repeats no restart that was reverted since.
     pub asked_at: Option<Timestamp>,
     /// Whether a workload outside its restart window is left for a later rollout.
+    ///
+    /// A rotation without it is urgent, and does not wait for the restarts of the values that it replaces either.
     pub keeps_windows: bool,
 }
 

@@ -49,6 +49,13 @@ pub(crate) struct Policy {
     pub(crate) interval: Duration,
 }
 
+impl Policy {
+    /// Whether a rotation's earlier values have ended or are about to. Only such a rotation ignores restart windows.
+    fn is_urgent_rotation(&self) -> bool {
+        self.is_rotation && !self.keeps_windows
+    }
+}
+
 /// What the engine knows besides the snapshot.
 #[derive(Default)]
 pub(crate) struct Context<'a> {

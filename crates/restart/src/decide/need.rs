@@ -4,7 +4,7 @@
 //! |---|---|
 //! | none, and a pod is trying a value that it got otherwise | rolling or failed |
 //! | none | due if a pod is stale, and otherwise idle |
-//! | rolling without trouble | rolling, so that no probation is interrupted, except by a cut-over |
+//! | rolling without trouble | rolling, so that no probation is interrupted, except by a cut-over or an urgent rotation |
 //! | in trouble, failed or stalled | due if there is a newer value, and otherwise as it is |
 //! | reverted | due for a newer value, a new command or evictions, and otherwise stuck |
 
@@ -97,6 +97,11 @@ impl<'a> Need<'a> {
         self.facts.is_cut_over(&self.causes)
     }
 
+    /// Whether an urgent rotation has replaced what `attempt` is trying, so that its result is not worth waiting for.
+    fn is_superseded(&self, attempt: &Attempt) -> bool {
+        self.facts.policy.is_urgent_rotation() && self.has_newer_value(attempt)
+    }
+
     fn has_present_value(&self, attempt: &Attempt) -> bool {
         attempt.values.iter().any(|it| self.facts.record.is_present(it))
     }
@@ -161,7 +166,8 @@ impl<'a> Need<'a> {
     /// With the attempt that the status is about.
     fn without_restart(&self) -> (Status, Option<&'a Attempt>) {
         let Self { facts, member, .. } = *self;
-        let open = self.own.iter().copied().rev().filter(|it| it.is_running() || it.halts());
+        let is_open = |it: &&Attempt| (it.is_running() && !self.is_superseded(it)) || it.halts();
+        let open = self.own.iter().copied().rev().filter(is_open);
         for attempt in open.filter(|it| !(self.is_urgent || self.is_cut_over()) && self.has_present_value(it))
         {
             let unproven = |pod| symptoms::unproven(pod, facts.policy.probation, facts.now);
@@ -211,6 +217,7 @@ impl<'a> Need<'a> {
                 ),
             },
             Progress::Failed(_) | Progress::Rolling(_, Some(_)) if has_newer => self.due(evictions),
+            Progress::Rolling(..) if self.is_superseded(attempt) => self.due(evictions),
             Progress::Rolling(..)
                 if has_newer && (self.is_urgent || self.is_cut_over() || attempt.state == State::Stalled) =>
             {

@@ -206,8 +206,20 @@ impl Candidate<'_> {
         )
     }
 
+    /// Whether an urgent rotation supersedes both `attempt` and one of this workload, and this workload is ahead.
+    /// Each would otherwise wait for the other's probation.
+    fn overtakes(&self, attempt: &Attempt) -> bool {
+        let workload = attempt.object(self.facts.namespace);
+        let is_due_later =
+            |it: &Decision| matches!(it.status, Status::Start(_)) && place(self.own) < place(it);
+        self.facts.policy.is_urgent_rotation()
+            && self.attempts.iter().any(|it| it.is_of(&self.member.name) && it.is_running())
+            && self.others.iter().any(|it| it.workload == workload && is_due_later(it))
+    }
+
     fn turn(&self) -> Option<Wait> {
-        let running = Vec::from_iter(self.obstacles().map(|(it, _)| it).filter(|it| it.is_running()));
+        let obstacles = self.obstacles().map(|(it, _)| it);
+        let running = Vec::from_iter(obstacles.filter(|it| it.is_running() && !self.overtakes(it)));
         let mut busy: BTreeSet<ObjectRef> =
             running.iter().map(|it| it.object(self.facts.namespace)).collect();
         for other in self.others.iter().filter(|_| !self.is_all_at_once()) {

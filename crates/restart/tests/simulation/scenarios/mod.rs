@@ -205,9 +205,12 @@ impl Scenario {
     }
 
     /// Starts `coffer restart`. Objects and Deployments have bare names, and times are seconds.
+    ///
+    /// With `--rotation=paced` or `--rotation=urgent`, the request is that of a rotation.
     fn spawn(&self, arguments: &str) -> JoinHandle<Reports> {
         let mut request = Request::default();
         request.namespace = "n".to_owned();
+        let mut options = self.run.options();
         for argument in arguments.split(' ') {
             match argument.split_once('=').unwrap_or((argument, "")) {
                 ("-A", _) => request.namespace.clear(),
@@ -216,6 +219,10 @@ impl Scenario {
                 ("--wait", _) => request.wait = true,
                 ("--evict", _) => request.evict = true,
                 ("--dry-run", _) => request.dry_run = true,
+                ("--rotation", pace) => {
+                    options.is_rotation = true;
+                    request.keeps_windows = pace == "paced";
+                }
                 ("--max-parallel", limit) => request.max_parallel = limit.parse().unwrap(),
                 ("--timeout", limit) => request.timeout = Some(Duration::from_secs(limit.parse().unwrap())),
                 ("--exclude", name) => {
@@ -227,7 +234,6 @@ impl Scenario {
             }
         }
         let server = self.run.server.clone();
-        let options = self.run.options();
         server.lock().note(format!("coffer restart {arguments}"));
         self.runtime.spawn(async move {
             let client = server::client(&server);

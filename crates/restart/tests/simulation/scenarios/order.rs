@@ -214,3 +214,46 @@ fn a_rollout_without_a_limit_starts_all_workloads_before_one_works() {
     run.rotate(NEW);
     run.restart("db --max-parallel=0 --timeout=5", "a Restarted, b Restarted");
 }
+
+#[test]
+fn only_an_urgent_rotation_interrupts_the_probation_of_a_replaced_value() {
+    for (arguments, expected) in
+        [("db --wait", "a"), ("db --wait --rotation=paced", "a"), ("db --wait --rotation=urgent", "aa")]
+    {
+        let mut run = Scenario::new(vec![rolling("a", "db"), rolling("b", "db")]);
+        run.rotate(NEW);
+        run.restart("db --timeout=5", "a InProgress, b Blocked");
+        run.rotate(SECOND);
+        let command = run.spawn(arguments);
+        run.pass(TICK);
+        run.assert_restarts(expected);
+        run.join(command, "a Restarted, b Restarted");
+    }
+}
+
+#[test]
+fn superseded_restarts_do_not_wait_for_each_other_in_an_urgent_rotation() {
+    let mut run = Scenario::new(vec![rolling("a", "db"), rolling("b", "db")]);
+    run.rotate(NEW);
+    run.restart("db --max-parallel=0 --timeout=5", "a Restarted, b Restarted");
+    run.rotate(SECOND);
+    let command = run.spawn("db --wait --rotation=urgent");
+    run.pass(TICK);
+    run.assert_restarts("aba");
+    run.join(command, "a Restarted, b Restarted");
+    run.assert_restarts("abab");
+}
+
+#[test]
+fn an_urgent_rotation_does_not_wait_for_a_drained_pod_with_a_replaced_value() {
+    for (pace, expected) in [("paced", ""), ("urgent", "a")] {
+        let mut run = Scenario::new(vec![rolling("a", "db db.user"), rolling("b", "db db.user")]);
+        run.change(&[("db", NEW), ("db.user", THIRD)]);
+        run.drain("a");
+        run.rotate(SECOND);
+        let command = run.spawn(&format!("db --wait --rotation={pace}"));
+        run.pass(TICK);
+        run.assert_restarts(expected);
+        run.join(command, "a Restarted, b Restarted");
+    }
+}

@@ -94,7 +94,7 @@ groups:
           description: |-
             Run `coffer rotate -n {{ $labels.namespace }} es/{{ $labels.name }} --status`, and repair the cause that it names.
             If workloads fail with the new value, go back with `coffer rotate -n {{ $labels.namespace }} es/{{ $labels.name }} --undo --wait`.
-            For each reason, see docs/rotation/status.md#conditions.
+            For each reason, see docs/reference/rotations.md#conditions.
       - alert: CofferRotationSlow
         expr: >-
           time() - max by (namespace, name) (label_replace(
@@ -136,7 +136,7 @@ groups:
             If the server rejects the credential, correct it in the store or on the server, or replace a generated one with `coffer rotate -n {{ $labels.namespace }} es/{{ $labels.name }}`.
             Otherwise, check that the operator can reach the server.
             The alert assumes a `--login-check-interval` of less than an hour, and needs one successful login since the operator started.
-            For the checks, see docs/rotation/life-cycle.md#checks-and-surveys.
+            For the checks, see docs/reference/rotations.md#checks-and-surveys.
       - alert: CofferCredentialAbandoned
         expr: time() - max(max_over_time(coffer_credential_abandoned_timestamp_seconds{job="coffer-metrics"}[1d])) < 86400
         labels: {severity: warning}
@@ -174,7 +174,7 @@ groups:
           description: |-
             Half of the time from the start of the rotation to that expiry has passed, and the holders will fail when it ends.
             Run `coffer rotate -n {{ $labels.namespace }} es/{{ $labels.name }} --status`, and restart or correct the holder that it names.
-            If a GeneratorState has the event `RenewalFailed`, also repair the renewal; see docs/rotation/expiry.md#leases.
+            If a GeneratorState has the event `RenewalFailed`, also repair the renewal; see docs/reference/rotations.md#leases.
 
   - name: coffer-webhook
     rules:

@@ -23,7 +23,7 @@ IMAGE = "docker.io/library/postgres:15"
 DATABASE = {"PGHOST": "10.88.0.1", "PGDATABASE": "postgres"}
 ADMINISTRATOR = DATABASE | {"PGUSER": "postgres", "PGPASSWORD": "administrator"}
 CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"""
-# The policy of docs/rotation/expiry.md.
+# The policy of docs/rotation/leases.md.
 POLICY = """path "database/creds/app"                     { capabilities = ["read"] }
 path "sys/leases/revoke/database/creds/app/*" { capabilities = ["update"] }
 path "auth/token/renew-accessor"              { capabilities = ["update"] }

@@ -138,7 +138,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/generator-signatures",
         "GeneratorState",
-        "The operator's [proof](credentials.md#the-operators-own-identity) that a generator had the recorded spec",
+        "The operator's [proof](rotations.md#the-operators-own-identity) that a generator had the recorded spec",
     ),
     annotation(
         "coffer.dev/readers",
@@ -158,7 +158,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/original",
         "GeneratorState",
-        "A mark that Coffer has [not issued](credentials.md#the-original-credential) the credential",
+        "A mark that Coffer has [not issued](rotations.md#the-original-credential) the credential",
     ),
     annotation(
         "coffer.dev/uncopied",
@@ -188,7 +188,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/returned",
         "GeneratorState",
-        "It [repeats a revocation](credentials.md#revoked-stays-revoked).",
+        "It [repeats a revocation](rotations.md#revoked-stays-revoked).",
     ),
     annotation(
         "coffer.dev/leftovers",

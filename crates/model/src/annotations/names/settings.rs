@@ -84,7 +84,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::ExternalSecret],
         syntax: Some(&values::INTERVAL),
         location: "ExternalSecret",
-        description: "It lengthens the time between its [checks and surveys](credentials.md#timing-of-checks-and-surveys).",
+        description: "It lengthens the time between its [checks and surveys](rotations.md#timing-of-checks-and-surveys).",
         ..SETTING
     },
     Name {

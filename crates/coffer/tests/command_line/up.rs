@@ -134,7 +134,8 @@ fn an_unchanged_store_is_no_rotation_and_trace_warns_against_a_refresh_after_an_
     const STORE: &str = "/apis/external-secrets.io/v1/namespaces/default/secretstores/store";
     const CAUTION: &str = "delivers the undone value again";
     let store = |value| json!({"spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
-    let up = Up(Coffer::up(program, &["--rotation-settling-time=1s"]));
+    // The rotation must not finish, so that the leaked generation could still be restored.
+    let up = Up(Coffer::up(program, &["--rotation-settling-time=1h"]));
     up.create(ESO, "SecretStore", "default/store", store("old-7Kq2xWv9"));
     let data = json!([{"secretKey": "password", "remoteRef": {"key": "db"}}]);
     let spec = json!({"refreshPolicy": "OnChange", "secretStoreRef": {"name": "store"}, "data": data});
@@ -238,6 +239,10 @@ fn an_emergency_delivers_the_changed_value_of_a_store_and_says_what_to_revoke() 
         "{ran:?}"
     );
     assert!(up.get(SECRET)["data"] != old, "the password is unchanged");
+
+    up.check("rotate es/db --undo --dry-run", 1, "generation 1 has leaked");
+    up.patch(OBJECT, &json!({"metadata": {"annotations": {"coffer.dev/revoke": null}}}));
+    until("the way back", || (up.run("rotate es/db --undo --dry-run").code == 0).then_some(()));
 }
 
 #[test]

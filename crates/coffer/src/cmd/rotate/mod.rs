@@ -179,6 +179,9 @@ async fn prepare(
         }
         _ => Plan::for_rotation(subject, record, flags.emergency).await?,
     };
+    if let Some(generation) = plan.coverage.restores {
+        subject.require_not_leaked(generation)?;
+    }
     if flags.dry_run || flags.emergency {
         plan.find_holders(global, subject).await?;
     }

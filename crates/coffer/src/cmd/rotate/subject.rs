@@ -215,6 +215,20 @@ impl Subject {
         }))
     }
 
+    /// Fails if an emergency names `generation`. Coffer cannot revoke its values, so an undo would put them back in use.
+    pub(super) fn require_not_leaked(&self, generation: u64) -> Result<(), Failure> {
+        let emergency = Emergency::of(&self.object.annotations).unwrap_or_default();
+        if !emergency.generations.contains(&generation) {
+            return Ok(());
+        }
+
+        let name = quote(&format!("externalsecret/{}", self.object.key.name));
+        Err(Failure::problem(format!("an emergency says that generation {generation} has leaked")).next(format!(
+            "to restore it anyway, first withdraw the emergency with: kubectl annotate{} {name} {ROTATE}- {REVOKE}-",
+            self.scope
+        )))
+    }
+
     /// Causes a refresh, and removes a finished emergency in the same write.
     pub(super) async fn request_refresh(&self) -> Result<(), Failure> {
         self.require_unpaused()?;

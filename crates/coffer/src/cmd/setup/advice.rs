@@ -283,7 +283,7 @@ impl Advice<'_> {
                  record of a release; a rollback to that release brings the old password back."
             ));
         }
-        if ["postgres", "root"].contains(&self.proposal.login.user.as_str()) {
+        if self.seems_superuser() {
             remarks.push(
                 "The application seems to log in as the server's superuser. Do not run the statements above for that \
                  user: give the application a user of its own first, and run setup again."
@@ -304,7 +304,7 @@ impl Advice<'_> {
             ),
         ];
 
-        if self.proposal.changes_name {
+        if self.proposal.changes_name && !self.seems_superuser() {
             lines.push(format!(
                 "The present password of {} stays valid. Once nothing uses it, end it:",
                 login.user
@@ -312,6 +312,11 @@ impl Advice<'_> {
             lines.push(format!("    {}", ending_statement(login.engine, &login.user)));
         }
         lines
+    }
+
+    /// Whether the application's user has the name that the server's images give their superuser.
+    fn seems_superuser(&self) -> bool {
+        ["postgres", "root"].contains(&self.proposal.login.user.as_str())
     }
 
     /// Whether the generator finds the account's password in the target, and a search for its holders can too.

@@ -196,11 +196,9 @@ fn require_editable(manifest: &Json) -> Result<(), Failure> {
     let spec = object.spec.as_deref().map_err(|why| problem(&format!("is invalid: {why}")))?;
 
     if spec.generators().any(|(_, it)| it.kind == KIND) {
-        return Err(
-            problem("has a DatabaseLogin already").next(format!(
-                "to change its settings, edit that DatabaseLogin, and run: coffer refresh es/{name}\n  see: coffer rotate es/{name} --status"
-            ))
-        );
+        return Err(problem("has a DatabaseLogin already").next(format!(
+            "to change its settings, edit that DatabaseLogin, and run: coffer refresh es/{name}"
+        )));
     }
     if let Some(parent) = controller(&metadata_of(manifest)) {
         return Err(problem(&format!("is written by {parent}, which would undo an edit"))

@@ -19,6 +19,8 @@ fn each_command_prints_what_the_page_shows() {
     let home = directory.path();
     let mut operator = quiet();
     operator.args(["operator", "--metrics-addr=0", "--live-addr=0"]).env("KUBECONFIG", &account.kubeconfig);
+    // The chart's role allows only this Lease, by which `coffer check` finds the operator.
+    operator.args(["--enable-leader-election", "--leader-election-id=coffer-0-controller"]);
     let _operator = Process::start("operator", &mut operator, home);
 
     std::os::unix::fs::symlink(quiet().get_program(), home.join("coffer")).expect("linked");

@@ -221,7 +221,7 @@ def the_demo_prints_its_link_and_rotates_its_key(stage: Stage) -> None:
         stage.shell("kubectl annotate externalsecret db coffer.dev/rotate=", other)
         expect(stage.badge("pod web")).to_have_text("stale")
         stage.evidence("Generations")
-        expect(page.locator("#generations tr", has_text="kept")).to_contain_text("Pod/web")
+        expect(page.locator("#generations")).to_contain_text("Possible holders of an earlier value: Pod/web")
         stage.shows("no controller would replace this pod")
         stage.shell("kubectl get pod web -o json | kubectl replace --force -f -", other)
         expect(stage.badge("workload Pod/web")).to_have_text("current")

@@ -134,8 +134,7 @@ fn an_unchanged_store_is_no_rotation_and_trace_warns_against_a_refresh_after_an_
     const STORE: &str = "/apis/external-secrets.io/v1/namespaces/default/secretstores/store";
     const CAUTION: &str = "delivers the undone value again";
     let store = |value| json!({"spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
-    // The rotation must not finish, so that the leaked generation could still be restored.
-    let up = Up(Coffer::up(program, &["--rotation-settling-time=1h"]));
+    let up = Up(Coffer::up(program, &["--rotation-settling-time=1s"]));
     up.create(ESO, "SecretStore", "default/store", store("old-7Kq2xWv9"));
     let data = json!([{"secretKey": "password", "remoteRef": {"key": "db"}}]);
     let spec = json!({"refreshPolicy": "OnChange", "secretStoreRef": {"name": "store"}, "data": data});
@@ -218,7 +217,8 @@ fn a_dry_run_names_an_only_pod_until_its_workload_ignores_the_secret() {
 fn an_emergency_delivers_the_changed_value_of_a_store_and_says_what_to_revoke() {
     const STORE: &str = "/apis/external-secrets.io/v1/namespaces/default/secretstores/store";
     let store = |value| json!({"spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
-    let up = Up(Coffer::up(program, &["--rotation-settling-time=1s"]));
+    // The rotation must not finish, so that the leaked generation could still be restored.
+    let up = Up(Coffer::up(program, &["--rotation-settling-time=1h"]));
     up.create(ESO, "SecretStore", "default/store", store("old-7Kq2xWv9"));
     let data = json!([{"secretKey": "password", "remoteRef": {"key": "db"}}]);
     let spec = json!({"refreshPolicy": "OnChange", "secretStoreRef": {"name": "store"}, "data": data});

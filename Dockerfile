@@ -1,5 +1,5 @@
 # The image that `cargo xtask dist` writes, for those who build with a container engine:
-#   docker build --tag coffer:0.1.1 .
+#   docker build --tag coffer:0.1.2 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .

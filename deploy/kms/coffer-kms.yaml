@@ -20,7 +20,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: plugin
-    image: coffer:0.1.1
+    image: coffer:0.1.2
     args:
     - kms-plugin
     - --listen=unix:///run/coffer/kms.sock

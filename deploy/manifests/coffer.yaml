@@ -9,7 +9,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 ---
 # Source: coffer/templates/operator.yaml
 apiVersion: v1
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 ---
 # Source: coffer/templates/webhook.yaml
 apiVersion: v1
@@ -31,7 +31,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 ---
 # Source: coffer/templates/webhook.yaml
 apiVersion: v1
@@ -42,7 +42,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     external-secrets.io/component: webhook
   annotations:
     helm.sh/resource-policy: keep
@@ -55,7 +55,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 rules:
   - apiGroups:
     - admissionregistration.k8s.io
@@ -89,7 +89,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 rules:
   - apiGroups:
     - external-secrets.io
@@ -254,7 +254,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -320,7 +320,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -389,7 +389,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     servicebinding.io/controller: "true"
 rules:
   - apiGroups:
@@ -410,7 +410,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -428,7 +428,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -447,7 +447,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 rules:
   - apiGroups:
     - ""
@@ -481,7 +481,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 rules:
   - apiGroups:
     - coordination.k8s.io
@@ -509,7 +509,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 rules:
   - apiGroups:
     - coordination.k8s.io
@@ -537,7 +537,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -556,7 +556,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -575,7 +575,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -594,7 +594,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     coffer.dev/port: webhook
 spec:
   type: ClusterIP
@@ -616,7 +616,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-cert-controller
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 spec:
   replicas: 1
   revisionHistoryLimit: 10
@@ -629,7 +629,7 @@ spec:
       labels:
         app.kubernetes.io/instance: coffer
         app.kubernetes.io/name: coffer-cert-controller
-        app.kubernetes.io/version: 0.1.1
+        app.kubernetes.io/version: 0.1.2
     spec:
       automountServiceAccountToken: true
       containers:
@@ -647,7 +647,7 @@ spec:
         - --secret-namespace=coffer
         - --service-name=coffer-webhook
         - --service-namespace=coffer
-        image: coffer:0.1.1
+        image: coffer:0.1.2
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -690,7 +690,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 spec:
   replicas: 1
   revisionHistoryLimit: 10
@@ -703,7 +703,7 @@ spec:
       labels:
         app.kubernetes.io/instance: coffer
         app.kubernetes.io/name: coffer
-        app.kubernetes.io/version: 0.1.1
+        app.kubernetes.io/version: 0.1.2
     spec:
       automountServiceAccountToken: true
       containers:
@@ -716,7 +716,7 @@ spec:
         - --log-format=json
         - --loglevel=info
         - --metrics-addr=:8080
-        image: coffer:0.1.1
+        image: coffer:0.1.2
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -759,7 +759,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
 spec:
   replicas: 1
   revisionHistoryLimit: 10
@@ -772,7 +772,7 @@ spec:
       labels:
         app.kubernetes.io/instance: coffer
         app.kubernetes.io/name: coffer-webhook
-        app.kubernetes.io/version: 0.1.1
+        app.kubernetes.io/version: 0.1.2
     spec:
       automountServiceAccountToken: false
       containers:
@@ -786,7 +786,7 @@ spec:
         - --loglevel=info
         - --metrics-addr=:8080
         - --port=10250
-        image: coffer:0.1.1
+        image: coffer:0.1.2
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 5
@@ -846,7 +846,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     external-secrets.io/component: webhook
 webhooks:
   - name: validate.externalsecret.external-secrets.io
@@ -874,7 +874,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: coffer
     app.kubernetes.io/name: coffer-webhook
-    app.kubernetes.io/version: 0.1.1
+    app.kubernetes.io/version: 0.1.2
     external-secrets.io/component: webhook
 webhooks:
   - name: validate.secretstore.external-secrets.io

@@ -165,7 +165,7 @@ fn slice<'a>(
     while index < end {
         budget.step()?;
         found.extend(usize::try_from(index).ok().and_then(|index| items.get(index)));
-        index += stride.max(1);
+        index = index.saturating_add(stride.max(1));
     }
     Ok(())
 }
@@ -492,6 +492,7 @@ mod tests {
             (".status.numbers[1:]", &["2", "3"]),
             (".status.numbers[-1:]", &["3"]),
             (".status.numbers[::2]", &["1", "3"]),
+            (".status.numbers[1::9223372036854775807]", &["2"]),
             (".status.numbers[0,2]", &["1", "3"]),
             (".status.numbers[?(@ > 1)]", &["2", "3"]),
             (".status.numbers[?(@ >= 2.5)]", &["3"]),

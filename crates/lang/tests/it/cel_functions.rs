@@ -67,10 +67,19 @@ fn every_library_is_there() {
 
 #[test]
 fn sorting_keeps_the_order_of_equal_keys() {
-    let environment = Environment::new(libraries::kubernetes(), costs::KUBERNETES);
     let text = "lists.range(100).sortBy(x, x % 2) == \
                 lists.range(100).filter(x, x % 2 == 0) + lists.range(100).filter(x, x % 2 == 1)";
+    assert_eq!(evaluate(text), "true");
+}
+
+#[test]
+fn the_smallest_hexadecimal_exponent_gives_zero() {
+    assert_eq!(evaluate("double('0x1.8p-2147483648') == 0.0"), "true");
+}
+
+/// The result of an expression without variables, as an error message would show it.
+fn evaluate(text: &str) -> String {
+    let environment = Environment::new(libraries::kubernetes(), costs::KUBERNETES);
     let program = environment.check(text).expect("types fit").program().expect("constants have values");
-    let result = program.evaluate(&[], Budget::default()).result;
-    assert_eq!(result.map(|value| value.in_messages()).as_deref(), Ok("true"));
+    program.evaluate(&[], Budget::default()).result.expect("has a result").in_messages()
 }

@@ -154,7 +154,8 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
         number = number * 16.0 + f64::from(digit.to_digit(16)?);
     }
     let exponent: i32 = exponent.parse().ok()?;
-    let number = number * 2f64.powi(exponent - 4 * i32::try_from(fraction.len()).ok()?);
+    let fraction_bits = i32::try_from(4 * fraction.len()).ok()?;
+    let number = number * 2f64.powi(exponent.saturating_sub(fraction_bits));
     number.is_finite().then_some(number)
 }
 

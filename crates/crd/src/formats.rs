@@ -10,7 +10,7 @@ use super::format_codes as codes;
 pub(crate) fn holds(format: &str, text: &str) -> bool {
     match format {
         "byte" => is_base64(text),
-        "date-time" => is_date_time(text),
+        "date-time" | "datetime" => is_date_time(text),
         "date" => is_date(text),
         "duration" => is_duration(text),
         "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
@@ -154,6 +154,8 @@ mod tests {
         check("date-time", "2026-11-30T07:36:25Z", true);
         check("date-time", "2026-11-30T07:36:25.5+01:00", true);
         check("date-time", "2026-11-30", false);
+        check("datetime", "2026-11-30T07:36:25Z", true);
+        check("datetime", "soon", false);
         check("date", "2026-11-30", true);
         check("date", "2026-13-30", false);
         check("duration", "1h30m", true);

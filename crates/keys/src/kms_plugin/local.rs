@@ -21,8 +21,8 @@ use parking_lot::RwLock;
 use super::{Backend, BackendError};
 
 const KEY_BYTES: usize = 32;
-/// How much of a key file is read. That is enough for a thousand keys.
-const MAX_FILE_BYTES: u64 = 128 * 1024;
+/// The size limit of a key file, which is enough for a thousand keys.
+const MAX_FILE_BYTES: usize = 128 * 1024;
 /// The bits of a file's mode that give access to users other than its owner.
 const GROUP_AND_OTHERS: u32 = 0o077;
 /// The limit on a name's length, so that a key ID with its check value fits into the protocol's 1,024 bytes.
@@ -49,7 +49,7 @@ pub enum KeyFileError {
         /// The file's permission bits.
         mode: u32,
     },
-    /// A line is invalid, or the file is not UTF-8 or has no key.
+    /// A line is invalid, or the file is too large, is not UTF-8 or has no key.
     #[error("{file}: {problem}")]
     Wrong {
         /// The file's path.
@@ -146,14 +146,19 @@ fn load(file: &Path, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, KeyFileE
         return Err(KeyFileError::Open { file: shown, mode });
     }
 
-    let mut bytes = Vec::with_capacity(MAX_FILE_BYTES as usize);
-    opened.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(unreadable)?;
+    // One byte more than the limit is read, so that `parse` can reject a file that is too large.
+    let mut bytes = Vec::with_capacity(MAX_FILE_BYTES + 1);
+    opened.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     let bytes = SecretBytes::new(bytes);
     parse(&bytes, random).map_err(|problem| KeyFileError::Wrong { file: shown, problem })
 }
 
 /// Parses the content of a key file. Empty lines and lines that start with `#` are skipped.
 fn parse(text: &SecretBytes, random: &Arc<dyn Random>) -> Result<Vec<LocalKey>, String> {
+    if MAX_FILE_BYTES < text.len() {
+        return Err(format!("it is larger than {} KiB", MAX_FILE_BYTES / 1024));
+    }
+
     let text = std::str::from_utf8(text.expose()).map_err(|_| "it is not valid UTF-8".to_owned())?;
     let mut keys: Vec<LocalKey> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -290,6 +295,14 @@ mod tests {
         check(&format!("ok: {KEY_A}\nx: QUFB!"), "line 2: the key is not in base64");
         check("x: QUFB", "line 1: the key must be 32 bytes, got 3");
         check(&format!("x: {KEY_A}\nx: {KEY_A}"), "line 2: duplicate key");
+
+        let padded_to = |bytes: usize| {
+            let key = format!("x: {KEY_A}\n");
+            key.clone() + &"#".repeat(bytes - key.len())
+        };
+        assert!(fixture.open(&padded_to(128 * 1024)).is_ok());
+        let error = fixture.open(&padded_to(128 * 1024 + 1)).map(|_| ()).expect_err("is too large");
+        assert!(error.to_string().ends_with("it is larger than 128 KiB"), "{error}");
 
         let open = fixture.write(&format!("x: {KEY_A}"), 0o644);
         let error = LocalKeys::open(&open, Arc::new(SeededRandom::new(1))).map(|_| ()).expect_err("is open");

@@ -71,10 +71,16 @@ pub(crate) struct Cli {
 }
 
 impl Global {
-    /// Without the flags that select an API server, or how to talk to it.
+    /// Returns a copy without the flags that select an API server or configure the connection to it.
     pub(crate) fn unconnected(&self) -> Self {
-        let (kubeconfig, context, as_user, as_group, request_timeout) = Default::default();
-        Self { kubeconfig, context, as_user, as_group, request_timeout, ..self.clone() }
+        Self {
+            kubeconfig: None,
+            context: None,
+            as_user: None,
+            as_group: Vec::new(),
+            request_timeout: None,
+            ..self.clone()
+        }
     }
 }
 
@@ -244,12 +250,13 @@ pub(crate) struct Watch {
     pub(crate) command: Vec<OsString>,
 }
 
+/// Parses a duration in Go's syntax, such as `1h30m`. Days, as in `7d`, are accepted too.
 fn go_duration(text: &str) -> Result<Duration, String> {
     let with_days = coffer_model::duration::parse(text).filter(|_| text.contains('d'));
     with_days.map_or_else(|| coffer_providers::duration::parse(text), Ok)
 }
 
-/// kubectl takes a number for seconds.
+/// Parses a duration, or a bare number of seconds as kubectl does.
 fn seconds_or_duration(text: &str) -> Result<Duration, String> {
     text.parse().map(Duration::from_secs).or_else(|_| go_duration(text))
 }

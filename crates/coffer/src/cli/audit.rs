@@ -31,7 +31,8 @@ pub(crate) struct StoreFlags {
     pub(crate) api_server: bool,
 }
 
-/// The flags that a certificate flag needs may come from the environment instead.
+/// Adapts etcd's TLS flags for a command that reads a store. They conflict with the other sources, and do not require
+/// other flags, because those may come from the `ETCDCTL_*` variables.
 fn for_etcd(argument: Arg) -> Arg {
     if !["etcd_cafile", "etcd_certfile", "etcd_keyfile"].contains(&argument.get_id().as_str()) {
         return argument;

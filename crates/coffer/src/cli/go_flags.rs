@@ -77,6 +77,7 @@ const IGNORED: &[(&[&str], &str)] = &[
     ),
 ];
 
+/// Iterates over the name of each ignored flag, with the reason.
 fn ignored() -> impl Iterator<Item = (&'static str, &'static str)> {
     IGNORED.iter().flat_map(|(names, reason)| names.iter().map(move |name| (*name, *reason)))
 }
@@ -113,7 +114,7 @@ impl FromArgMatches for Ignored {
     }
 }
 
-/// Under the name `external-secrets`, translates ESO's command line, whose root command is the operator.
+/// Translates ESO's command line if the program is called as `external-secrets`, whose root command is the operator.
 pub(super) fn translate(mut arguments: Vec<OsString>) -> Vec<OsString> {
     if !arguments.first().is_some_and(|program| Path::new(program).ends_with("external-secrets")) {
         return arguments;

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-/// Every command, in the order of the help.
+/// The headings of the main help, each with its commands in the order in which they are listed.
 const JOBS: &[(&str, &[&str])] = &[
     ("Everyday", &["trace", "rotate", "restart", "refresh", "setup", "check", "ui", "demo"]),
     ("Store and template", &["store", "template", "providers"]),
@@ -13,8 +13,9 @@ const JOBS: &[(&str, &[&str])] = &[
     ("Other", &["version", "completion", "man"]),
 ];
 
-/// A heading, the commands that have it with their subcommands, and its flags, in which `*` stands for any ending.
-/// The first row that matches applies. Unlike clap's `next_help_heading`, a row cannot catch the flags that follow.
+/// The headings of flags. Each row has a heading, the commands that use it (with their subcommands), and its flags, in
+/// which `*` matches any ending. The first row that matches applies. Unlike clap's `next_help_heading`, a row cannot
+/// capture the flags that follow it by accident.
 const SUBJECTS: &[(&str, &str, &str)] = &[
     ("Restarts", "operator restarter", "enable-restarts restart-*"),
     ("Restarts", "restarter", "trusted-namespaces"),
@@ -56,8 +57,10 @@ const CONTROLLERS: &str = "operator restarter monitor webhook certcontroller";
 
 /// Lists the commands by job. clap itself has only one heading for them.
 pub(super) fn by_job(root: Command) -> Command {
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let width = root.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or_default();
+
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (job, names) in JOBS {
         template += &format!("\n{header}{job} commands:{header:#}\n");

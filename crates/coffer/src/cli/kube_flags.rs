@@ -55,7 +55,8 @@ impl FromArgMatches for Unhonoured {
     }
 }
 
-/// Under the name `kube-apiserver`, selects the command `apiserver`. There, `-v=2` and `-v 2` mean `--v=2`.
+/// Selects the command `apiserver` if the program is called as `kube-apiserver`. For that command, it also rewrites
+/// klog's `-v=2` and `-v 2` to use `--v`.
 pub(super) fn translate(mut arguments: Vec<OsString>) -> Vec<OsString> {
     if arguments.first().is_some_and(|program| Path::new(program).ends_with("kube-apiserver")) {
         arguments.insert(1, "apiserver".into());
@@ -63,6 +64,7 @@ pub(super) fn translate(mut arguments: Vec<OsString>) -> Vec<OsString> {
     if arguments.get(1).is_none_or(|command| command != "apiserver") {
         return arguments;
     }
+
     let mut precedes_number = false;
     for argument in arguments.iter_mut().rev() {
         let word = argument.to_string_lossy().into_owned();

@@ -372,8 +372,8 @@ pub(crate) struct ProcessFlags {
 }
 
 impl ProcessFlags {
-    /// If only one of the two flags is given, the other has ESO's default. As in client-go, zero means 5 per
-    /// second or 10 at once, and a negative rate means no limit.
+    /// Returns the limit from `--client-qps` and `--client-burst`. If only one is given, the other has ESO's default.
+    /// As in client-go, zero means 5 per second or 10 at once, and a negative rate means no limit.
     pub(crate) fn rate_limit(&self) -> Option<RateLimit> {
         let rate = self.client_qps.or(self.client_burst.map(|_| 50.0))?;
         let burst = match self.client_burst.unwrap_or(100) {

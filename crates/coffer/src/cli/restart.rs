@@ -178,7 +178,7 @@ pub(crate) enum AlertFormat {
 
 /// Makes one of the operator's [`RestartFlags`] an error without a flag that causes restarts.
 pub(super) fn require_opt_in(flag: Arg) -> Arg {
-    /// A release has accepted these on their own.
+    /// These flags stay valid on their own, because an earlier release has accepted that.
     const EXEMPT: [&str; 3] = ["restart_delay", "restart_interval", "restart_cooldown"];
     const FOR_ROTATIONS: [&str; 3] = ["restart_evict", "restart_max_parallel", "restart_probation"];
     match flag.get_id().as_str() {

@@ -123,7 +123,7 @@ pub(crate) struct RetireFlags {
     pub(crate) login_check_interval: Duration,
 }
 
-/// An empty selector would match every namespace, and is more likely an unset variable.
+/// Parses a label selector. An empty one is rejected: it would match every namespace, and is likely an unset variable.
 fn namespace_selector(text: &str) -> Result<LabelSelector, String> {
     let selector = LabelSelector::parse(text).map_err(|error| error.to_string())?;
     if selector.is_everything() {

@@ -1,5 +1,5 @@
-//! Which of the flags that several commands share act on which command. Where one does not act it is
-//! not shown, and giving it is wrong usage: nothing that a user typed is silently ignored.
+//! Decides which of the shared flags apply to which command. A flag that does not apply is hidden from the help and
+//! rejected, so that nothing that a user types is silently ignored.
 
 use std::ffi::OsString;
 
@@ -9,8 +9,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::{Cli, examples, help, tips};
 
-/// Commands and the flags of [`super::Global`] that act on them. A command without a row has none.
-const ACTING: &[(&[&str], &[&str])] = &[
+/// The flags of [`super::Global`] that apply to each command. A command without a row has none.
+const APPLICABLE: &[(&[&str], &[&str])] = &[
     (&["demo"], &["color", "verbose"]),
     (&["sync", "run"], &["kubeconfig", "context", "verbose"]),
     (&["sync", "check"], &["kubeconfig", "context", "output", "verbose"]),
@@ -66,14 +66,14 @@ const ACTING: &[(&[&str], &[&str])] = &[
     (&["ui"], &["namespace", "kubeconfig", "context", "verbose"]),
 ];
 
-/// They act wherever `--context` does.
-const OF_THE_CONNECTION: [&str; 3] = ["as_user", "as_group", "request_timeout"];
+/// The connection flags, which apply wherever `--context` does.
+const CONNECTION_FLAGS: [&str; 3] = ["as_user", "as_group", "request_timeout"];
 
-/// Commands that look at all namespaces by default, and accept `-A` as kubectl would need it.
-const EVERYWHERE: &[&[&str]] =
+/// The commands that cover all namespaces by default. They accept `-A` anyway, because kubectl would need it.
+const CLUSTER_WIDE: &[&[&str]] =
     &[&["check"], &["operator", "plan"], &["operator", "hand-back"], &["monitor"], &["ui"]];
 
-/// What a flag means to one command, where that is something else than elsewhere.
+/// The help text of a shared flag for a command in which it has another meaning than elsewhere.
 const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["check"], "namespace", "Check only this namespace; with -f, that of the manifests without one"),
     (
@@ -89,37 +89,39 @@ const MEANINGS: &[(&[&str], &str, &str)] = &[
     (&["ui"], "namespace", "Namespace that the link opens; defaults to all namespaces"),
 ];
 
-/// The command line of this process. Ends the process after `--help` and on wrong usage.
+/// Parses the command line of this process. It ends the process after `--help` and on invalid usage.
 pub(crate) fn parse() -> Cli {
     let mut command = parser();
     let arguments = super::go_flags::translate(std::env::args_os().collect());
     let arguments = without_strategy(super::kube_flags::translate(arguments));
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.unwrap_or_else(|error| tips::add(error, &command, &arguments).exit());
-    refuse_idle(&command, &matches)
+    reject_inapplicable(&command, &matches)
         .and_then(|()| Cli::from_arg_matches(&matches))
         .unwrap_or_else(|error| error.exit())
 }
 
-/// Every command with exactly the flags that act on it: for manual pages and completions.
+/// Builds the command tree with only the flags that apply to each command, for manual pages and completions.
 pub(crate) fn shown() -> Command {
     with_shared(false)
 }
 
-/// As [`shown`], but it also takes the flags that do not act, so that they can be refused with a reason.
+/// Builds the command tree for parsing. It also accepts the flags that do not apply, to reject them with a reason.
 fn parser() -> Command {
     help::by_job(with_shared(true))
 }
 
-fn with_shared(idle_too: bool) -> Command {
+fn with_shared(accepts_all: bool) -> Command {
     let root = Cli::command();
     let shared: Vec<Arg> =
         root.get_arguments().filter(|argument| argument.is_global_set()).cloned().collect();
-    let root = if idle_too { root } else { root.mut_args(|argument| argument.global(false)) };
-    add(root, &[], &shared, idle_too)
+    let root = if accepts_all { root } else { root.mut_args(|argument| argument.global(false)) };
+    configure_subcommands(root, &[], &shared, accepts_all)
 }
 
-fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Command {
+/// Adds the examples, the headings and the `shared` flags to every subcommand below `command`, which is at `path`.
+/// With `accepts_all`, the flags that do not apply are added too, but hidden.
+fn configure_subcommands(command: Command, path: &[&str], shared: &[Arg], accepts_all: bool) -> Command {
     let names: Vec<String> =
         command.get_subcommands().map(|subcommand| subcommand.get_name().to_owned()).collect();
     names.iter().fold(command, |command, name| {
@@ -127,31 +129,32 @@ fn add(command: Command, path: &[&str], shared: &[Arg], idle_too: bool) -> Comma
         command.mut_subcommand(name, |subcommand| {
             let subcommand = examples::append(&path, subcommand);
             let mut subcommand = subcommand.mut_args(|flag| help::by_subject(path[0], flag));
-            if EVERYWHERE.contains(&path.as_slice()) {
+            if CLUSTER_WIDE.contains(&path.as_slice()) {
                 let all =
                     Arg::new("all_namespaces").short('A').long("all-namespaces").action(ArgAction::SetTrue);
                 subcommand = subcommand.arg(all.conflicts_with("namespace").hide(true));
             }
+
             for argument in shared.iter().filter(|it| !is_own(&path, it.get_id().as_str())) {
                 let id = argument.get_id().as_str();
                 let argument = argument.clone().global(false);
-                if acts(&path, id) {
+                if applies(&path, id) {
                     let meaning = MEANINGS.iter().find(|(on, flag, _)| *on == path && *flag == id);
                     let argument = help::shared(path[0], argument);
                     subcommand = subcommand.arg(match meaning {
                         Some((_, _, text)) => argument.help(*text),
                         None => argument,
                     });
-                } else if idle_too {
+                } else if accepts_all {
                     subcommand = subcommand.arg(argument.hide(true));
                 }
             }
-            add(subcommand, &path, shared, idle_too)
+            configure_subcommands(subcommand, &path, shared, accepts_all)
         })
     })
 }
 
-/// Takes kubectl's strategies off `--dry-run`, which has only one in each command.
+/// Rewrites kubectl's `--dry-run=client` and `--dry-run=server` to `--dry-run`, as each command has only one strategy.
 fn without_strategy(mut arguments: Vec<OsString>) -> Vec<OsString> {
     for argument in arguments.iter_mut().take_while(|it| *it != "--") {
         if argument == "--dry-run=client" || argument == "--dry-run=server" {
@@ -166,24 +169,27 @@ fn is_own(path: &[&str], id: &str) -> bool {
     path == ["apiserver"] && id == "request_timeout"
 }
 
-fn acts(path: &[&str], id: &str) -> bool {
-    let flag = if OF_THE_CONNECTION.contains(&id) { "context" } else { id };
-    is_own(path, id) || ACTING.iter().any(|(command, flags)| *command == path && flags.contains(&flag))
+fn applies(path: &[&str], id: &str) -> bool {
+    let flag = if CONNECTION_FLAGS.contains(&id) { "context" } else { id };
+    is_own(path, id) || APPLICABLE.iter().any(|(command, flags)| *command == path && flags.contains(&flag))
 }
 
-fn refuse_idle(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
+/// Fails if the user has given a shared flag that does not apply to the selected command.
+fn reject_inapplicable(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
     let mut path = Vec::new();
     let mut deepest = matches;
     while let Some((name, below)) = deepest.subcommand() {
         path.push(name);
         deepest = below;
     }
-    let idle = command.get_arguments().filter(|argument| argument.is_global_set()).find(|argument| {
+
+    let inapplicable = command.get_arguments().filter(|argument| argument.is_global_set()).find(|argument| {
         let id = argument.get_id().as_str();
-        matches.value_source(id) == Some(ValueSource::CommandLine) && !acts(&path, id)
+        matches.value_source(id) == Some(ValueSource::CommandLine) && !applies(&path, id)
     });
-    let Some(idle) = idle.map(ToString::to_string) else { return Ok(()) };
-    let text = format!("the argument '{idle}' has no effect on 'coffer {}'", path.join(" "));
+    let Some(inapplicable) = inapplicable.map(ToString::to_string) else { return Ok(()) };
+
+    let text = format!("the argument '{inapplicable}' has no effect on 'coffer {}'", path.join(" "));
     let named = path.iter().try_fold(command, |command, name| command.find_subcommand(name));
     let mut named = named.cloned().unwrap_or_else(|| command.clone());
     Err(named.error(ErrorKind::ArgumentConflict, text))
@@ -199,11 +205,11 @@ mod tests {
         shown().debug_assert();
     }
 
-    /// `expected` is the flag that is refused, or "".
+    /// Asserts that parsing `line` rejects the flag `expected`, or nothing if that is "".
     fn check(line: &str, expected: &str) {
         let mut command = parser();
         let matches = command.try_get_matches_from_mut(line.split(' ')).expect(line);
-        let text = refuse_idle(&command, &matches).err().map(|error| error.to_string());
+        let text = reject_inapplicable(&command, &matches).err().map(|error| error.to_string());
         match (text, expected) {
             (None, "") => {}
             (Some(text), flag) if !flag.is_empty() => {
@@ -255,7 +261,7 @@ mod tests {
         );
     }
 
-    /// Upstream's is 1, for all stores together.
+    /// ESO's default is 1, for all stores together.
     #[test]
     fn the_operator_works_on_16_of_each_store() {
         let operator = shown().find_subcommand("operator").expect("there").clone();
@@ -266,7 +272,7 @@ mod tests {
 
     #[test]
     fn every_row_names_a_command_and_its_flags() {
-        for (path, flags) in ACTING {
+        for (path, flags) in APPLICABLE {
             let mut command = &shown();
             for name in *path {
                 command = command.find_subcommand(name).expect(name);

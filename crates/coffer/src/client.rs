@@ -1,4 +1,4 @@
-//! A client for the API server that the user means.
+//! Connects to the API server that the flags and the kubeconfig select, and explains the client's errors.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -16,16 +16,16 @@ use crate::exit::Failure;
 /// The kubeconfig that `coffer up` writes by default.
 pub(crate) const LOCAL_KUBECONFIG: &str = "coffer-data/kubeconfig";
 
-/// A server that a kubeconfig names.
+/// A client of one API server.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) client: Client,
-    /// Its URL, for errors.
+    /// The server's URL, for error messages.
     pub(crate) url: String,
 }
 
 impl Server {
-    /// The server that `config` names.
+    /// Creates a client for the server that `config` names.
     pub(crate) async fn of(config: Config) -> Result<Self, Failure> {
         let url = config.url();
         let client = config
@@ -36,18 +36,19 @@ impl Server {
     }
 }
 
-/// The API server that the user means.
+/// Creates a client for the API server that the shared flags select.
 pub(crate) async fn connect(global: &Global) -> Result<Server, Failure> {
     Server::of(configuration(global)?).await
 }
 
-/// From `--kubeconfig` and `--context`, else as kubectl and in-cluster clients find it.
+/// Loads the client configuration from `--kubeconfig` and `--context`. Without them, it is found as kubectl and
+/// in-cluster clients find it.
 pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
     let config = sources(global).load().map_err(|error| unusable(&error))?;
     with_flags(config, global)
 }
 
-/// The flags and variables that select a cluster.
+/// Collects the flags and environment variables that select a cluster.
 pub(crate) fn sources(global: &Global) -> Sources {
     Sources {
         kubeconfig: global.kubeconfig.clone(),
@@ -63,8 +64,8 @@ pub(crate) fn with_flags(mut config: Config, global: &Global) -> Result<Config, 
     if let Some(namespace) = global.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
         config.namespace.clone_from(namespace);
     }
-    if let Some(silence) = global.request_timeout {
-        config = config.with_timeout(silence);
+    if let Some(timeout) = global.request_timeout {
+        config = config.with_timeout(timeout);
     }
     match &global.as_user {
         Some(user) => Ok(config.impersonating(user, &global.as_group)),
@@ -77,8 +78,10 @@ pub(crate) fn with_flags(mut config: Config, global: &Global) -> Result<Config, 
 pub(crate) fn unusable(error: &ConfigError) -> Failure {
     const NO_CONTEXT: [&str; 2] = ["it has no context", "it has no current context"];
     let failure = Failure::unreachable(error);
-    if matches!(error, ConfigError::Invalid { reason, .. } if NO_CONTEXT.iter().any(|it| reason.starts_with(it)))
-    {
+    let lacks_context = matches!(error, ConfigError::Invalid { reason, .. }
+        if NO_CONTEXT.iter().any(|it| reason.starts_with(it)));
+
+    if lacks_context {
         failure.next("select one with --context; to list them, run: kubectl config get-contexts")
     } else if Path::new(LOCAL_KUBECONFIG).exists() {
         failure.next(format!("to use the server of coffer up, add: --kubeconfig {LOCAL_KUBECONFIG}"))
@@ -133,7 +136,7 @@ pub(crate) fn failed(url: &str, error: &ApiError) -> Failure {
     Failure::unreachable(printable(&format!("{problem}: {error}"))).status(error.code).next(next)
 }
 
-/// What began it; what stands around it is only which layers of the client it went through.
+/// Returns the message of the innermost source of `error`. The outer errors only name layers of the client.
 pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {

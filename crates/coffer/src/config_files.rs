@@ -6,16 +6,16 @@ use std::path::Path;
 
 use crate::exit::Failure;
 
-/// The largest configuration file.
+/// The size limit of a configuration file, in MiB.
 const MAX_MIB: u64 = 16;
 
-/// Reads a configuration file.
+/// Reads a configuration file, and fails if it is larger than [`MAX_MIB`].
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     read_from(&file, file.metadata()?.len())
 }
 
-/// Reads a file of about the length `expected`.
+/// Reads `file` to its end, and fails beyond [`MAX_MIB`]. The buffer is allocated for `expected` bytes.
 pub(crate) fn read_from(file: impl io::Read, expected: u64) -> io::Result<Vec<u8>> {
     let limit = MAX_MIB << 20;
     // Growing the buffer would leave copies of keys in freed memory.

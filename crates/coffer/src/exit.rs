@@ -1,25 +1,25 @@
-//! How a command ends: the exit codes of the contract, and errors that say what to do next.
+//! How a command ends: its exit code, or an error that says what to do next.
 
 use std::fmt;
 
 use coffer_keys::Health;
 use coffer_trace::Verdict;
 
-/// Exit codes.
+/// The exit codes that `coffer --help` documents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Exit {
-    /// Done.
+    /// The command succeeded.
     Done = 0,
-    /// Found a problem, or the operation failed.
+    /// The command found a problem, or the operation failed.
     Problem = 1,
-    /// Wrong usage.
+    /// The command line is invalid.
     Usage = 2,
-    /// Could not reach or read what was named.
+    /// A server or a file could not be reached or read.
     Unreachable = 3,
-    /// Could not determine the result.
+    /// The command could not determine the result.
     Undetermined = 4,
-    /// Out of time.
+    /// The command timed out.
     TimedOut = 124,
 }
 
@@ -49,14 +49,14 @@ impl From<Exit> for std::process::ExitCode {
     }
 }
 
-/// Why a command failed. Neither text ever holds secret bytes.
+/// Why a command failed. Neither `message` nor `next` ever contains secret bytes.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// The exit code.
+    /// The code with which the process exits.
     pub(crate) exit: Exit,
-    /// What happened.
+    /// The error message, which is printed first.
     pub(crate) message: String,
-    /// What to do next, or "".
+    /// The advice that is printed below the message, or "" if there is none.
     pub(crate) next: String,
     /// The HTTP status with which a server rejected the request, or 0.
     pub(crate) status: u16,
@@ -67,28 +67,28 @@ impl Failure {
         Self { exit, message: message.to_string(), next: String::new(), status: 0 }
     }
 
-    /// The operation failed.
+    /// Creates the failure for an operation that did not succeed (exit code 1).
     pub(crate) fn problem(message: impl fmt::Display) -> Self {
         Self::new(Exit::Problem, message)
     }
 
-    /// The command line asks for something that cannot be.
+    /// Creates the failure for an invalid command line (exit code 2).
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    /// What was named could not be reached or read.
+    /// Creates the failure for a server or a file that could not be reached or read (exit code 3).
     pub(crate) fn unreachable(message: impl fmt::Display) -> Self {
         Self::new(Exit::Unreachable, message)
     }
 
-    /// This build lacks the command.
+    /// Creates the failure for a command that exists only in builds for Linux.
     #[cfg(not(target_os = "linux"))]
     pub(crate) fn needs_linux() -> Self {
         Self::usage("this command needs Linux").next("run it there, or in Coffer's container image")
     }
 
-    /// Out of time.
+    /// Creates the failure for a wait that timed out (exit code 124).
     pub(crate) fn timed_out(message: impl fmt::Display) -> Self {
         Self::new(Exit::TimedOut, message)
     }
@@ -98,7 +98,7 @@ impl Failure {
         Self { status, ..self }
     }
 
-    /// Adds what to do next.
+    /// Sets the advice that is printed below the message, and replaces any earlier advice.
     pub(crate) fn next(mut self, next: impl fmt::Display) -> Self {
         self.next = next.to_string();
         self

@@ -1,4 +1,4 @@
-//! Takes the address that a server listens on.
+//! Binds the address that a server listens on.
 
 use std::net::SocketAddr;
 

@@ -25,15 +25,15 @@ use std::time::Duration;
 use cli::Command;
 use exit::Failure;
 
-/// Room of each thread's stack: rules in CEL may nest 250 deep, and each depth takes several calls.
-const THREAD_STACK: usize = 16 * 1024 * 1024;
+/// The stack size of each thread. CEL rules may nest 250 levels deep, and each level takes several calls.
+const THREAD_STACK_BYTES: usize = 16 * 1024 * 1024;
 /// How long the operator's exit waits for blocking tasks, such as a DNS lookup or a store's key derivation.
 const BLOCKING_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    // The first thread has only 1 MiB of stack there.
+    // On Windows, the main thread has only 1 MiB of stack.
     if cfg!(windows)
-        && let Ok(thread) = std::thread::Builder::new().stack_size(THREAD_STACK).spawn(run)
+        && let Ok(thread) = std::thread::Builder::new().stack_size(THREAD_STACK_BYTES).spawn(run)
     {
         return thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
@@ -43,19 +43,23 @@ fn main() -> ExitCode {
 fn run() -> ExitCode {
     // clap ends the process itself: with 0 after --help, with 2 on wrong usage.
     let cli = cli::shared::parse();
+
     // The demo provokes failures, and explains them in its own words.
     let is_quiet = matches!(cli.command, cli::Command::Demo(_)) && cli.global.verbose == 0;
     let level = if is_quiet { Some("error") } else { cli.command.log_level() };
     logging::start(cli.global.verbose, level, cli.command.log_json());
+
     #[cfg(target_os = "linux")]
     open_files::raise_limit(&cli.command);
-    // The one provider of TLS and crypto in this process; a second call would only fail.
+    // Selects the process's crypto provider. This fails only if one is already installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = match runtime.enable_all().thread_stack_size(THREAD_STACK).build() {
+    let runtime = match runtime.enable_all().thread_stack_size(THREAD_STACK_BYTES).build() {
         Ok(runtime) => runtime,
         Err(error) => return report(&Failure::problem(format!("cannot start: {error}"))),
     };
+
     let timeout = blocking_timeout(&cli.command);
     let result = runtime.block_on(cmd::run(cli));
     runtime.block_on(coffer_control_plane::store::close_embedded());
@@ -63,34 +67,36 @@ fn run() -> ExitCode {
         Ok(exit) => exit.into(),
         Err(failure) => report(&failure),
     };
-    end(runtime, timeout);
+    shut_down(runtime, timeout);
     code
 }
 
-/// `None` for the commands whose blocking tasks may be writing files.
+/// Returns how long the exit waits for blocking tasks, or `None` to wait until they end, as they may be writing files.
 fn blocking_timeout(command: &Command) -> Option<Duration> {
     matches!(command, Command::Operator(_) | Command::Webhook(_) | Command::Certcontroller(_))
         .then_some(BLOCKING_TIMEOUT)
 }
 
-fn end(runtime: tokio::runtime::Runtime, timeout: Option<Duration>) {
+/// Shuts the runtime down, and waits at most `timeout` for its blocking tasks.
+fn shut_down(runtime: tokio::runtime::Runtime, timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => runtime.shutdown_timeout(timeout),
         None => drop(runtime),
     }
 }
 
+/// Prints `failure` to standard error, and returns its exit code.
 fn report(failure: &Failure) -> ExitCode {
     logging::message(tracing::Level::ERROR, &format!("coffer: {failure}"));
     failure.exit.into()
 }
 
-/// Writes to standard output; a reader that has gone away is no failure.
+/// Writes the command's output to standard output. A closed pipe is not an error.
 pub(crate) fn put(text: &str) -> Result<(), Failure> {
     put_bytes(text.as_bytes())
 }
 
-/// Writes a secret to standard output, because the user asked for it.
+/// Writes a secret to standard output. This is only for a command whose user has requested the value.
 pub(crate) fn put_secret(secret: &coffer_types::SecretBytes) -> Result<(), Failure> {
     put_bytes(secret.expose())
 }
@@ -105,7 +111,7 @@ fn put_bytes(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Tells the user something that is not the command's output.
+/// Writes a line for the user to standard error, at any log level.
 pub(crate) fn say(text: &str) {
     logging::message(tracing::Level::INFO, text);
 }
@@ -122,14 +128,17 @@ mod tests {
     fn the_operator_exits_while_a_blocking_task_runs() {
         let timeout = |name| blocking_timeout(&cli::Cli::try_parse_from(["coffer", name]).unwrap().command);
         assert_eq!(timeout("up"), None);
+
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let ((start, started), (release, released)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
+        let (start, started) = mpsc::channel::<()>();
+        let (release, released) = mpsc::channel::<()>();
         runtime.spawn_blocking(move || {
             start.send(()).unwrap();
             released.recv_timeout(Duration::from_secs(120))
         });
         started.recv().unwrap();
-        end(runtime, timeout("operator"));
+
+        shut_down(runtime, timeout("operator"));
         assert!(release.send(()).is_ok(), "the exit waited for the task");
     }
 }

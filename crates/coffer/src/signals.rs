@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM.
+//! Turns Ctrl-C and SIGTERM into a graceful shutdown.
 
 #[cfg(unix)]
 use tokio::signal::unix::{Signal as Interrupt, Signal as Terminate, SignalKind, signal};
@@ -8,14 +8,14 @@ use tokio::signal::windows::{CtrlBreak as Terminate, CtrlC as Interrupt, ctrl_br
 use crate::exit::{Exit, Failure};
 use crate::say;
 
-/// Ctrl-C and SIGTERM, which end nothing by themselves from when this is made.
+/// A listener for Ctrl-C and SIGTERM. Once it has been created, those signals no longer end the process.
 pub(crate) struct Signals {
     interrupt: Interrupt,
     terminate: Terminate,
 }
 
 impl Signals {
-    /// Listens.
+    /// Installs the signal handlers.
     pub(crate) fn listen() -> Result<Self, Failure> {
         #[cfg(unix)]
         let (interrupt, terminate) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
@@ -25,9 +25,8 @@ impl Signals {
         Ok(Self { interrupt: interrupt.map_err(failed)?, terminate: terminate.map_err(failed)? })
     }
 
-    /// Completes when the user or the system asks the process to end, and says so. When it is asked once
-    /// more, the process ends at once.
-    pub(crate) async fn asked_to_end(&mut self) {
+    /// Waits for a signal, and reports that the process is stopping. A second signal then ends the process at once.
+    pub(crate) async fn shutdown_requested(&mut self) {
         self.next().await;
         let again = Self::listen();
         say("coffer: stopping; press Ctrl-C again to exit immediately");
@@ -47,7 +46,7 @@ impl Signals {
     }
 }
 
-/// Says that what was asked to end has ended.
+/// Reports that a graceful shutdown has finished.
 pub(crate) fn ended() {
     say("coffer: stopped");
 }

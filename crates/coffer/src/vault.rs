@@ -1,4 +1,4 @@
-//! The demo's writer: one version of one secret into an OpenBao or Vault.
+//! Writes the demo's secret to OpenBao or Vault.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::exit::Failure;
 
-/// A server and a token for it.
+/// A client of an OpenBao or Vault server, with its token.
 pub(crate) struct Vault {
     address: String,
     token: SecretBytes,
@@ -18,7 +18,7 @@ pub(crate) struct Vault {
 }
 
 impl Vault {
-    /// For `address`, an `http` or `https` URL.
+    /// Creates a client for `address`, which must be an `http` or `https` URL.
     pub(crate) fn new(address: &str, token: SecretBytes) -> Result<Self, Failure> {
         if !address.starts_with("http://") && !address.starts_with("https://") {
             return Err(Failure::usage(format!("--vault-addr {address:?} is not a URL"))
@@ -29,12 +29,12 @@ impl Vault {
         Ok(Self { address: address.trim_end_matches('/').to_owned(), token, https })
     }
 
-    /// The address.
+    /// Returns the server's URL, without a trailing slash.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// The token, for the Secret that the operator reads it from.
+    /// Returns the token, which the demo stores in a Secret for the operator.
     pub(crate) fn token(&self) -> &SecretBytes {
         &self.token
     }
@@ -48,12 +48,13 @@ impl Vault {
             .map_err(|_| {
                 Failure::usage("the token or --vault-addr contains characters that are invalid in a request")
             })?;
+
         let shown = coffer_http::redact_url(&self.address);
-        let answer = self.https.send(request).await.map_err(|error| {
+        let response = self.https.send(request).await.map_err(|error| {
             Failure::unreachable(format!("cannot write to {shown}: {error}"))
                 .next("start OpenBao or Vault there, or run the demo without --vault-addr")
         })?;
-        match answer.status {
+        match response.status {
             200 | 204 => Ok(()),
             403 => Err(Failure::problem(format!("{shown} rejected the token"))
                 .next("the token must be allowed to write secret/coffer-demo/*")),

@@ -30,25 +30,17 @@ use crate::server_settings::feature_gates::FeatureGates;
 use crate::server_settings::{access, audit_log};
 use crate::signals::{self, Signals};
 
-/// Runs until it is asked to end.
+/// Runs the API server until a signal arrives.
 pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
+
     let mut review = flags.unhonoured.review.clone();
     let gates = review.feature_gates(&flags.feature_gates);
     let customization = Customization::load(flags, &mut review)?;
-    if flags.etcd.etcd_servers.is_empty() && flags.data_dir.is_none() {
-        return Err(Failure::usage("--etcd-servers must be specified")
-            .next("or set --data-dir to use the embedded store"));
-    }
-    if flags.encryption_provider_config_automatic_reload && flags.encryption_provider_config.is_none() {
-        return Err(Failure::usage(
-            "--encryption-provider-config-automatic-reload must be set with --encryption-provider-config",
-        )
-        .next("specify the file to reload with --encryption-provider-config"));
-    }
-    flags.data_dir.as_deref().map_or(Ok(()), refuse_directory_of_up)?;
+    check_storage_flags(flags)?;
+
     let [(certificate_flag, certificate_file), (key_flag, key_file)] = flags.serving_files();
     let security = security(flags)?;
     let certificate = certificate::from_pem(
@@ -57,19 +49,12 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         &SecretBytes::new(read_for(key_flag, &key_file)?),
     )?;
     let _reloading = certificate::follow(&certificate, &certificate_file, &key_file, &clock);
+
     audit_log::create_directory(&flags.audit_log)?;
     let audit_log = audit_log::open(&flags.audit_log)?;
-    let gates = FeatureGates::parse(&gates)?;
-    let reload =
-        if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
-    let encryption = match &flags.encryption_provider_config {
-        Some(file) => {
-            let mut settings = EncryptionSettings::new(file, reload);
-            settings.kms_v1 = gates.kms_v1;
-            Configured::load(&settings, &clock, &random).await?
-        }
-        None => Configured::none(),
-    };
+
+    let encryption = load_encryption(flags, FeatureGates::parse(&gates)?, &clock, &random).await?;
+
     let mut access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
     access.keep_root_ca(certificate.clone(), clock.clone());
     if customization.controllers.contains(OptionalController::RootCa)
@@ -79,14 +64,16 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
             "pods may be unable to verify this server: put the CA of --tls-cert-file into the ConfigMap kube-system/kube-root-ca.crt".to_owned(),
         );
     }
+
     let directory = flags.data_dir.as_deref().unwrap_or(Path::new(""));
-    // Before the port: who has the directory says more than who has the port.
+    // The store is opened before the port is bound, because a locked directory is the more useful error.
     let clusters =
         store::open_all(&(&flags.etcd).into(), &flags.storage.etcd_servers_overrides, directory, &clock)
             .await?;
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
     let listener = bind(address, "--bind-address and --secure-port").await?;
     let address = listener.local_addr().map_err(Failure::problem)?;
+
     let mut options = ServerOptions::new(clusters, encryption, security);
     options.prefix.clone_from(&flags.etcd.etcd_prefix);
     options.storage = (&flags.storage).into();
@@ -97,13 +84,16 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     options.endpoint = endpoint(flags, address, &mut review);
     options.kubelets = kubelets(flags)?;
     options.audit_log = audit_log;
-    (options.clock, options.random) = (clock, random);
-    let mut control_plane = ControlPlane::start(options).map_err(|error| refused(flags, error))?;
+    options.clock = clock;
+    options.random = random;
+
+    let mut control_plane = ControlPlane::start(options).map_err(|error| startup_failure(flags, error))?;
     review.ignored.iter().for_each(|message| say(&format!("coffer: {message}")));
     let server = control_plane.server.clone();
     let serving = tokio::spawn(async move { server.serve(listener, certificate).await });
     let announcement =
         Announcement::start(&control_plane, format!("{} ({address})", crate::environment::host_name()));
+
     let ready = async {
         control_plane.wait_ready().await?;
         control_plane.publish_endpoint();
@@ -114,9 +104,10 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         std::future::pending::<Result<(), Failure>>().await
     };
     let ended = tokio::select! {
-        () = signals.asked_to_end() => Ok(Exit::Done),
+        () = signals.shutdown_requested() => Ok(Exit::Done),
         failed = ready => failed.map(|()| Exit::Done),
     };
+
     announcement.end().await;
     control_plane.stop().await;
     match serving.await {
@@ -128,6 +119,36 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         Ok(Err(error)) => Err(Failure::problem(error)),
         Err(_) => Err(Failure::problem("the server stopped")),
     }
+}
+
+/// Rejects the combinations of storage and encryption flags that cannot work.
+fn check_storage_flags(flags: &Apiserver) -> Result<(), Failure> {
+    if flags.etcd.etcd_servers.is_empty() && flags.data_dir.is_none() {
+        return Err(Failure::usage("--etcd-servers must be specified")
+            .next("or set --data-dir to use the embedded store"));
+    }
+    if flags.encryption_provider_config_automatic_reload && flags.encryption_provider_config.is_none() {
+        return Err(Failure::usage(
+            "--encryption-provider-config-automatic-reload must be set with --encryption-provider-config",
+        )
+        .next("specify the file to reload with --encryption-provider-config"));
+    }
+    flags.data_dir.as_deref().map_or(Ok(()), reject_directory_of_up)
+}
+
+/// Loads `--encryption-provider-config`. Without that flag, objects are stored in plaintext.
+async fn load_encryption(
+    flags: &Apiserver,
+    gates: FeatureGates,
+    clock: &Arc<dyn Clock>,
+    random: &Arc<dyn Random>,
+) -> Result<Configured, Failure> {
+    let Some(file) = &flags.encryption_provider_config else { return Ok(Configured::none()) };
+    let reload =
+        if flags.encryption_provider_config_automatic_reload { Reload::Automatic } else { Reload::Never };
+    let mut settings = EncryptionSettings::new(file, reload);
+    settings.kms_v1 = gates.kms_v1;
+    Ok(Configured::load(&settings, clock, random).await?)
 }
 
 /// Returns the address to publish in the kubernetes Service.
@@ -145,19 +166,23 @@ fn endpoint(flags: &Apiserver, bound: SocketAddr, review: &mut Review) -> Option
     None
 }
 
-/// A new, empty store beside that of `coffer up` would look as if everything was lost.
-fn refuse_directory_of_up(directory: &Path) -> Result<(), Failure> {
-    let (store, keys) = (directory.join("store"), directory.join("encryption.yaml"));
+/// Rejects the data directory of `coffer up`. Its store is in a subdirectory, so this server would create an empty one
+/// next to it, and all objects would seem lost.
+fn reject_directory_of_up(directory: &Path) -> Result<(), Failure> {
+    let store = directory.join("store");
+    let keys = directory.join("encryption.yaml");
     if !(store.is_dir() && keys.is_file()) {
         return Ok(());
     }
-    let (store, keys) = (store.display(), keys.display());
+
+    let store = store.display();
+    let keys = keys.display();
     Err(Failure::usage(format!("{} is the data directory of `coffer up`", directory.display()))
         .next(format!("serve its objects with: --data-dir {store} --encryption-provider-config {keys}")))
 }
 
-/// Names the file that is refused, and what it must hold.
-fn refused(flags: &Apiserver, error: Error) -> Failure {
+/// Converts an error at startup. If a certificate, key or token file is invalid, the advice says what it must contain.
+fn startup_failure(flags: &Apiserver, error: Error) -> Failure {
     let Some(error) = error.source().and_then(|source| source.downcast_ref::<SecurityError>()) else {
         return error.into();
     };
@@ -187,17 +212,18 @@ fn refused(flags: &Apiserver, error: Error) -> Failure {
     }
 }
 
-/// Who asks kubelets for logs, if that is wanted.
+/// Builds the client with which the server calls kubelets, or returns `None` if no client certificate is configured.
 fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
     let (Some(certificate_file), Some(key_file)) =
         (&flags.kubelet_client_certificate, &flags.kubelet_client_key)
     else {
         return Ok(None);
     };
+
     let certificate = read_for("--kubelet-client-certificate", certificate_file)?;
     let key = SecretBytes::new(read_for("--kubelet-client-key", key_file)?);
     let address_types = flags.kubelet_preferred_address_types.clone();
-    let made = match &flags.kubelet_certificate_authority {
+    let kubelets = match &flags.kubelet_certificate_authority {
         Some(file) => {
             let authority = read_for("--kubelet-certificate-authority", file)?;
             Kubelets::new(&certificate, key.expose(), &authority, address_types)
@@ -207,14 +233,16 @@ fn kubelets(flags: &Apiserver) -> Result<Option<Kubelets>, Failure> {
             Kubelets::unverified(&certificate, key.expose(), address_types)
         }
     };
+
     let authority_file = flags.kubelet_certificate_authority.clone();
-    let made =
-        made.map(|kubelets| kubelets.reloading(certificate_file.clone(), key_file.clone(), authority_file));
-    made.map(Some).map_err(|error| {
+    let kubelets = kubelets
+        .map(|kubelets| kubelets.reloading(certificate_file.clone(), key_file.clone(), authority_file));
+    kubelets.map(Some).map_err(|error| {
         Failure::problem(error).next("the three files of --kubelet-client-certificate, --kubelet-client-key and --kubelet-certificate-authority must contain PEM")
     })
 }
 
+/// Reads the CA, token and key files that the flags name.
 fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
     let client_ca =
         flags.client_ca_file.as_deref().map(|file| read_for("--client-ca-file", file)).transpose()?;
@@ -228,12 +256,14 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
         }
         None => None,
     };
-    // Clients inside verify the server with the CA of its certificate; without one that is the certificate itself.
+
+    // Pods verify the server with the client CA. Without one, they get the serving certificate itself.
     let [(certificate_flag, certificate_file), _] = flags.serving_files();
     let root_ca = match &client_ca {
         Some(ca) => ca.clone(),
         None => read_for(certificate_flag, &certificate_file)?,
     };
+
     Ok(SecurityConfig {
         client_ca,
         token_file,
@@ -248,7 +278,7 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
             .map(|file| read_for("--service-account-key-file", file))
             .collect::<Result<_, _>>()?,
         extend_expiration: flags.authentication.service_accounts.service_account_extend_token_expiration,
-        // `Access` has the authorizers.
+        // The authorizers are configured in `access::load` instead.
         modes: Vec::new(),
         admission: Enabled::default(),
         external_address: flags.external_address(),

@@ -14,7 +14,7 @@ use coffer_types::random::Random;
 use futures::{AsyncBufReadExt as _, StreamExt as _};
 
 use super::keys::key_files;
-use super::stored::{self, Place};
+use super::stored::{self, Location};
 use crate::cli::{Audit, Global, Output};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
@@ -22,12 +22,13 @@ use crate::print::progress::Progress;
 use crate::print::{self, Paint, audit, escaped};
 use crate::{put, say};
 
-/// Prints the report; 1 when something is not as it should be, 4 when that could not be established.
+/// Prints the report. Exits with 1 if the audit finds a problem, and with 4 if its result is undetermined.
 pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure> {
     let outcome = evaluate(global, flags).await?;
     if let Some(warning) = outcome.warning {
         say(&format!("coffer: warning: {warning}"));
     }
+
     let report = &outcome.report;
     let is_encrypted = report.copies.iter().any(|copies| 0 < copies.live && !copies.key.is_empty());
     let needs_keys = flags.store.snapshot.is_some() && flags.config.is_empty() && is_encrypted;
@@ -38,6 +39,7 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
         (None, Output::Table) if needs_keys => say(&format!("coffer: {}", print::escrow::ABSENT)),
         _ => {}
     }
+
     let text = match global.output {
         Output::Table => {
             audit::render(report, outcome.configuration(), &flags.store, Paint::new(global.color))
@@ -46,11 +48,12 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
         Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),
     };
     put(&text)?;
+
     let exit = outcome.health.into();
     outcome.failure.map_or(Ok(exit), |failure| Err(Failure { exit, ..failure }))
 }
 
-/// A finished audit.
+/// The result of an audit, with the check of the server's configuration file.
 pub(super) struct Outcome {
     pub(super) report: Report,
     /// The worse of the verdicts on the stored copies and on the server's configuration file.
@@ -58,17 +61,17 @@ pub(super) struct Outcome {
     /// What is wrong with the server's configuration file, or why that is unknown.
     pub(super) failure: Option<Failure>,
     pub(super) warning: Option<&'static str>,
-    /// `None` unless a file with an escrow was audited.
+    /// The summary of the escrow, if a backup that has one was audited.
     escrow: Option<Summary>,
 }
 
 impl Outcome {
-    /// The verdict, if the check of the server's configuration file did not pass.
+    /// Returns the verdict if the check of the server's configuration file did not pass, and otherwise `None`.
     pub(super) fn configuration(&self) -> Option<Health> {
         self.failure.as_ref().map(|_| self.health)
     }
 
-    /// The output of `-o json`.
+    /// Returns the document that `-o json` prints.
     pub(super) fn document(&self) -> impl serde::Serialize {
         Document {
             report: &self.report,
@@ -78,17 +81,21 @@ impl Outcome {
     }
 }
 
+/// Audits the store that the flags select. For a running server, it also checks the configuration file.
 pub(super) async fn evaluate(global: &Global, flags: &Audit) -> Result<Outcome, Failure> {
-    let (place, Findings { mut report, escrow }) = gather(global, flags).await.map_err(stored::sanitized)?;
-    let (configuration, failure) = match &place {
-        Place::Server(server) => check_configuration(server, &report).await.err().unzip(),
+    let (location, Findings { mut report, escrow }) =
+        gather(global, flags).await.map_err(stored::sanitized)?;
+    let (configuration, failure) = match &location {
+        Location::Server(server) => check_configuration(server, &report).await.err().unzip(),
         _ => (None, None),
     };
+
     let health = report.health().max(configuration.unwrap_or(Health::Healthy));
-    let one_etcd = flags.store.snapshot.is_some() || matches!(place, Place::Store(_));
+    let one_etcd = flags.store.snapshot.is_some() || matches!(location, Location::Store(_));
     let warning = (one_etcd && report.copies.iter().all(|copies| copies.resource != "secrets")).then_some(
         "this etcd contains no Secrets under the audited prefix\n  if the server has --etcd-servers-overrides, audit each of its etcds",
     );
+
     report.clean &= failure.is_none();
     Ok(Outcome { report, health, failure: failure.map(stored::sanitized), warning, escrow })
 }
@@ -109,18 +116,21 @@ struct Findings {
     escrow: Option<Summary>,
 }
 
-async fn gather(global: &Global, flags: &Audit) -> Result<(Place, Findings), Failure> {
+/// Loads the keys, opens the store and audits it. OpenShift's prefixes are tried if the given one has no cluster.
+async fn gather(global: &Global, flags: &Audit) -> Result<(Location, Findings), Failure> {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     let mut configs = Vec::new();
     for file in &flags.config {
         configs.extend(encryption::readers(Some(file), &random).await?);
     }
+
     let prefix = &flags.store.etcd.etcd_prefix;
     let invalid = |error| Failure::usage(format!("--etcd-prefix: {error}"));
     Auditor::new(prefix, None).map_err(invalid)?;
     let identities = key_files::identities(&flags.identity, &[flags.store.snapshot.as_deref()])?;
-    let place = stored::open(global, &flags.store).await?;
-    if let (Place::File(backup), false) = (&place, flags.identity.is_empty()) {
+
+    let location = stored::open(global, &flags.store).await?;
+    if let (Location::File(backup), false) = (&location, flags.identity.is_empty()) {
         let mut collection = Collection::default();
         if !collection.add_escrows(backup, prefix, &identities).map_err(Failure::problem)? {
             return Err(key_files::no_escrow(backup, prefix, "specify its keys with --config"));
@@ -128,32 +138,35 @@ async fn gather(global: &Global, flags: &Audit) -> Result<(Place, Findings), Fai
         collection.damage().iter().for_each(|damage| say(&format!("coffer: warning: {}", escaped(damage))));
         configs.push(collection.transformers(random).map_err(Failure::problem)?);
     }
+
     let auditor = |prefix: &str| Auditor::with_configs(prefix, configs.clone()).map_err(invalid);
-    let Findings { mut report, escrow } = of_place(&place, &auditor(prefix)?, flags).await?;
+    let Findings { mut report, escrow } = audit_location(&location, &auditor(prefix)?, flags).await?;
+
     // kine writes a health key that belongs to no resource.
-    let empty = |report: &Report| report.copies.iter().all(|copies| copies.resource.is_empty());
-    if !matches!(place, Place::Server(_))
-        && report.copies.iter().all(|copies| copies.resource != "secrets" && copies.resource != "namespaces")
-    {
+    let is_empty = |report: &Report| report.copies.iter().all(|copies| copies.resource.is_empty());
+    let lacks_cluster =
+        report.copies.iter().all(|copies| copies.resource != "secrets" && copies.resource != "namespaces");
+    if lacks_cluster && !matches!(location, Location::Server(_)) {
         for other in stored::other_prefixes(prefix) {
-            let found = of_place(&place, &auditor(other)?, flags).await?.report;
-            if !empty(&found) {
+            let found = audit_location(&location, &auditor(other)?, flags).await?.report;
+            if !is_empty(&found) {
                 say(&format!("coffer: auditing OpenShift's prefix {other}"));
                 report.merge(found);
             }
         }
     }
-    if empty(&report) {
+
+    if is_empty(&report) {
         return Err(Failure::unreachable(format!("nothing is stored under {prefix}"))
             .next("specify the API server's store, and its prefix with --etcd-prefix"));
     }
-    Ok((place, Findings { report, escrow }))
+    Ok((location, Findings { report, escrow }))
 }
 
-async fn of_place(place: &Place, auditor: &Auditor, flags: &Audit) -> Result<Findings, Failure> {
-    match place {
-        Place::Store(kv) => Ok(Findings { report: of_store(&**kv, auditor).await?, escrow: None }),
-        Place::File(backup) => {
+async fn audit_location(location: &Location, auditor: &Auditor, flags: &Audit) -> Result<Findings, Failure> {
+    match location {
+        Location::Store(kv) => Ok(Findings { report: audit_store(&**kv, auditor).await?, escrow: None }),
+        Location::File(backup) => {
             let hash = if flags.skip_hash_check { HashCheck::Skip } else { HashCheck::Check };
             let mut progress = Progress::bytes("reading");
             let (report, escrows) =
@@ -161,14 +174,15 @@ async fn of_place(place: &Place, auditor: &Auditor, flags: &Audit) -> Result<Fin
                     .map_err(stored::unreadable)?;
             Ok(Findings { escrow: escrows.summary(auditor, &report), report })
         }
-        Place::Server(server) => {
-            stored::refuse_keys(flags.config.first().map(|file| &**file))?;
-            Ok(Findings { report: of_server(server).await?, escrow: None })
+        Location::Server(server) => {
+            stored::reject_keys(flags.config.first().map(|file| &**file))?;
+            Ok(Findings { report: audit_server(server).await?, escrow: None })
         }
     }
 }
 
-/// A server audits with its loaded keys, which proves nothing about a restart unless the file has them too.
+/// Checks that the server's configuration file has the keys in use. A server audits with its loaded keys, which proves
+/// nothing about a restart.
 async fn check_configuration(server: &Server, report: &Report) -> Result<(), (Health, Failure)> {
     let drift = stored::drift(server).await.map_err(|failure| {
         let message = format!("the encryption configuration file was not checked: {}", failure.message);
@@ -179,20 +193,21 @@ async fn check_configuration(server: &Server, report: &Report) -> Result<(), (He
     stored::require_loaded(drift.as_ref(), &used).map_err(|failure| (Health::Failed, failure))
 }
 
-async fn of_store(kv: &dyn Kv, auditor: &Auditor) -> Result<Report, Failure> {
+async fn audit_store(kv: &dyn Kv, auditor: &Auditor) -> Result<Report, Failure> {
     let mut progress = Progress::items("reading");
     live::audit(&[kv], auditor, &mut |done, total| progress.show(done, total))
         .await
         .map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))
 }
 
-/// A running server audits its own store, and tells how far it is.
-async fn of_server(server: &Server) -> Result<Report, Failure> {
+/// Has a running server audit its own store, and shows the progress that it streams back.
+async fn audit_server(server: &Server) -> Result<Report, Failure> {
     let Server { client, url } = server;
     let mut progress = Progress::items("reading");
     let request = http::Request::get(PATH).body(Vec::new()).map_err(Failure::usage)?;
-    let answer = client.request_stream(request).await.map_err(|error| stored::not_told(server, &error))?;
-    let mut lines = answer.lines();
+    let response =
+        client.request_stream(request).await.map_err(|error| stored::request_failure(server, &error))?;
+    let mut lines = response.lines();
     while let Some(line) = lines.next().await {
         let line = line.map_err(|error| client::unreachable(url, &kube::Error::ReadEvents(error)))?;
         match serde_json::from_str(&line).map_err(|_| stored::other_version(server))? {
@@ -213,24 +228,24 @@ mod tests {
 
     use super::*;
 
-    /// What is made of the answer of a server.
-    async fn told(head: &str, body: &str) -> Result<Report, String> {
+    /// Requests an audit from a mock server that responds with the status and headers `head`, and with `body`.
+    async fn audit_mock(head: &str, body: &str) -> Result<Report, String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let answer = format!("HTTP/1.1 {head}\r\nconnection: close\r\n\r\n{body}");
-        let answering = tokio::spawn(async move {
+        let response = format!("HTTP/1.1 {head}\r\nconnection: close\r\n\r\n{body}");
+        let responding = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.expect("a client");
             let mut request = [0; 4096];
             let read = stream.read(&mut request).await.expect("a request");
             assert!(request[..read].starts_with(b"GET /coffer/v1/audit HTTP/1.1\r\n"));
-            stream.write_all(answer.as_bytes()).await.expect("sent");
+            stream.write_all(response.as_bytes()).await.expect("sent");
         });
         let mut config = kube::Config::new(url.parse().expect("a URL"));
         config.default_retry = false;
         let server = Server { client: config.try_into().expect("a client"), url: url.clone() };
-        let told = of_server(&server).await;
-        answering.await.expect("no panic");
-        told.map_err(|failure| {
+        let result = audit_server(&server).await;
+        responding.await.expect("no panic");
+        result.map_err(|failure| {
             assert_eq!(failure.exit, Exit::Unreachable);
             failure.to_string().replace(&url, "URL")
         })
@@ -244,7 +259,7 @@ mod tests {
         let line = |line: &Line| serde_json::to_string(line).expect("JSON") + "\n";
         let progress = line(&Line::Progress { done: 1, total: 2 });
         let whole = format!("{progress}{progress}{}", line(&Line::Report(report.clone())));
-        assert_eq!(told(LINES, &whole).await, Ok(report));
+        assert_eq!(audit_mock(LINES, &whole).await, Ok(report));
         let failed = line(&Line::Failed("the store has not responded for 60 s".to_owned()));
         for (head, body, expected) in [
             (LINES, format!("{progress}{failed}"), "URL: the store has not responded for 60 s"),
@@ -265,7 +280,7 @@ mod tests {
                 "URL rejected the request: an audit is already running\n  run it again in 5 s",
             ),
         ] {
-            assert_eq!(told(head, &body).await, Err(expected.to_owned()));
+            assert_eq!(audit_mock(head, &body).await, Err(expected.to_owned()));
         }
     }
 }

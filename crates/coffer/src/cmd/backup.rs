@@ -35,7 +35,7 @@ pub(crate) async fn snapshot(global: &Global, command: &Snapshot) -> Result<Exit
             let mut signals = Signals::listen()?;
             tokio::select! {
                 saved = save(global, target, file) => saved,
-                () = signals.asked_to_end() => Err(Failure::problem("interrupted before completion")),
+                () = signals.shutdown_requested() => Err(Failure::problem("interrupted before completion")),
             }
         }
         Snapshot::Restore { file, data_dir, bump_revision } => restore(file, data_dir, *bump_revision),
@@ -46,7 +46,8 @@ pub(crate) async fn snapshot(global: &Global, command: &Snapshot) -> Result<Exit
 /// Defragments a running or stopped store.
 pub(crate) async fn defrag(global: &Global, target: &Target) -> Result<Exit, Failure> {
     let done = defragment(global, target).await.map_err(stored::sanitized)?;
-    let (before, after) = (HumanBytes(done.bytes_before), HumanBytes(done.bytes_after));
+    let before = HumanBytes(done.bytes_before);
+    let after = HumanBytes(done.bytes_after);
     put(&format!(
         "Purged the history before revision {}. The store had {before} and now has {after}.\n",
         done.revision
@@ -54,11 +55,14 @@ pub(crate) async fn defrag(global: &Global, target: &Target) -> Result<Exit, Fai
     Ok(Exit::Done)
 }
 
+/// The embedded store: opened by this process, or held by a running server.
 enum Store<T> {
     Stopped(T),
     Running(Server),
 }
 
+/// Opens the store in `--data-dir` with `open`. Without that flag, or if a server has locked the directory, it
+/// connects to the server instead.
 async fn locate<T>(
     global: &Global,
     target: &Target,
@@ -70,7 +74,9 @@ async fn locate<T>(
         .map_err(|failure| failure.next("specify the server's --data-dir; for etcd, use etcdctl"))?;
     match open(&directory).await {
         Ok(store) => Ok(Store::Stopped(store)),
-        Err(error) => stored::holder(global, &directory, &error, "--kubeconfig").await.map(Store::Running),
+        Err(error) => stored::connect_to_lock_holder(global, &directory, &error, "--kubeconfig")
+            .await
+            .map(Store::Running),
     }
 }
 
@@ -87,10 +93,12 @@ async fn defragment(global: &Global, target: &Target) -> Result<Defragmented, Fa
     }
 }
 
+/// Writes a snapshot to a temporary file, verifies it, and only then moves it to `path`.
 async fn save(global: &Global, target: &Target, path: &Path) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::problem(format!("cannot save {}: {error}", path.display()));
     let destination = Destination::of(path)?;
     let mut file = destination.temporary().map_err(failed)?;
+
     let store = locate(global, target, async |directory: &Path| StoreFile::open(directory)).await?;
     match &store {
         Store::Stopped(store) => store.write_snapshot(&mut file).map_err(failed)?,
@@ -103,6 +111,7 @@ async fn save(global: &Global, target: &Target, path: &Path) -> Result<(), Failu
             futures::io::copy_buf(body, &mut AllowStdIo::new(&mut file)).await.map_err(failed)?;
         }
     }
+
     let snapshot = file.reopen().and_then(SnapshotFile::open);
     let snapshot = snapshot.map_err(|error| failed(error).next("see the server's log, and run it again"))?;
     let needs = needs(file.path());
@@ -113,8 +122,9 @@ async fn save(global: &Global, target: &Target, path: &Path) -> Result<(), Failu
         snapshot.revision(),
         path.display()
     ));
+
     match &store {
-        // A copy of a file that the server has not loaded may not decrypt this snapshot.
+        // If the server has not loaded its current encryption file, a copy of that file may not decrypt this snapshot.
         Store::Running(server) => {
             stored::require_loaded(stored::drift(server).await.ok().flatten().as_ref(), &[])
         }
@@ -122,7 +132,7 @@ async fn save(global: &Global, target: &Target, path: &Path) -> Result<(), Failu
     }
 }
 
-/// Says what a restore of the snapshot needs, from the snapshot itself.
+/// Describes which keys a restore of `snapshot` needs, according to the escrow in it.
 fn needs(snapshot: &Path) -> String {
     match escrow_of(snapshot) {
         Ok(None) => print::escrow::ABSENT.to_owned(),
@@ -142,7 +152,7 @@ fn escrow_of(snapshot: &Path) -> Result<Option<Summary>, Failure> {
     Ok(escrows.summary(&auditor, &report))
 }
 
-/// Receives a snapshot only after it has been verified.
+/// Where `coffer snapshot save` puts a snapshot, after it has been verified in a temporary file.
 enum Destination<'a> {
     Stdout,
     File { path: &'a Path, directory: &'a Path },
@@ -156,7 +166,8 @@ impl<'a> Destination<'a> {
                 false => Ok(Self::Stdout),
             };
         }
-        // A slip must not replace the store, its keys or a device.
+
+        // A mistyped path must not replace the store, its keys or a device.
         let replaceable = path.symlink_metadata().map_or(true, |found| {
             found.is_file() && (found.len() == 0 || File::open(path).and_then(SnapshotFile::open).is_ok())
         });
@@ -167,12 +178,13 @@ impl<'a> Destination<'a> {
             ))
             .next("specify another file, or - for standard output"));
         }
+
         let directory =
             path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         Ok(Self::File { path, directory })
     }
 
-    /// An empty file with mode 0600.
+    /// Creates an empty temporary file with mode 0600. For a file destination, it is in the same directory.
     fn temporary(&self) -> io::Result<NamedTempFile> {
         match self {
             Self::Stdout => NamedTempFile::new(),
@@ -180,6 +192,7 @@ impl<'a> Destination<'a> {
         }
     }
 
+    /// Copies the verified `file` to standard output, or syncs it and renames it into place.
     fn publish(self, file: NamedTempFile) -> io::Result<()> {
         match self {
             Self::Stdout => {
@@ -203,6 +216,7 @@ fn restore(file: &Path, data_dir: &Path, bump: u32) -> Result<(), Failure> {
         Failure::usage(format!("{} was not written by `coffer snapshot save`", file.display()))
             .next("restore an etcd snapshot with: etcdutl snapshot restore")
     })?;
+
     let directory = data_dir.join("store");
     snapshot.restore(&directory, bump).map_err(Failure::problem)?;
     say(&format!(
@@ -211,6 +225,7 @@ fn restore(file: &Path, data_dir: &Path, bump: u32) -> Result<(), Failure> {
         snapshot.revision(),
         directory.display()
     ));
+
     if !data_dir.join("encryption.yaml").exists() {
         say(&format!(
             "  before `coffer up`, copy encryption.yaml and pki/ from your backup to {}",

@@ -28,6 +28,7 @@ pub(crate) fn run(command: &ConfigSubcommand) -> Result<Exit, Failure> {
         random: Arc::new(SystemRandom::new()),
         kms_v1,
     };
+
     let mut exit = Exit::Done;
     for file in files {
         let findings = match read(file) {

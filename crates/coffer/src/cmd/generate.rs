@@ -22,7 +22,7 @@ pub(crate) fn version(global: &Global) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// A completion script.
+/// Prints the completion script for `shell`.
 pub(crate) fn completion(shell: clap_complete::Shell) -> Result<Exit, Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut shared::shown(), "coffer", &mut script);
@@ -30,10 +30,10 @@ pub(crate) fn completion(shell: clap_complete::Shell) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// The manual page of a command, which is named by its words.
+/// Prints the manual page of the command that `words` name, such as `keys rotate`.
 pub(crate) fn man(words: &[String]) -> Result<Exit, Failure> {
     let mut root = shared::shown();
-    // Gives each command its whole name.
+    // Building gives each subcommand its full name, with those of its parents.
     root.build();
     let mut command = root;
     for word in words {
@@ -47,6 +47,7 @@ pub(crate) fn man(words: &[String]) -> Result<Exit, Failure> {
             }
         })?;
     }
+
     let mut page = Vec::new();
     clap_mangen::Man::new(command.clone())
         // Without the quotes, the source would take the place of the empty date.
@@ -55,6 +56,7 @@ pub(crate) fn man(words: &[String]) -> Result<Exit, Failure> {
         .render(&mut page)
         .map_err(|error| Failure::problem(format!("cannot generate the manual page: {error}")))?;
     let mut page = String::from_utf8_lossy(&page).replace("\n.SH EXTRA\n", "\n.SH NOTES\n");
+
     // clap_mangen omits the values in the synopsis, which is where each flag first appears.
     for argument in command.get_arguments().filter(|argument| argument.get_action().takes_values()) {
         if let (Some(long), Some([value, ..])) = (argument.get_long(), argument.get_value_names()) {

@@ -17,19 +17,19 @@ use coffer_store::kv::{RangeRequest, Revision};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 
-use super::stored::{self, Place};
+use super::stored::{self, Location};
 use crate::cli::{Global, Inspect, Output, StoreFlags};
 use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint, escaped, inspect};
 use crate::{put, put_secret, say};
 
-/// A value above etcd's own limit on requests is a mistake in the file's name.
+/// The size limit of an input file. It is above etcd's limit on requests, so a larger file is the wrong one.
 const LARGEST_VALUE: u64 = 64 << 20;
 
 /// A value's description, and its plaintext if that is available.
 type Found = (Explained, Option<SecretBytes>);
 
-/// Prints what is known of a value; 1 when it is unreadable or misplaced, 4 when it is not recognised.
+/// Describes a stored value. Exits with 1 if it is unreadable or misplaced, and with 4 if it is not recognized.
 pub(crate) async fn run(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
     inspect(global, flags).await.map_err(stored::sanitized)
 }
@@ -40,18 +40,20 @@ async fn inspect(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
     if let Some(file) = &flags.file {
         return show(global, flags, &reader.file(file, etcd_key)?);
     }
+
     if etcd_key.is_empty() {
         return Err(Failure::usage("no etcd key was specified")
             .next("for example: coffer inspect /registry/secrets/NAMESPACE/NAME --etcd-servers URL"));
     }
-    let place = stored::open(global, &flags.store).await?;
-    if flags.reveal && matches!(place, Place::Server(_)) {
+    let location = stored::open(global, &flags.store).await?;
+    if flags.reveal && matches!(location, Location::Server(_)) {
         return Err(Failure::usage("a running server does not reveal stored values")
             .next("get the object: kubectl get secret NAME -o yaml, or stop the server first"));
     }
-    let (found, _) = reader.find(&place, etcd_key).await?.ok_or_else(|| missing(etcd_key))?;
+
+    let (found, _) = reader.find(&location, etcd_key).await?.ok_or_else(|| missing(etcd_key))?;
     let exit = show(global, flags, &found)?;
-    if let Place::Server(server) = &place {
+    if let Location::Server(server) = &location {
         let Explained { resource, provider, key, .. } = &found.0;
         stored::require_loaded(
             stored::drift(server).await.ok().flatten().as_ref(),
@@ -61,12 +63,12 @@ async fn inspect(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
-/// The stored copy of a Secret.
+/// The revision of a Secret's stored copy, and the state of the key that encrypts it.
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Written {
     pub(super) revision: Revision,
-    /// Whether its key exists only in a server's memory.
+    /// Whether the encryption key exists only in a server's memory, so that a restart would lose it.
     #[serde(default)]
     pub(super) only_in_memory: bool,
 }
@@ -81,18 +83,19 @@ pub(super) async fn secret(
 ) -> Result<Option<(Explained, Written)>, Failure> {
     let reader = Reader::new(store, config).await?;
     let direct = global.unconnected();
-    let place = stored::open(if store.api_server { global } else { &direct }, store).await?;
+    let location = stored::open(if store.api_server { global } else { &direct }, store).await?;
+
     for root in reader.roots() {
-        let found = reader.find(&place, &format!("{root}secrets/{namespace}/{name}")).await?;
+        let found = reader.find(&location, &format!("{root}secrets/{namespace}/{name}")).await?;
         let Some(((explained, _), revision)) = found else { continue };
-        let Place::Server(server) = &place else {
+        let Location::Server(server) = &location else {
             return Ok(Some((explained, Written { revision, only_in_memory: false })));
         };
         let mut path = format!("{}?resource=secrets&namespace=", at_rest::PATH);
         percent_encode(namespace, &mut path);
         path.push_str("&name=");
         percent_encode(name, &mut path);
-        return Ok(Some((explained, stored::ask(server, &path).await?)));
+        return Ok(Some((explained, stored::query(server, &path).await?)));
     }
     Ok(None)
 }
@@ -111,6 +114,7 @@ impl<'a> Reader<'a> {
         Ok(Self { root, config, transformers: encryption::readers(config, &random).await? })
     }
 
+    /// Returns the etcd prefixes to search: the configured one, and OpenShift's if that is the default.
     fn roots(&self) -> Vec<&str> {
         [&[&*self.root][..], stored::other_prefixes(self.root.trim_end_matches('/'))].concat()
     }
@@ -120,11 +124,12 @@ impl<'a> Reader<'a> {
         Stored { etcd_key, value, prefix, transformers: self.transformers.as_ref() }
     }
 
-    /// Also returns the value's revision, which is 0 from a server.
-    async fn find(&self, place: &Place, etcd_key: &str) -> Result<Option<(Found, Revision)>, Failure> {
-        let value = match place {
-            Place::File(backup) => backup.value(etcd_key.as_bytes()).map_err(stored::unreadable)?,
-            Place::Store(kv) => {
+    /// Reads and explains the value at `etcd_key`. Also returns its revision, which is 0 if it came from a
+    /// running server.
+    async fn find(&self, location: &Location, etcd_key: &str) -> Result<Option<(Found, Revision)>, Failure> {
+        let value = match location {
+            Location::File(backup) => backup.value(etcd_key.as_bytes()).map_err(stored::unreadable)?,
+            Location::Store(kv) => {
                 let request =
                     RangeRequest { start: Bytes::from(etcd_key.to_owned()), ..RangeRequest::default() };
                 let found = kv.range(request).await;
@@ -132,11 +137,11 @@ impl<'a> Reader<'a> {
                     .map_err(|error| Failure::unreachable(format!("the store did not respond: {error}")))?;
                 found.items.first().map(|item| (item.mod_revision, SecretBytes::new(item.value.to_vec())))
             }
-            Place::Server(server) => {
-                stored::refuse_keys(self.config)?;
+            Location::Server(server) => {
+                stored::reject_keys(self.config)?;
                 let mut path = format!("{INSPECT}?key=");
                 percent_encode(etcd_key, &mut path);
-                let found: Option<Explained> = stored::ask(server, &path).await?;
+                let found: Option<Explained> = stored::query(server, &path).await?;
                 return Ok(found.map(|explained| ((explained, None), 0)));
             }
         };
@@ -144,6 +149,7 @@ impl<'a> Reader<'a> {
         Ok(Some((explain(&self.stored(etcd_key, value.expose())).map_err(invalid_prefix)?, revision)))
     }
 
+    /// Explains the value in `file`, which has the output of `etcdctl get`.
     fn file(&self, file: &Path, etcd_key: &str) -> Result<Found, Failure> {
         let unusable = |error: &dyn std::fmt::Display| {
             Failure::unreachable(format!("cannot read {}: {error}", file.display()))
@@ -162,6 +168,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Prints the plaintext with `--reveal` and otherwise the description, and returns the exit code for the value.
 fn show(global: &Global, flags: &Inspect, (explained, plain): &Found) -> Result<Exit, Failure> {
     if flags.reveal && explained.readable() && explained.recognised() {
         let Some(plain) = plain else {
@@ -177,6 +184,7 @@ fn show(global: &Global, flags: &Inspect, (explained, plain): &Found) -> Result<
         }
         return Ok(Exit::Done);
     }
+
     put(&match global.output {
         Output::Table => inspect::render(explained, Paint::new(global.color)),
         Output::Json | Output::Yaml => print::document(explained, global.output)?,

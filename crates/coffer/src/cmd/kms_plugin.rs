@@ -20,24 +20,12 @@ use crate::exit::{Exit, Failure};
 use crate::say;
 use crate::signals::{self, Signals};
 
-/// Runs until it is asked to end.
+/// Runs the KMS plugin until a signal arrives.
 pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
-    let path = socket_name(&flags.listen).map_err(|error| {
-        Failure::usage(format!("--listen: {error}")).next("write it as: --listen unix:///run/coffer/kms.sock")
-    })?;
-    if !path.starts_with(['/', '@']) || path == "@" {
-        return Err(Failure::usage(format!("--listen {:?} has no path", flags.listen))
-            .next("write it as: --listen unix:///run/coffer/kms.sock"));
-    }
-    // kube-apiserver drops the host too, so a cluster may depend on the same mistake in both places.
-    if flags.listen.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/')) {
-        say(&format!(
-            "coffer: warning: --listen {} means {path}; a whole path follows three slashes",
-            flags.listen
-        ));
-    }
+    let path = socket_path(&flags.listen)?;
+
     let metrics = Arc::new(Registry::default());
     let plugin = Plugin::new(backend(flags, &random).await?, Arc::new(SystemClock::new()), &metrics);
     let state = match plugin.check().await {
@@ -47,7 +35,7 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
             tracing::warn!(%error, "the backend is unhealthy");
             "without a working key".to_owned()
         }
-        Err(error) => return Err(refused(&error)),
+        Err(error) => return Err(backend_failure(&error)),
     };
 
     let (listener, socket) = bind(&path).map_err(|error| match &error {
@@ -58,6 +46,7 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
             .next("run the plugin as the owner of the socket's directory, or specify another path with --listen"),
         _ => Failure::problem(&error).next("specify another path with --listen"),
     })?;
+
     let stop = CancellationToken::new();
     let mut line = format!(
         "coffer: the KMS plugin serves unix:///{} {state} until Ctrl-C",
@@ -68,12 +57,13 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
         tokio::spawn(health::serve(listener, Some(plugin.health()), Some(metrics), stop.clone()));
         line += &format!("; probes and metrics at http://{address}");
     }
+
     let only_uid = socket.is_none().then(|| rustix::process::geteuid().as_raw());
     let serving = tokio::spawn(plugin.serve(listener, only_uid, stop.clone()));
     say(&line);
 
-    signals.asked_to_end().await;
-    // New calls find nobody; those on their way are answered.
+    signals.shutdown_requested().await;
+    // Removing the socket file stops new connections, while the calls in flight still get their response.
     drop(socket);
     stop.cancel();
     serving.await.map_err(|_| Failure::problem("the plugin stopped"))?;
@@ -81,7 +71,24 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Returns the listener, and its file unless the socket is abstract.
+/// Returns the socket's path from the value of `--listen`. The path of an abstract socket starts with `@`.
+fn socket_path(listen: &str) -> Result<String, Failure> {
+    let path = socket_name(listen).map_err(|error| {
+        Failure::usage(format!("--listen: {error}")).next("write it as: --listen unix:///run/coffer/kms.sock")
+    })?;
+    if !path.starts_with(['/', '@']) || path == "@" {
+        return Err(Failure::usage(format!("--listen {listen:?} has no path"))
+            .next("write it as: --listen unix:///run/coffer/kms.sock"));
+    }
+
+    // kube-apiserver drops the URL's host too, so a cluster may depend on the same mistake in both configurations.
+    if listen.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/')) {
+        say(&format!("coffer: warning: --listen {listen} means {path}; a whole path follows three slashes"));
+    }
+    Ok(path)
+}
+
+/// Binds the Unix socket at `path`. Returns the listener, and the socket's file unless it is abstract.
 fn bind(path: &str) -> Result<(UnixListener, Option<Socket>), SocketError> {
     let Some(name) = path.strip_prefix('@') else {
         return Socket::bind(path.as_ref()).map(|(listener, socket)| (listener, Some(socket)));
@@ -94,6 +101,7 @@ fn bind(path: &str) -> Result<(UnixListener, Option<Socket>), SocketError> {
     }
 }
 
+/// Opens the backend that the flags select: a key file, a PKCS#11 token, or the Transit engine of OpenBao or Vault.
 async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn Backend>, Failure> {
     if let Some(file) = &flags.key_file {
         let keys = LocalKeys::open(file, random.clone()).map_err(|error| match &error {
@@ -108,15 +116,18 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         })?;
         return Ok(Arc::new(keys));
     }
+
     #[cfg(feature = "pkcs11")]
     if let Some(token) = token(&flags.pkcs11, random)? {
         return Ok(token);
     }
+
     let (Some(address), Some(key)) = (&flags.transit_address, &flags.transit_key) else {
         return Err(Failure::usage("no backend was specified").next(
             "specify one with --key-file, or with --transit-address, --transit-key and --transit-token-file",
         ));
     };
+
     let authority = match &flags.transit_ca_file {
         Some(file) => Some(crate::config_files::read_for("--transit-ca-file", file)?),
         None => None,
@@ -131,6 +142,7 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         proxies: crate::environment::proxies(),
         clock: Arc::new(SystemClock::new()),
     };
+
     let transit = match flags.transit_role_id_file.clone().zip(flags.transit_secret_id_file.clone()) {
         Some((role_id, secret_id)) => {
             Transit::with_app_role(config, AppRole::new(&flags.transit_approle_mount, role_id, secret_id))
@@ -160,6 +172,7 @@ fn invalid_transit(error: TransitError, file_flags: &str) -> Failure {
     }
 }
 
+/// Opens the PKCS#11 token, or returns `None` if the flags select none.
 #[cfg(feature = "pkcs11")]
 fn token(
     flags: &crate::cli::Pkcs11Flags,
@@ -185,7 +198,7 @@ fn token(
     Ok(Some(Arc::new(token)))
 }
 
-fn refused(error: &BackendError) -> Failure {
+fn backend_failure(error: &BackendError) -> Failure {
     match error {
         BackendError::Denied(_) => Failure::problem(error).next(
             "the credentials must be valid, and allowed to read MOUNT/keys/KEY and to update MOUNT/encrypt/KEY and MOUNT/decrypt/KEY",

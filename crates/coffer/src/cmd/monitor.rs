@@ -13,23 +13,28 @@ use crate::{client, say};
 pub(crate) async fn run(global: &Global, flags: &monitor::Monitor) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();
+
     let mut options = super::trace::inferring(global, &flags.inference);
     options.expiry_warning = flags.expires_within;
     let configuration = client::configuration(global)?.with_metrics(&process.metrics);
     let server = start::connect(&configuration, &*options.clock).await?;
+
     let mut settings = Settings::default();
     settings.namespace = global.namespace.clone().unwrap_or_default();
     settings.metadata_only = flags.metadata_only;
-    (settings.max_secrets, settings.max_namespaces) = (flags.max_secrets, flags.max_namespaces);
+    settings.max_secrets = flags.max_secrets;
+    settings.max_namespaces = flags.max_namespaces;
     let scope = match settings.namespace.as_str() {
         "" => "all namespaces".to_owned(),
         namespace => format!("namespace {}", printable(namespace)),
     };
+
     let monitor = Monitor::new(server.client, options, settings);
     if monitor.lacks_namespace().await {
         return Err(Failure::unreachable(format!("{scope} does not exist")).next("check --namespace"));
     }
     monitor.export(&process.metrics, &process.health);
+
     let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the monitor watches {scope} of {} until Ctrl-C; {endpoints}", server.url));
     let stop = process.stop.clone();

@@ -31,7 +31,7 @@ fn names(noun: &str, entries: &[Entry]) -> String {
     available.map(|entry| format!("{noun}/{}\n", entry.name)).collect()
 }
 
-/// The available entries come first.
+/// Formats a table of providers or generators, with those that this build has first.
 fn table(noun: &str, entries: &[Entry]) -> String {
     let mut rows =
         vec![vec![noun.to_uppercase(), "STATUS".to_owned(), "CAN".to_owned(), "TESTED AGAINST".to_owned()]];

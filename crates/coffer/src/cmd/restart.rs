@@ -13,6 +13,7 @@ use crate::exit::{Exit, Failure};
 use crate::print::{self, Paint};
 use crate::{client, put, say};
 
+/// Restarts the workloads that hold an old value, or with `--status` lists the restarts that are under way.
 pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failure> {
     let usage =
         |why: &str| Failure::usage(why).next("write it as: coffer restart secret/NAME [-n NAMESPACE]");
@@ -23,37 +24,45 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     if flags.all_namespaces && targets.iter().any(|it| it.input().is_none()) {
         return Err(usage("with --all-namespaces, name the Secret instead of its ExternalSecret"));
     }
+
     let mut request = Request::default();
-    request.excluded = flags.exclude.iter().map(|it| workload(it)).collect::<Result<_, _>>()?;
+    request.excluded = flags.exclude.iter().map(|it| parse_exclusion(it)).collect::<Result<_, _>>()?;
     let server = client::connect(global).await?;
-    let (client, options) = (&server.client, trace::options(global, &flags.consumers));
+    let client = &server.client;
+    let options = trace::options(global, &flags.consumers);
     let inputs = target::inputs(client, client.default_namespace(), &targets).await;
     request.inputs =
         Some(inputs.map_err(|error| trace::failed(&server, &error))?).filter(|_| !targets.is_empty());
     request.external_secrets =
         targets.iter().filter_map(Target::external_secret).map(str::to_owned).collect();
     request.namespace = if flags.all_namespaces { "" } else { client.default_namespace() }.to_owned();
+
     if flags.status {
         let changes = restart::status(client, &request.namespace, &options).await;
         let mut changes = changes.map_err(|error| trace::failed(&server, &error))?;
         changes.retain(|it| request.inputs.as_ref().is_none_or(|named| named.contains(&it.input)));
-        return show(global, &changes, flags.all_namespaces);
+        return print_status(global, &changes, flags.all_namespaces);
     }
+
     request.selector.clone_from(&flags.selector);
     request.timeout = flags.timeout.filter(|limit| !limit.is_zero());
-    (request.evict, request.max_parallel) = (flags.evict, flags.max_parallel);
+    request.evict = flags.evict;
+    request.max_parallel = flags.max_parallel;
     request.probation = flags.probation;
-    (request.wait, request.dry_run) = (flags.wait, flags.dry_run);
+    request.wait = flags.wait;
+    request.dry_run = flags.dry_run;
     if !flags.dry_run {
         require_active(
             Site::read(&Api::new(client.clone()), &*options.clock).await,
             "restart the workloads on the Active",
         )?;
     }
+
     let mut progress = |line: &str| say(&format!("coffer: {}", printable(line)));
     let reports = restart::roll(client, &request, &options, &mut progress).await;
     let reports = reports.map_err(|error| trace::failed(&server, &error))?;
     reports.warnings.iter().for_each(|it| progress(it));
+
     let kind = request.inputs.iter().flatten().next().map_or(InputKind::Secret, |it| it.kind);
     let kind = if kind == InputKind::ConfigMap { "ConfigMap" } else { "Secret" };
     put(&match (global.output, reports.items.as_slice()) {
@@ -67,17 +76,19 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     Ok(reports.verdict.into())
 }
 
-fn show(global: &Global, changes: &[Change], with_namespace: bool) -> Result<Exit, Failure> {
+fn print_status(global: &Global, changes: &[Change], with_namespace: bool) -> Result<Exit, Failure> {
     put(&match global.output {
         Output::Table => print::restart::changes(changes, with_namespace, Paint::new(global.color)),
         Output::Name => changes.iter().map(|it| print::restart::name(it, with_namespace) + "\n").collect(),
         format => print::document(&serde_json::json!({"items": changes}), format)?,
     })?;
-    Ok(if changes.iter().any(|it| it.phase.needs_person()) { Verdict::Stale } else { Verdict::Current }
-        .into())
+    let needs_person = changes.iter().any(|change| change.phase.needs_person());
+    let verdict = if needs_person { Verdict::Stale } else { Verdict::Current };
+    Ok(verdict.into())
 }
 
-fn workload(argument: &str) -> Result<Target, Failure> {
+/// Parses a value of `--exclude`, which is `[NAMESPACE:]KIND/NAME` and must name a workload.
+fn parse_exclusion(argument: &str) -> Result<Target, Failure> {
     let (namespace, name) = argument.split_once(':').unzip();
     let parsed = target::parse(&[name.unwrap_or(argument).to_owned()]).ok().and_then(|mut all| all.pop());
     let parsed = parsed.map(|it| namespace.into_iter().fold(it, Target::within));
@@ -87,6 +98,7 @@ fn workload(argument: &str) -> Result<Target, Failure> {
     })
 }
 
+/// Fails if the cluster is a Standby, or if that is unknown. `instead` says what the user should do on the Active.
 pub(super) fn require_active(site: Site, instead: &str) -> Result<(), Failure> {
     match site {
         Site::Standby => {

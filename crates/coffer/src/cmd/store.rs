@@ -23,9 +23,9 @@ use crate::exit::{Exit, Failure};
 use crate::print::{Paint, columns, document, escaped};
 use crate::{environment, put};
 
-/// The time for reading the store from the API server.
+/// The time limit for reading the store from the API server.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The stores that are checked at once. Many of them may log in to the same server.
+/// How many stores are checked at once. It is small, because many of them may log in to the same server.
 const CONCURRENT: usize = 8;
 const NOT_CHECKED: &str =
     "its paths and keys were not checked; coffer operator plan reads those that are in use";
@@ -39,6 +39,7 @@ pub(crate) async fn run(global: &Global, command: &StoreCommand) -> Result<Exit,
         Failure::usage(escaped(&why))
             .next("write it as: coffer store check [secretstore/|clustersecretstore/]NAME")
     })?;
+
     let server = client::connect(global).await?;
     let clock = SystemClock::new();
     let object = tokio::select! {
@@ -48,6 +49,7 @@ pub(crate) async fn run(global: &Global, command: &StoreCommand) -> Result<Exit,
             return Err(Failure::unreachable(message).next(CHECK_SERVER));
         }
     };
+
     let report = check(&server, &object, flags.ambient_credentials).await?;
     put(&match global.output {
         Output::Table => table(&report, Paint::new(global.color)),
@@ -64,6 +66,7 @@ async fn run_all(global: &Global) -> Result<Exit, Failure> {
     let checks = stream::iter(&objects).map(|object| check(&server, object, false));
     let mut reports: Vec<Report> = checks.buffer_unordered(CONCURRENT).try_collect().await?;
     reports.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
+
     put(&match global.output {
         Output::Table => overview(&reports),
         Output::Name => reports.iter().map(|it| reference(it) + "\n").collect(),
@@ -96,7 +99,7 @@ fn exit(reports: &[Report]) -> Exit {
     }
 }
 
-/// The kinds to try and the name, from kubectl's `NAME`, `KIND/NAME` or `KIND NAME`.
+/// Parses kubectl's `NAME`, `KIND/NAME` or `KIND NAME`, and returns the kinds of store to try and the name.
 fn parse(words: &[String]) -> Result<(Vec<Resource>, &str), String> {
     let (kind, name) = match words {
         [kind, name] => (Some(kind.as_str()), name.as_str()),
@@ -110,6 +113,7 @@ fn parse(words: &[String]) -> Result<(Vec<Resource>, &str), String> {
     if !is_name {
         return Err(format!("{name:?} is not the name of a store"));
     }
+
     let Some(kind) = kind else { return Ok((vec![SECRET_STORES, CLUSTER_SECRET_STORES], name)) };
     let lower = kind.to_lowercase();
     match lower.trim_end_matches(".external-secrets.io").trim_end_matches(".v1") {
@@ -120,8 +124,10 @@ fn parse(words: &[String]) -> Result<(Vec<Resource>, &str), String> {
     }
 }
 
+/// Reads the store `name` as the first of `kinds` that has it.
 async fn find(server: &Server, kinds: &[Resource], name: &str) -> Result<Json, Failure> {
-    let (api, namespace) = (Api::new(server.client.clone()), server.client.default_namespace());
+    let api = Api::new(server.client.clone());
+    let namespace = server.client.default_namespace();
     let mut absent = Vec::new();
     for kind in kinds {
         match api.get::<Json>(kind, &ObjectKey::new(namespace, name)).await {
@@ -138,6 +144,7 @@ async fn find(server: &Server, kinds: &[Resource], name: &str) -> Result<Json, F
             }
         }
     }
+
     let failure = Failure::unreachable(escaped(&format!("there is {}", absent.join(" and "))))
         .next("list the stores with: kubectl get secretstores,clustersecretstores --all-namespaces");
     Err(notices::blame_missing_crds(server, failure).await)
@@ -178,6 +185,7 @@ fn overview(reports: &[Report]) -> String {
         let cells = [namespace, &reference(report), &report.provider, result(report.status), &detail];
         rows.push(cells.map(line).to_vec());
     }
+
     let passed = reports.iter().filter(|it| it.status == Status::Passed).count();
     let next = match passed == reports.len() {
         true => "paths and keys were not checked; coffer operator plan reads those that are in use",
@@ -195,6 +203,7 @@ fn table(report: &Report, paint: Paint) -> String {
     for warning in &report.warnings {
         text += &format!("Warning: {}\n", line(warning));
     }
+
     let place = if report.namespace.is_empty() { String::new() } else { format!("{}/", report.namespace) };
     let store = escaped(&format!("{} {place}{}", report.kind, report.name));
     let Some(step) = last_step(report) else {
@@ -208,7 +217,7 @@ fn table(report: &Report, paint: Paint) -> String {
     format!("{text}{verdict}\n  {}\n", line(&step.fix))
 }
 
-/// The step that failed or is unknown.
+/// Returns the step at which the check stopped, or `None` if the store passed.
 fn last_step(report: &Report) -> Option<&Step> {
     report.steps.iter().find(|step| Some(step.name) == report.step)
 }
@@ -237,7 +246,7 @@ fn label(step: StepName) -> &'static str {
     }
 }
 
-/// Text from a manifest or a server, as one line that is safe for a terminal.
+/// Converts text from a manifest or a server to one line that is safe for a terminal.
 fn line(text: &str) -> String {
     escaped(&text.split_whitespace().collect::<Vec<_>>().join(" "))
 }

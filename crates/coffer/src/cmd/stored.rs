@@ -21,11 +21,11 @@ use crate::exit::Failure;
 use crate::print::escaped;
 use crate::say;
 
-/// A server gets this long to reload a file that has just changed.
+/// How long a server gets to reload an encryption file that has just changed.
 const RELOAD_WAIT: Duration = Duration::from_secs(2);
 
-/// Where the stored data is read.
-pub(super) enum Place {
+/// The source from which a command reads stored data.
+pub(super) enum Location {
     /// A running etcd.
     Store(Arc<dyn Kv>),
     /// A snapshot or a stopped store.
@@ -34,27 +34,27 @@ pub(super) enum Place {
     Server(Server),
 }
 
-/// Opens what the flags name, without writing to it.
-pub(super) async fn open(global: &Global, flags: &StoreFlags) -> Result<Place, Failure> {
+/// Opens the store that the flags select, without writing to it.
+pub(super) async fn open(global: &Global, flags: &StoreFlags) -> Result<Location, Failure> {
     if flags.api_server {
-        return Ok(Place::Server(connect(global).await?));
+        return Ok(Location::Server(connect(global).await?));
     }
     reject_kubeconfig(global, "without --api-server")?;
     if let Some(file) = &flags.snapshot {
-        return Ok(Place::File(Box::new(backup(file)?)));
+        return Ok(Location::File(Box::new(backup(file)?)));
     }
     if let Some(directory) = &flags.data_dir {
         let directory = existing(directory)?;
         return match StoreFile::open(&directory) {
-            Ok(file) => Ok(Place::File(Box::new(file.into()))),
-            Err(error) => {
-                holder(global, &directory, &error, "--api-server --kubeconfig").await.map(Place::Server)
-            }
+            Ok(file) => Ok(Location::File(Box::new(file.into()))),
+            Err(error) => connect_to_lock_holder(global, &directory, &error, "--api-server --kubeconfig")
+                .await
+                .map(Location::Server),
         };
     }
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let etcd = with_etcdctl_variables(&flags.etcd)?;
-    Ok(Place::Store(store::connect_once(&(&etcd).into(), &clock).await?))
+    Ok(Location::Store(store::connect_once(&(&etcd).into(), &clock).await?))
 }
 
 /// Rejects the flags of a connection to an API server where they would be ignored.
@@ -72,6 +72,7 @@ pub(super) fn reject_kubeconfig(global: &Global, condition: &str) -> Result<(), 
     }
 }
 
+/// Fills in the etcd flags that were not given from the `ETCDCTL_*` variables.
 fn with_etcdctl_variables(flags: &EtcdFlags) -> Result<EtcdFlags, Failure> {
     let variable =
         |name: &str| std::env::var(format!("ETCDCTL_{name}")).ok().filter(|value| !value.is_empty());
@@ -83,6 +84,7 @@ fn with_etcdctl_variables(flags: &EtcdFlags) -> Result<EtcdFlags, Failure> {
         })?;
         etcd.etcd_servers = endpoints.split_terminator(',').map(|url| url.trim().to_owned()).collect();
     }
+
     for (file, name) in [
         (&mut etcd.etcd_cafile, "CACERT"),
         (&mut etcd.etcd_certfile, "CERT"),
@@ -94,6 +96,7 @@ fn with_etcdctl_variables(flags: &EtcdFlags) -> Result<EtcdFlags, Failure> {
         return Err(Failure::usage("a client certificate and its key must be specified together")
             .next("use --etcd-certfile and --etcd-keyfile, or set ETCDCTL_CERT and ETCDCTL_KEY"));
     }
+
     for name in ["USER", "INSECURE_SKIP_TLS_VERIFY", "DISCOVERY_SRV"] {
         if variable(name).is_some_and(|value| value != "false") {
             say(&format!("coffer: warning: ETCDCTL_{name} is not supported and is ignored"));
@@ -136,7 +139,7 @@ pub(super) fn sanitized(failure: Failure) -> Failure {
     Failure { message: escaped(&failure.message), ..failure }
 }
 
-/// The embedded store's directory, named itself or as the `--data-dir` of `coffer up`.
+/// Finds the embedded store, which is either `directory` itself or inside it, as in the `--data-dir` of `coffer up`.
 pub(super) fn existing(directory: &Path) -> Result<PathBuf, Failure> {
     store::find_embedded(directory).ok_or_else(|| {
         Failure::unreachable(format!("{} contains no embedded store", directory.display())).next(
@@ -145,9 +148,9 @@ pub(super) fn existing(directory: &Path) -> Result<PathBuf, Failure> {
     })
 }
 
-/// The server that holds the store, if that is why opening failed: `coffer up` leaves its kubeconfig beside it.
-/// `flags` are suggested for any other server.
-pub(super) async fn holder(
+/// Connects to the `coffer up` that has locked `store`, if `error` is that lock, through the kubeconfig next to the
+/// store. For any other server, the failure suggests `flags` instead.
+pub(super) async fn connect_to_lock_holder(
     global: &Global,
     store: &Path,
     error: &OpenError,
@@ -156,8 +159,9 @@ pub(super) async fn holder(
     if !matches!(error, OpenError::Locked { .. }) {
         return Err(Failure::problem(error));
     }
+
     let kubeconfig = store.join("..").join(DataDir::KUBECONFIG);
-    // Beside any other directory, a file of that name may belong to another cluster.
+    // Next to any other directory, a file of that name may belong to another cluster.
     let of_up = store.canonicalize().is_ok_and(|path| path.ends_with("store"));
     if !of_up || !kubeconfig.is_file() {
         return Err(Failure::unreachable(error)
@@ -166,8 +170,8 @@ pub(super) async fn holder(
     connect(&Global { kubeconfig: Some(kubeconfig), context: None, ..global.clone() }).await
 }
 
-/// The server that the user means. One that is busy is not asked again behind the user's back: it says
-/// when to come back.
+/// Connects to the API server that the flags select, without retries. A busy server says when to try again, and that
+/// is reported to the user.
 pub(super) async fn connect(global: &Global) -> Result<Server, Failure> {
     let mut config = client::configuration(global)?;
     config.retry = false;
@@ -176,8 +180,8 @@ pub(super) async fn connect(global: &Global) -> Result<Server, Failure> {
     Server::of(config).await
 }
 
-/// The keys of a server stay with it: no others can be tried there.
-pub(super) fn refuse_keys(config: Option<&Path>) -> Result<(), Failure> {
+/// Fails if `--config` was given for a running server, which can decrypt only with its own loaded keys.
+pub(super) fn reject_keys(config: Option<&Path>) -> Result<(), Failure> {
     match config {
         None => Ok(()),
         Some(_) => Err(Failure::usage("a running server uses its loaded keys, not those of --config")
@@ -185,10 +189,10 @@ pub(super) fn refuse_keys(config: Option<&Path>) -> Result<(), Failure> {
     }
 }
 
-/// What a server says about what it stores.
-pub(super) async fn ask<T: DeserializeOwned>(server: &Server, path: &str) -> Result<T, Failure> {
+/// Sends a GET request to one of the server's storage endpoints, and decodes the response.
+pub(super) async fn query<T: DeserializeOwned>(server: &Server, path: &str) -> Result<T, Failure> {
     let request = http::Request::get(path).body(Vec::new()).map_err(Failure::usage)?;
-    server.client.request::<T>(request).await.map_err(|error| not_told(server, &error))
+    server.client.request::<T>(request).await.map_err(|error| request_failure(server, &error))
 }
 
 /// Compares a server's loaded encryption configuration with its file. `None` for kube-apiserver and for a
@@ -202,7 +206,7 @@ pub(super) async fn drift(server: &Server) -> Result<Option<Drift>, Failure> {
             Ok(drift) if drift.loaded() || deadline < clock.monotonic() => return Ok(Some(drift)),
             Ok(_) => clock.sleep(RELOAD_WAIT / 10).await,
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(None),
-            Err(error) => return Err(not_told(server, &error)),
+            Err(error) => return Err(request_failure(server, &error)),
         }
     }
 }
@@ -225,8 +229,8 @@ pub(super) fn require_loaded(drift: Option<&Drift>, used: &[(&str, &str, &str)])
     .next("put the missing keys back into the file; if no copy or escrow has them, export the objects with kubectl now"))
 }
 
-/// Why a server does not say it.
-pub(super) fn not_told(server: &Server, error: &kube::Error) -> Failure {
+/// Converts the error of a request to a server's storage endpoint to a failure with advice.
+pub(super) fn request_failure(server: &Server, error: &kube::Error) -> Failure {
     match error {
         kube::Error::Api(status) if status.code == 404 => Failure::unreachable(format!(
             "{} is not a Coffer API server: it has no storage audit endpoint",
@@ -243,7 +247,7 @@ pub(super) fn not_told(server: &Server, error: &kube::Error) -> Failure {
     }
 }
 
-/// An answer in a form that is not known here.
+/// Builds the failure for a response that this version of Coffer cannot decode.
 pub(super) fn other_version(server: &Server) -> Failure {
     Failure::unreachable(format!("{} returned a response from an incompatible version of Coffer", server.url))
 }

@@ -44,7 +44,7 @@ pub(crate) async fn run(global: &Global, flags: &Ui) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// A console for the server of a demo, on a free port.
+/// Opens a console for the cluster of a demo, on a free port.
 pub(super) async fn of_demo(global: &Global, kubeconfig: &Path) -> Result<Console, Failure> {
     let global = Global { kubeconfig: Some(kubeconfig.to_owned()), ..global.clone() };
     let commands = Commands {
@@ -61,20 +61,21 @@ pub(super) async fn of_demo(global: &Global, kubeconfig: &Path) -> Result<Consol
     commands.console((Ipv4Addr::LOCALHOST, 0).into(), Duration::from_secs(1), Duration::from_secs(10)).await
 }
 
-/// Serves until Ctrl-C.
+/// Serves the console until Ctrl-C.
 pub(super) async fn serve(console: Console, signals: &mut Signals) {
     let stop = CancellationToken::new();
     tokio::select! {
         () = console.serve(stop.clone()) => {}
-        () = signals.asked_to_end() => stop.cancel(),
+        () = signals.shutdown_requested() => stop.cancel(),
     }
 }
 
-/// Sends no request to the API server, so the console also starts while the cluster is down.
+/// Opens the console. This sends no request to the API server, so it also works while the cluster is down.
 async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     // Each report loads the file again, but a wrong path should fail now.
     encryption::readers(flags.config.as_deref(), &random).await?;
+
     let server = client::connect(global).await?;
     let mut peer = None;
     if flags.peer_kubeconfig.is_some() || flags.peer_context.is_some() {
@@ -82,6 +83,7 @@ async fn open(global: &Global, flags: &Ui) -> Result<Console, Failure> {
         let site = Global { kubeconfig, context: flags.peer_context.clone(), ..global.clone() };
         peer = Some(client::connect(&site).await?);
     }
+
     let options = trace::with_source(trace::inferring(global, &flags.inference), &flags.source);
     let audit = audit_flags(flags.etcd.clone(), flags.config.clone());
     let commands =
@@ -93,13 +95,14 @@ fn context_name(global: &Global) -> Result<Option<String>, Failure> {
     Ok(client::configuration(global)?.context().map(str::to_owned))
 }
 
-/// An audit of etcd if `etcd` names its servers, and otherwise through the API server.
+/// Builds the flags for an audit of etcd if `etcd` names its servers, and otherwise for one through the API server.
 fn audit_flags(etcd: EtcdFlags, config: Option<PathBuf>) -> Audit {
     let api_server = etcd.etcd_servers.is_empty();
     let store = StoreFlags { etcd, snapshot: None, data_dir: None, api_server };
     Audit { store, config: Vec::from_iter(config), identity: Vec::new(), skip_hash_check: false }
 }
 
+/// Formats the etcd flags for the commands that the console suggests, each preceded by a space.
 fn store_flags(Audit { store: StoreFlags { etcd, .. }, config, .. }: &Audit) -> String {
     if etcd.etcd_servers.is_empty() {
         return String::new();
@@ -119,12 +122,13 @@ fn store_flags(Audit { store: StoreFlags { etcd, .. }, config, .. }: &Audit) -> 
     flags.into_iter().filter_map(|(flag, value)| Some(format!(" --{flag} {}", quote(&value?)))).collect()
 }
 
-/// The page receives these URLs, so they lose any user and password.
+/// Removes any user name and password from `url`, because it is sent to the browser.
 fn without_user(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     format!("{scheme}{}", rest.rsplit('@').next().unwrap_or_default())
 }
 
+/// Produces the console's reports by running the code of the corresponding commands.
 struct Commands {
     global: Global,
     server: Server,
@@ -136,7 +140,7 @@ struct Commands {
 }
 
 impl Commands {
-    /// `refresh` and `source_refresh` are the pauses that the flags of the same names describe.
+    /// Binds the console to `listen`. `refresh` and `source_refresh` are the values of the flags of the same names.
     async fn console(
         mut self,
         listen: SocketAddr,
@@ -177,8 +181,11 @@ impl Reports for Commands {
     async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable> {
         let mut options = self.options.clone();
         if !self.audit.store.api_server {
-            let (global, Audit { store, mut config, .. }) = (self.global.clone(), self.audit.clone());
-            let (namespace, secret, config) = (namespace.to_owned(), name.to_owned(), config.pop());
+            let global = self.global.clone();
+            let Audit { store, mut config, .. } = self.audit.clone();
+            let config = config.pop();
+            let namespace = namespace.to_owned();
+            let secret = name.to_owned();
             let copy = on_own_thread(move || async move {
                 trace::stored_copy(&global, &store, config.as_deref(), &namespace, &secret).await
             });
@@ -212,7 +219,8 @@ impl Reports for Commands {
         let report = Cluster::new(&self.global, server.clone()).report_if_set_up().await?;
         let report = report.ok_or_else(|| absent("key rotation is not set up on this cluster"))?;
         let now = self.options.clock.now();
-        let notes = Vec::from_iter((!report.is_current(now)).then(|| print::keys::NO_MANAGER.to_owned()));
+        let notes =
+            if report.is_current(now) { Vec::new() } else { vec![print::keys::NO_MANAGER.to_owned()] };
         Ok(Assessment { notes, ..Assessment::new(json!(report), report.health(now)) })
     }
 
@@ -222,12 +230,15 @@ impl Reports for Commands {
         let global = if flags.store.api_server { self.global.clone() } else { direct };
         let mut outcome =
             on_own_thread(move || async move { audit::evaluate(&global, &flags).await }).await?;
-        let (report, failure) = (&outcome.report, outcome.failure.as_ref());
+
+        let report = &outcome.report;
+        let failure = outcome.failure.as_ref();
         let mut notes = print::audit::conclusion(report, outcome.configuration());
         notes.extend(failure.map(|failure| format!("{}; {}", failure.message, failure.next)));
         notes.extend(outcome.warning.map(str::to_owned));
         let states = print::audit::states(report);
         let fix = print::audit::migration(report).map(|it| it + &self.options.quoted_connection_flags());
+
         outcome.report.findings.truncate(print::audit::SHOWN);
         let assessment = Assessment::new(json!(outcome.document()), outcome.health);
         Ok(Assessment { notes, fix: fix.unwrap_or_default(), states, ..assessment })
@@ -253,7 +264,7 @@ where
     receiver.await.map_err(|_| Failure::problem("reading the store was interrupted"))?
 }
 
-/// The cluster or the command line lacks what the report describes.
+/// Builds the error for a report whose subject the cluster or the command line does not have.
 fn absent(message: &str) -> Unavailable {
     Unavailable { cause: Cause::Absent, message: message.to_owned(), hint: String::new() }
 }

@@ -1,4 +1,4 @@
-//! `coffer up`: the whole chain in one process.
+//! `coffer up`: the API server, the operator, the node and the key manager in one process.
 
 mod readiness;
 
@@ -32,13 +32,13 @@ use crate::server_settings::audit_log;
 use crate::signals::{self, Signals};
 use crate::{put, say};
 
-/// `iss` of tokens: reachable as the service of every cluster.
+/// The issuer of service account tokens, which is the API server's address inside every cluster.
 const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
-/// Runs until it is asked to end.
+/// Runs all components until a signal arrives or one of them ends.
 pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
-    let options = ChainOptions {
+    let options = LocalClusterOptions {
         data_dir: flags.data_dir.clone(),
         listen: flags.listen,
         runtime: flags.runtime.clone(),
@@ -47,23 +47,26 @@ pub(crate) async fn run(flags: &Up) -> Result<Exit, Failure> {
         node_name: flags.node_name.clone(),
         retire: Some(flags.retire.clone()),
     };
-    let start = Chain::start_with(options, flags.rotation, recipients(&flags.escrow)?);
-    let Some(mut chain) = Chain::unless_asked_to_end(start, &mut signals).await? else {
+    let start = LocalCluster::start_with(options, flags.rotation, recipients(&flags.escrow)?);
+    let Some(mut cluster) = LocalCluster::unless_interrupted(start, &mut signals).await? else {
         signals::ended();
         return Ok(Exit::Done);
     };
-    let announcement = announce(chain.components.clone(), chain.kubeconfig.clone(), chain.address);
+
+    let announcement = announce(cluster.components.clone(), cluster.kubeconfig.clone(), cluster.address);
     let ended = tokio::select! {
         Err(failure) = announcement => Err(failure),
-        () = signals.asked_to_end() => Ok(Exit::Done),
-        failure = chain.part_ended() => Err(failure),
+        () = signals.shutdown_requested() => Ok(Exit::Done),
+        failure = cluster.component_ended() => Err(failure),
     };
-    let stopped = chain.stop().await;
+
+    let stopped = cluster.stop().await;
     let exit = ended.and_then(|exit| stopped.map(|()| exit))?;
     signals::ended();
     Ok(exit)
 }
 
+/// Waits for the operator and the node to start, and then prints how to use the kubeconfig.
 async fn announce(
     components: Arc<readiness::Components>,
     kubeconfig: PathBuf,
@@ -77,43 +80,43 @@ async fn announce(
     Ok(())
 }
 
-/// What the chain is started with.
-pub(crate) struct ChainOptions {
+/// The settings of a [`LocalCluster`].
+pub(crate) struct LocalClusterOptions {
     pub(crate) data_dir: PathBuf,
     pub(crate) listen: SocketAddr,
     pub(crate) runtime: crate::cli::RuntimeFlags,
     pub(crate) etcd: EtcdFlags,
     pub(crate) audit_log: AuditLogFlags,
     pub(crate) node_name: String,
-    /// `None` selects the quick rotations of the demo.
+    /// The flags of rotations. `None` selects the demo's settings, with which a rotation finishes quickly.
     pub(crate) retire: Option<RetireFlags>,
 }
 
-/// The running chain.
-pub(crate) struct Chain {
+/// The running components of `coffer up` or of a demo.
+pub(crate) struct LocalCluster {
     pub(crate) address: SocketAddr,
     pub(crate) kubeconfig: PathBuf,
-    /// A client that may do anything, without a socket.
+    /// An in-process client with all permissions.
     pub(crate) admin: kube::Client,
     pub(crate) kv: Arc<dyn Kv>,
     control_plane: ControlPlane,
     components: Arc<readiness::Components>,
     node_name: String,
-    /// If so, the volumes stay mounted at the end.
+    /// Whether the node has a container runtime. If so, its volumes stay mounted after a shutdown.
     runs_containers: bool,
-    /// Ours until the end.
+    /// The data directory, which this process holds until it has stopped.
     data: DataDir,
-    parts: JoinSet<Result<(), Failure>>,
+    tasks: JoinSet<Result<(), Failure>>,
     stop: CancellationToken,
-    /// Stopped first, because it needs the API server to record its calls in flight.
+    /// The operator's task. It is stopped first, because it needs the API server to record its calls in flight.
     operator: JoinSet<Result<(), Failure>>,
     stop_operator: CancellationToken,
 }
 
-impl Chain {
-    /// Starts everything and returns when the API server is ready.
+impl LocalCluster {
+    /// Starts the API server, waits until it is ready, and then starts the operator, the key manager and the node.
     pub(crate) async fn start_with(
-        options: ChainOptions,
+        options: LocalClusterOptions,
         timing: RotationFlags,
         recipients: Recipients,
     ) -> Result<Self, Failure> {
@@ -126,22 +129,28 @@ impl Chain {
         if !runs_containers {
             node::check_unused(&data.node())?;
         }
+
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
         let (kv, encryption) =
             data.open_store(&(&options.etcd).into(), &options.etcd.etcd_prefix, &clock, &random).await?;
         let recipients = recipients.persist(&data.encryption()).map_err(Failure::problem)?;
+
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
         let file = |name: &str| {
             files.get(name).cloned().ok_or_else(|| Failure::problem(format!("pki/{name} was not created")))
         };
-        let (ca, account_key) = (file("ca.crt")?, file("service-account.key")?);
+        let ca = file("ca.crt")?;
+        let account_key = file("service-account.key")?;
         let security = SecurityConfig::of(ca.expose(), account_key.expose(), ISSUER, &address.to_string());
+
         let mut server = ServerOptions::new(Clusters::one(kv.clone()), encryption, security);
         server.prefix.clone_from(&options.etcd.etcd_prefix);
-        (server.clock, server.random) = (clock.clone(), random.clone());
-        (server.kubelets, server.audit_log) = (kubelets, audit_log);
+        server.clock = clock.clone();
+        server.random = random.clone();
+        server.kubelets = kubelets;
+        server.audit_log = audit_log;
         let components = Arc::new(readiness::Components::default());
         server.health_checks.push(components.clone());
         let control_plane = ControlPlane::start(server).map_err(|error| match error.kind() {
@@ -151,15 +160,16 @@ impl Chain {
             ),
             _ => error.into(),
         })?;
+
         let certificate =
             certificate::from_pem("pki/server.crt", file("server.crt")?.expose(), &file("server.key")?)?;
         let stop = CancellationToken::new();
-        let mut parts = JoinSet::new();
+        let mut tasks = JoinSet::new();
         let renewal =
             data.clone().keep_certificates(certificate.clone(), address, clock.clone(), stop.clone());
-        parts.spawn(async move { Ok(renewal.await?) });
+        tasks.spawn(async move { Ok(renewal.await?) });
         let server = control_plane.server.clone();
-        parts.spawn(async move { server.serve(listener, certificate).await.map_err(Failure::problem) });
+        tasks.spawn(async move { server.serve(listener, certificate).await.map_err(Failure::problem) });
         control_plane.wait_ready().await?;
         let client = |user| kube::Client::new(control_plane.server.in_process(user), "default");
 
@@ -169,7 +179,7 @@ impl Chain {
         let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
         let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
 
-        operator::install(&client(admin()), "its own API server", &*clock, operator::Old::Stored).await?;
+        operator::install(&client(admin()), "its own API server", &*clock, operator::V1beta1::Stored).await?;
         let operator_parts = operator::Parts {
             client: client(service_account("coffer-operator")),
             clock: clock.clone(),
@@ -178,8 +188,10 @@ impl Chain {
             retire: options.retire,
             synced: components.operator.clone(),
         };
-        let (mut operator, stop_operator) = (JoinSet::new(), CancellationToken::new());
+        let mut operator = JoinSet::new();
+        let stop_operator = CancellationToken::new();
         operator.spawn(operator::start(operator_parts, stop_operator.clone()));
+
         let keys = Embedded {
             client: client(user("coffer-keys", &["system:masters", "system:authenticated"])),
             store: (kv.clone(), options.etcd.etcd_prefix.clone()),
@@ -196,23 +208,25 @@ impl Chain {
         // The server is announced only afterwards, so that even the first snapshot has the escrow.
         if let Some(escrow) = keys.start_escrow(report).await {
             let escrow = stop.clone().run_until_cancelled_owned(Box::pin(escrow));
-            parts.spawn(async move {
+            tasks.spawn(async move {
                 escrow.await;
                 Ok(())
             });
         }
-        parts.spawn(keys.run(stop.clone()));
+        tasks.spawn(keys.run(stop.clone()));
+
         let (started, registered) = tokio::sync::oneshot::channel();
         node.started = Some(started);
         let node_ready = components.node.clone();
         tokio::spawn(async move { registered.await.map(|_| node_ready.cancel()) });
         let node_stop = stop.clone();
         let url = format!("https://{address}");
-        parts.spawn(async move {
+        tasks.spawn(async move {
             coffer_node::run_with(node, settings, node_stop)
                 .await
                 .map_err(|error| node::failure(&url, &error))
         });
+
         Ok(Self {
             address,
             kubeconfig,
@@ -223,44 +237,44 @@ impl Chain {
             node_name: options.node_name,
             runs_containers,
             data,
-            parts,
+            tasks,
             stop,
             operator,
             stop_operator,
         })
     }
 
-    /// Starts everything; `None` when the process was asked to end meanwhile.
-    pub(crate) async fn start_unless_asked_to_end(
-        options: ChainOptions,
+    /// Starts the cluster with the default settings for keys. Returns `None` if a signal arrived during the start.
+    pub(crate) async fn start_unless_interrupted(
+        options: LocalClusterOptions,
         signals: &mut Signals,
     ) -> Result<Option<Self>, Failure> {
-        Self::unless_asked_to_end(
+        Self::unless_interrupted(
             Self::start_with(options, RotationFlags::default(), Recipients::default()),
             signals,
         )
         .await
     }
 
-    async fn unless_asked_to_end(
+    async fn unless_interrupted(
         start: impl Future<Output = Result<Self, Failure>>,
         signals: &mut Signals,
     ) -> Result<Option<Self>, Failure> {
         tokio::pin!(start);
         tokio::select! {
-            chain = &mut start => chain.map(Some),
-            () = signals.asked_to_end() => {
-                // Its threads and mounts cannot be left halfway: it is stopped when it stands.
+            cluster = &mut start => cluster.map(Some),
+            () = signals.shutdown_requested() => {
+                // A half-finished start would leave threads and mounts behind, so it is completed and then stopped.
                 start.await?.stop().await?;
                 Ok(None)
             }
         }
     }
 
-    /// Completes when a part ended by itself, with why.
-    pub(crate) async fn part_ended(&mut self) -> Failure {
+    /// Waits until a component ends on its own, and returns the cause.
+    pub(crate) async fn component_ended(&mut self) -> Failure {
         let ended = tokio::select! {
-            ended = self.parts.join_next() => ended,
+            ended = self.tasks.join_next() => ended,
             ended = self.operator.join_next() => ended,
         };
         match ended {
@@ -270,14 +284,14 @@ impl Chain {
         }
     }
 
-    /// Ends the parts, the clients before the server, and takes the volumes out of memory: no container
-    /// holds them, nobody would keep them current, and the directory could not be removed.
+    /// Stops all components, the operator first. Without a container runtime it also wipes the volumes: nothing would
+    /// keep them up to date, and their mount would keep the data directory from being removed.
     pub(crate) async fn stop(mut self) -> Result<(), Failure> {
         self.stop_operator.cancel();
         self.operator.join_next().await;
         self.stop.cancel();
         self.control_plane.stop().await;
-        while self.parts.join_next().await.is_some() {}
+        while self.tasks.join_next().await.is_some() {}
         if self.runs_containers {
             return Ok(());
         }

@@ -1,7 +1,7 @@
-//! `coffer watch PATH… [-- COMMAND…]`: word of every change of a mounted Secret.
+//! `coffer watch PATH… [-- COMMAND…]`: reports every change of a mounted Secret.
 //!
-//! A volume is flipped by a link beside its files, so that a watch of a file hears once that it went and then
-//! nothing (field case N17). Here the links on the way are watched, and what counts is what is read.
+//! The kubelet updates a volume by swapping a symlink, so a watch on a file sees one deletion and then nothing.
+//! This command watches the symlinks on the way to the file, and compares what it reads.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,16 +20,17 @@ use crate::exit::{Exit, Failure};
 use crate::signals::{self, Signals};
 use crate::{put, say};
 
-/// The link that a volume is flipped by.
-const DATA: &str = "..data";
-/// How long a change may stay unseen that the system does not tell of.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// The symlink that the kubelet swaps to update a volume.
+const DATA_LINK: &str = "..data";
+/// How often the paths are read even without a notification, in case the system has missed a change.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Ends when it is asked to; 3 when a path is not there at the start or the command cannot be run.
+/// Watches until a signal arrives. Exits with 3 if a path is missing at the start, or if the command cannot be run.
 pub(crate) async fn run(flags: &Watch) -> Result<Exit, Failure> {
     if let Some(program) = flags.command.first() {
-        find(program)?;
+        require_program(program)?;
     }
+
     let mut signals = Signals::listen()?;
     let clock = SystemClock::new();
     let mut watched = Vec::new();
@@ -37,17 +38,19 @@ pub(crate) async fn run(flags: &Watch) -> Result<Exit, Failure> {
         watched.push(Watched::new(path).await?);
     }
     say(&format!("coffer: watching {} until Ctrl-C", list(&flags.paths)));
+
     loop {
-        let changed = select_all(watched.iter().map(|one| Box::pin(one.file.changed())));
+        let changed = select_all(watched.iter().map(|target| Box::pin(target.file.changed())));
         tokio::select! {
-            () = signals.asked_to_end() => break,
+            () = signals.shutdown_requested() => break,
             _ = changed => {}
-            () = clock.sleep(LOOK_AGAIN) => {}
+            () = clock.sleep(POLL_INTERVAL) => {}
         }
+
         let mut changed = Vec::new();
-        for one in &mut watched {
-            if one.has_changed().await {
-                changed.push(one.path.clone());
+        for target in &mut watched {
+            if target.has_changed().await {
+                changed.push(target.path.clone());
             }
         }
         match (changed.as_slice(), flags.command.as_slice()) {
@@ -57,7 +60,7 @@ pub(crate) async fn run(flags: &Watch) -> Result<Exit, Failure> {
                     put(&format!("{}\n", path.display()))?;
                 }
             }
-            // Several paths of one volume change together: that is one reason to run it.
+            // Several paths of one volume change together, so the command runs once for all of them.
             (_, [program, arguments @ ..]) => {
                 if !execute(program, arguments, &mut signals).await? {
                     break;
@@ -69,24 +72,25 @@ pub(crate) async fn run(flags: &Watch) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
+/// A file or a volume that is watched.
 struct Watched {
-    /// As it was named.
+    /// The path as the user has given it.
     path: PathBuf,
     file: WatchedFile,
-    /// What was there when it was there last.
-    seen: Seen,
+    /// The state at the last successful read.
+    state: State,
 }
 
-/// What can change of a path.
+/// The part of a watched path that is compared to detect a change.
 #[derive(PartialEq, Eq)]
-enum Seen {
-    /// Where the link of a volume leads: to another directory with every change.
+enum State {
+    /// The target of a volume's `..data` symlink, which is a new directory after every update.
     Volume(PathBuf),
-    /// What is in a file.
+    /// The content of a file.
     File(Content),
 }
 
-/// Compared only.
+/// The bytes of a file, which can be compared but not printed.
 struct Content(SecretBytes);
 
 impl PartialEq for Content {
@@ -104,7 +108,7 @@ impl Watched {
                 .next("specify the directory of a mounted volume, or a file in one")
         };
         let is_directory = std::fs::metadata(path).map_err(|error| cannot_read(&error.to_string()))?.is_dir();
-        let link = path.join(DATA);
+        let link = path.join(DATA_LINK);
         if is_directory && std::fs::read_link(&link).is_err() {
             return Err(Failure::usage(format!(
                 "{} is a directory but not a mounted volume",
@@ -112,18 +116,19 @@ impl Watched {
             ))
             .next("specify a file, or a volume (which has a ..data symlink)"));
         }
+
         let file = WatchedFile::new(if is_directory { &link } else { path });
-        let seen = look(&file, is_directory.then_some(link.as_path())).await;
-        let seen = seen.map_err(|error| cannot_read(&error))?;
-        Ok(Self { path: path.to_owned(), file, seen })
+        let state = read_state(&file, is_directory.then_some(link.as_path())).await;
+        let state = state.map_err(|error| cannot_read(&error))?;
+        Ok(Self { path: path.to_owned(), file, state })
     }
 
-    /// Whether something else is there than before. What is missing for a moment has not changed.
+    /// Reads the path again, and returns whether it has changed. A path that is briefly missing has not.
     async fn has_changed(&mut self) -> bool {
-        let link = matches!(self.seen, Seen::Volume(_)).then(|| self.path.join(DATA));
-        match look(&self.file, link.as_deref()).await {
-            Ok(seen) if seen != self.seen => {
-                self.seen = seen;
+        let link = matches!(self.state, State::Volume(_)).then(|| self.path.join(DATA_LINK));
+        match read_state(&self.file, link.as_deref()).await {
+            Ok(state) if state != self.state => {
+                self.state = state;
                 true
             }
             Ok(_) | Err(_) => false,
@@ -131,24 +136,25 @@ impl Watched {
     }
 }
 
-/// What is there now; from here on what the path now leads through is watched.
-async fn look(file: &WatchedFile, link: Option<&Path>) -> Result<Seen, String> {
+/// Reads the target of `link` for a volume, or else the content of `file`. It also renews the watch, so that it covers
+/// the symlinks that the path now leads through.
+async fn read_state(file: &WatchedFile, link: Option<&Path>) -> Result<State, String> {
     match link {
-        None => file.read().await.map(|bytes| Seen::File(Content(bytes))),
+        None => file.read().await.map(|bytes| State::File(Content(bytes))),
         Some(link) => {
             file.watch();
-            std::fs::read_link(link).map(Seen::Volume).map_err(|error| error.to_string())
+            std::fs::read_link(link).map(State::Volume).map_err(|error| error.to_string())
         }
     }
 }
 
-/// A program that is not there is told at once, and not after the first change.
-fn find(program: &OsString) -> Result<(), Failure> {
+/// Fails if `program` does not exist, so that this is reported at the start and not after the first change.
+fn require_program(program: &OsString) -> Result<(), Failure> {
     let path = Path::new(program);
-    // Without it, the system looks there.
-    let places = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    // This is the system's own default for an unset `PATH`.
+    let search_path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
     let found = match path.components().count() {
-        1 => std::env::split_paths(&places).any(|place| place.join(path).is_file()),
+        1 => std::env::split_paths(&search_path).any(|directory| directory.join(path).is_file()),
         _ => path.is_file(),
     };
     if found {
@@ -159,7 +165,8 @@ fn find(program: &OsString) -> Result<(), Failure> {
         .next("after --, specify a path or a program in $PATH"))
 }
 
-/// Runs the command to its end; that it fails is told and changes nothing. Whether to go on.
+/// Runs the command to its end, and reports a failure without acting on it. Returns false if a signal arrived
+/// meanwhile.
 async fn execute(program: &OsString, arguments: &[OsString], signals: &mut Signals) -> Result<bool, Failure> {
     let name = program.to_string_lossy();
     let cannot_run = |error: std::io::Error| {
@@ -167,11 +174,12 @@ async fn execute(program: &OsString, arguments: &[OsString], signals: &mut Signa
     };
     let mut command = tokio::process::Command::new(program);
     let mut child = command.args(arguments).stdin(Stdio::null()).spawn().map_err(cannot_run)?;
-    let mut goes_on = true;
+
+    let mut keeps_watching = true;
     let status = tokio::select! {
         status = child.wait() => status,
-        () = signals.asked_to_end() => {
-            goes_on = false;
+        () = signals.shutdown_requested() => {
+            keeps_watching = false;
             child.wait().await
         }
     };
@@ -179,7 +187,7 @@ async fn execute(program: &OsString, arguments: &[OsString], signals: &mut Signa
     if !status.success() {
         say(&format!("coffer: {name} ended with {status}"));
     }
-    Ok(goes_on)
+    Ok(keeps_watching)
 }
 
 fn list(paths: &[PathBuf]) -> String {

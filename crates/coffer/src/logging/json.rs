@@ -25,7 +25,7 @@ const KINDS: [&str; 7] = [
 /// The fields in which controllers name their object, as `[KIND/][NAMESPACE/]NAME`.
 const OBJECT_FIELDS: [&str; 4] = ["external_secret", "push_secret", "store", "state"];
 
-/// The JSON format, by its encoding of `ts`.
+/// The JSON log format. The variants differ in how they encode the time in the field `ts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Json {
     Epoch,
@@ -37,7 +37,7 @@ pub(crate) enum Json {
 }
 
 impl Json {
-    /// As in zap, an unknown encoding means seconds.
+    /// Selects the format by zap's name for a time encoding. As in zap, an unknown name means seconds since the epoch.
     pub(crate) fn with_times(encoding: &str) -> Self {
         match encoding {
             "millis" => Self::Millis,
@@ -49,13 +49,14 @@ impl Json {
         }
     }
 
-    /// A message that is otherwise printed as plain text.
+    /// Formats a message for the user as a line of the logger `setup`.
     pub(super) fn message(self, level: Level, message: &str) -> String {
         let message = message.strip_prefix("coffer: ").unwrap_or(message);
         let fields = Map::from_iter([("msg".to_owned(), message.into())]);
         self.line(SystemClock::new().now(), level, "setup", None, fields)
     }
 
+    /// Formats one event as a JSON object that starts with `level`, `ts`, `logger` and `msg`.
     fn line(
         self,
         now: Timestamp,
@@ -65,25 +66,19 @@ impl Json {
         mut fields: Map<String, Value>,
     ) -> String {
         let mut logger = logger.to_owned();
-        if let Some(kind) =
-            KINDS.iter().find(|kind| controller.is_some_and(|it| kind.eq_ignore_ascii_case(it)))
-        {
+        let kind = KINDS.iter().find(|kind| controller.is_some_and(|it| kind.eq_ignore_ascii_case(it)));
+        if let Some(kind) = kind {
             logger = format!("controllers.{kind}");
             fields.insert("controller".to_owned(), controller.into());
             fields.insert("controllerKind".to_owned(), (*kind).into());
-            let object =
-                OBJECT_FIELDS.iter().find_map(|field| Some(fields.get(*field)?.as_str()?.to_owned()));
-            let path = object.iter().flat_map(|object| object.rsplit('/'));
-            // Unlike a name, a kind has capitals.
-            let path = path.filter(|part| !KINDS.contains(part));
-            for (field, value) in ["name", "namespace"].into_iter().zip(path) {
-                fields.entry(field).or_insert(value.into());
-            }
+            add_name_and_namespace(&mut fields);
         }
+
         let level = if level == Level::TRACE { Level::DEBUG } else { level }.as_str().to_lowercase();
         let head = [("level", level.into()), ("ts", self.time(now)), ("logger", logger.into())];
         let head = head.into_iter().chain([("msg", fields.remove("msg").unwrap_or_else(|| "".into()))]);
         let rest = fields.iter().filter(|(name, _)| !["level", "ts", "logger"].contains(&name.as_str()));
+
         let members = head.chain(rest.map(|(name, value)| (name.as_str(), value.clone())));
         let members: Vec<String> = members.map(|(name, value)| format!("{}:{value}", json!(name))).collect();
         format!("{{{}}}", members.join(","))
@@ -101,6 +96,17 @@ impl Json {
     }
 }
 
+/// Adds the fields `name` and `namespace` of the object that a controller's event is about, unless they are set.
+fn add_name_and_namespace(fields: &mut Map<String, Value>) {
+    let object = OBJECT_FIELDS.iter().find_map(|field| Some(fields.get(*field)?.as_str()?.to_owned()));
+    let path = object.iter().flat_map(|object| object.rsplit('/'));
+    // A kind has capitals, so no name or namespace is mistaken for one.
+    let path = path.filter(|part| !KINDS.contains(part));
+    for (field, value) in ["name", "namespace"].into_iter().zip(path) {
+        fields.entry(field).or_insert(value.into());
+    }
+}
+
 impl<S, N> FormatEvent<S, N> for Json
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -112,13 +118,17 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let (mut fields, metadata) = (Fields(Map::new()), event.metadata());
+        let metadata = event.metadata();
+        let mut fields = Fields(Map::new());
         event.record(&mut fields);
-        let (now, controller) = (SystemClock::new().now(), coffer_runtime::queue::current_controller());
+
+        let now = SystemClock::new().now();
+        let controller = coffer_runtime::queue::current_controller();
         writeln!(writer, "{}", self.line(now, *metadata.level(), metadata.target(), controller, fields.0))
     }
 }
 
+/// Collects the fields of an event, and renames `message` and `why` to ESO's `msg` and `error`.
 struct Fields(Map<String, Value>);
 
 impl Fields {

@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 
 use super::nearest;
 
+/// The fields of Kubernetes' `ObjectMeta`, separated by spaces. A CRD's schema does not list them.
 const METADATA: &str = "annotations creationTimestamp deletionGracePeriodSeconds deletionTimestamp finalizers \
     generateName generation labels managedFields name namespace ownerReferences resourceVersion selfLink uid";
 const A_STRING: &str = "a string; put the value in quotes";
@@ -24,15 +25,15 @@ pub(crate) struct Mistake {
 pub(crate) enum Cause {
     UnknownField(Choices),
     UnknownValue(Choices),
-    /// What the value has to be.
+    /// The value has the wrong type. The string describes the expected one, such as "a list".
     Type(&'static str),
     SecretKey,
 }
 
-/// The names or values that are valid in a place.
+/// The valid field names or enum values at the location of a mistake.
 pub(crate) struct Choices {
     all: Vec<String>,
-    /// The name that was probably meant.
+    /// The valid choice that the user probably meant to type.
     pub(crate) suggestion: Option<String>,
 }
 
@@ -66,7 +67,7 @@ impl Mistake {
         Self { path: path.iter().map(|step| (*step).to_owned()).collect(), cause }
     }
 
-    /// The mistake of a manifest whose `field` has none of the `valid` values.
+    /// Creates the mistake for a manifest whose top-level `field` has none of the `valid` values.
     pub(crate) fn unknown_value<'a>(
         manifest: &Json,
         field: &str,
@@ -85,8 +86,10 @@ pub(crate) fn check(manifest: &Json, schema: &Json) -> Vec<Mistake> {
 
     let known = || METADATA.split_whitespace();
     for name in keys(&manifest["metadata"]).filter(|name| !known().any(|field| field == *name)) {
-        mistakes
-            .push(Mistake::new(&["metadata", shown(name)], Cause::UnknownField(Choices::new(name, known()))));
+        mistakes.push(Mistake::new(
+            &["metadata", printable_key(name)],
+            Cause::UnknownField(Choices::new(name, known())),
+        ));
     }
     mistakes.extend(unquoted_metadata(manifest, |_| true));
 
@@ -101,13 +104,14 @@ pub(crate) fn check(manifest: &Json, schema: &Json) -> Vec<Mistake> {
     mistakes
 }
 
-/// The labels and annotations whose name `is_checked` and whose value is no string, as in `coffer.dev/paused: true`.
+/// Finds the labels and annotations whose value is not a string, as in `coffer.dev/paused: true`.
+/// Only the names that `is_checked` accepts are reported.
 pub(crate) fn unquoted_metadata(manifest: &Json, is_checked: impl Fn(&str) -> bool) -> Vec<Mistake> {
     let mut mistakes = Vec::new();
     for field in ["labels", "annotations"] {
         for (name, value) in manifest["metadata"][field].as_object().into_iter().flatten() {
             if !value.is_string() && !value.is_null() && is_checked(name) {
-                mistakes.push(Mistake::new(&["metadata", field, shown(name)], Cause::Type(A_STRING)));
+                mistakes.push(Mistake::new(&["metadata", field, printable_key(name)], Cause::Type(A_STRING)));
             }
         }
     }
@@ -118,7 +122,7 @@ pub(crate) fn is_secret_key(key: &str) -> bool {
     coffer_types::names::is_config_map_key(key).is_empty()
 }
 
-/// A walk through a manifest.
+/// The state of a recursive walk through a manifest: the current field path, and the mistakes found so far.
 #[derive(Default)]
 struct Search {
     path: Vec<String>,
@@ -150,14 +154,15 @@ impl Search {
             self.check_value(item, &schema["items"]);
             self.path.pop();
         }
+
         let fields = &schema["properties"];
         let is_closed = fields.is_object() && schema["x-kubernetes-preserve-unknown-fields"] != true;
         for (name, member) in value.as_object().into_iter().flatten() {
-            self.path.push(shown(name).to_owned());
+            self.path.push(printable_key(name).to_owned());
             match fields.get(name) {
                 Some(field) => self.check_value(member, field),
                 None if is_closed => {
-                    self.report(Cause::UnknownField(Choices::new(shown(name), keys(fields))))
+                    self.report(Cause::UnknownField(Choices::new(printable_key(name), keys(fields))))
                 }
                 None => self.check_value(member, &schema["additionalProperties"]),
             }
@@ -174,7 +179,8 @@ fn keys(map: &Json) -> impl Iterator<Item = &str> {
     map.as_object().into_iter().flatten().map(|(key, _)| key.as_str())
 }
 
-/// `{key:value}` without a space is one key, whose value must not be printed.
-fn shown(name: &str) -> &str {
+/// Returns the part of a key that is safe to print. YAML parses `{key:value}` without a space as one key, which then
+/// contains the value.
+fn printable_key(name: &str) -> &str {
     name.split([':', '=', ' ']).next().unwrap_or_default()
 }

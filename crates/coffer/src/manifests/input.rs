@@ -17,6 +17,7 @@ use crate::exit::Failure;
 /// The largest input file, in bytes.
 const MAX_FILE: u64 = 16 << 20;
 
+/// The content of a file or of standard input, with its name for error messages.
 pub(crate) struct Input {
     pub(crate) name: String,
     pub(crate) content: SecretBytes,
@@ -27,16 +28,18 @@ impl Input {
         Self::read_at_most(path, MAX_FILE)
     }
 
-    /// `limit` is in bytes.
+    /// Reads `path`, or standard input for `-`, and fails if it has more than `limit` bytes.
     pub(crate) fn read_at_most(path: &Path, limit: u64) -> Result<Self, Failure> {
         let name = if path == "-" { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error| Failure::unreachable(format!("cannot read {name}: {error}"));
         let reader: &mut dyn Read =
             if path == "-" { &mut std::io::stdin() } else { &mut File::open(path).map_err(unreadable)? };
+
         let mut bytes = Vec::new();
         if limit < reader.take(limit + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 {
             return Err(Failure::problem(format!("{name} is larger than {} MiB", limit >> 20)));
         }
+
         let content = without_byte_order_mark(bytes)
             .ok_or_else(|| Failure::problem(format!("{name}: invalid UTF-16")))?;
         Ok(Self { name, content: content.into() })
@@ -46,7 +49,8 @@ impl Input {
         Failure::problem(format!("{}: {reason}", self.name))
     }
 
-    /// Decided without parsing, so that a manifest with a syntax error is not rendered as a bare template.
+    /// Whether the file looks like one of ESO's manifests. It is not parsed, so that a manifest with a syntax error is
+    /// not rendered as a bare template.
     pub(crate) fn is_manifest(&self) -> bool {
         let text = String::from_utf8_lossy(self.content.expose());
         let versions = text.split("apiVersion").skip(1);
@@ -82,7 +86,7 @@ impl Input {
         Ok(documents.into_iter().filter(|document| !document.is_null()).flat_map(items).collect())
     }
 
-    /// The file as a map of strings.
+    /// Parses the file as one map from keys to string values.
     pub(crate) fn values(&self) -> Result<SecretMap, Failure> {
         match &self.documents()?[..] {
             [secret] if secret["kind"] == "Secret" && secret["metadata"].is_object() => {
@@ -93,13 +97,14 @@ impl Input {
         }
     }
 
-    /// The data of the file's only Secret.
+    /// Returns the decoded `data` and the `stringData` of the only Secret in the file.
     pub(crate) fn secret(&self) -> Result<SecretMap, Failure> {
         let secrets: Vec<_> =
             self.documents()?.into_iter().filter(|document| document["kind"] == "Secret").collect();
         let [secret] = &secrets[..] else {
             return Err(self.invalid(format!("expected one Secret, found {}", secrets.len())));
         };
+
         let mut data = self.strings(&secret["data"])?;
         for (key, value) in &mut data {
             let text: Vec<u8> =
@@ -111,7 +116,7 @@ impl Input {
         Ok(data)
     }
 
-    /// Numbers are rejected because reading one can change its digits.
+    /// Converts a map of strings to Secret data. Numbers are rejected, because parsing one can change its digits.
     fn strings(&self, map: &Json) -> Result<SecretMap, Failure> {
         if !map.is_object() && !map.is_null() {
             return Err(self.invalid("expected a map of strings"));
@@ -133,7 +138,8 @@ fn names_rendered_kind(line: &str) -> bool {
         && matches!(words.nth(1), Some("ExternalSecret" | "PushSecret"))
 }
 
-/// Windows editors and PowerShell write a byte order mark, often with UTF-16.
+/// Strips a byte order mark and converts UTF-16 to UTF-8, as Windows editors and PowerShell often write both.
+/// Returns `None` for invalid UTF-16.
 fn without_byte_order_mark(bytes: Vec<u8>) -> Option<Vec<u8>> {
     let unit = match bytes[..] {
         [0xef, 0xbb, 0xbf, ..] => return Some(bytes[3..].to_vec()),

@@ -3,10 +3,10 @@
 pub(crate) mod fields;
 pub(crate) mod input;
 
-/// The most letters by which a suggestion differs from what was typed.
+/// The largest edit distance between what was typed and a suggested correction.
 const MAX_DISTANCE: usize = 2;
 
-/// The one of `candidates` that `typed` is most likely a misspelling of.
+/// Returns the candidate that `typed` is most likely a misspelling of, or `None` if none is close.
 pub(crate) fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let typed = typed.to_lowercase();
     // Two edits turn a short word into almost any other.

@@ -1,4 +1,4 @@
-//! An audit's report for people.
+//! The report of `coffer audit` as text.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -12,15 +12,33 @@ use crate::cli::StoreFlags;
 /// How many findings are shown; `-o json` has them all.
 pub(crate) const SHOWN: usize = 50;
 
-/// The text: totals, what is not as it should be, and what to do next. `configuration` is the result of
-/// checking the server's configuration file, unless that succeeded.
+/// Formats the report: a table of the stored copies, the problems, and the verdict with the next step.
+///
+/// `configuration` is the result of checking the server's configuration file, or `None` if that found nothing.
 pub(crate) fn render(
     report: &Report,
     configuration: Option<Health>,
     store: &StoreFlags,
     paint: Paint,
 ) -> String {
-    let mut out = String::new();
+    let mut out = copies_table(report, paint);
+    if !report.findings.is_empty() {
+        out.push_str(&problems_table(report, paint));
+    }
+    out.push('\n');
+
+    let advice = migration(report).map(|command| match (&store.snapshot, &report.findings[..]) {
+        (Some(_), []) => {
+            "Every value decrypts. Keep the older keys for as long as you keep this snapshot.".to_owned()
+        }
+        _ => format!("When every server encrypts them with the key that you want: {command}"),
+    });
+    out.push_str(&verdict(report, configuration, advice, paint));
+    out
+}
+
+/// Formats a row for each combination of resource, provider and key.
+fn copies_table(report: &Report, paint: Paint) -> String {
     let mut rows =
         vec![["RESOURCE", "PROVIDER", "KEY", "LIVE", "OLD REVISIONS", "STATE"].map(str::to_owned).to_vec()];
     for copies in &report.copies {
@@ -33,47 +51,41 @@ pub(crate) fn render(
         let live = copies.live.to_string();
         rows.push(vec![resource, escaped(&copies.provider), key, live, old, state(copies, report, paint)]);
     }
-    out.push_str(&columns(&rows, ""));
-    if !report.findings.is_empty() {
-        let _ = writeln!(out, "\n{}", paint.bold("Problems"));
-        let shown = report.findings.iter().take(SHOWN);
-        let rows: Vec<Vec<String>> = shown
-            .map(|found| {
-                let problem = found.problem.name().to_owned();
-                vec![problem, escaped(&found.resource), escaped(&found.name), escaped(&found.reason)]
-            })
-            .collect();
-        out.push_str(&columns(&rows, "  "));
-        if report.findings.len() > SHOWN {
-            let _ = writeln!(out, "  and {} more: coffer audit -o json", report.findings.len() - SHOWN);
-        }
+    columns(&rows, "")
+}
+
+/// Formats the first [`SHOWN`] findings under a heading.
+fn problems_table(report: &Report, paint: Paint) -> String {
+    let shown = report.findings.iter().take(SHOWN);
+    let rows: Vec<Vec<String>> = shown
+        .map(|found| {
+            let problem = found.problem.name().to_owned();
+            vec![problem, escaped(&found.resource), escaped(&found.name), escaped(&found.reason)]
+        })
+        .collect();
+
+    let mut out = format!("\n{}\n{}", paint.bold("Problems"), columns(&rows, "  "));
+    if report.findings.len() > SHOWN {
+        let _ = writeln!(out, "  and {} more: coffer audit -o json", report.findings.len() - SHOWN);
     }
-    out.push('\n');
-    let advice = migration(report).map(|command| match (&store.snapshot, &report.findings[..]) {
-        (Some(_), []) => {
-            "Every value decrypts. Keep the older keys for as long as you keep this snapshot.".to_owned()
-        }
-        _ => format!("When every server encrypts them with the key that you want: {command}"),
-    });
-    out.push_str(&verdict(report, configuration, advice, paint));
     out
 }
 
-/// The state of each group of copies, without colours.
+/// Returns the STATE column of the audit's table without colours, with one entry for each of `report.copies`.
 pub(crate) fn states(report: &Report) -> Vec<String> {
     report.copies.iter().map(|copies| state(copies, report, Paint(false))).collect()
 }
 
-/// The closing lines, without colours and without the [`migration`].
+/// Returns the verdict lines that end the audit's report, without colours and without the [`migration`] command.
 pub(crate) fn conclusion(report: &Report, configuration: Option<Health>) -> Vec<String> {
     verdict(report, configuration, None, Paint(false)).lines().map(str::to_owned).collect()
 }
 
-/// The command that rewrites the copies that are plaintext or under an old key.
+/// Returns the command that rewrites the copies that are plaintext or under an old key, if there are any.
 pub(crate) fn migration(report: &Report) -> Option<String> {
     let stale = report.copies.iter().filter(|copies| 0 < copies.old_key).map(|copies| &*copies.resource);
     let plain = report.findings.iter().filter(|found| found.problem == Problem::Plaintext);
-    // Anything else cannot be migrated, and must not reach a command that the user pastes.
+    // Only a well-formed resource name can be migrated, and nothing else may reach a command that the user pastes.
     let valid = |name: &&str| {
         !name.starts_with('-')
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
@@ -86,6 +98,7 @@ fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { escaped(text) }
 }
 
+/// Formats the STATE cell of one row: its problems if it has any, and otherwise how it is stored.
 fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
     let wrong = report.findings.iter().filter(|found| {
         found.resource == copies.resource
@@ -93,6 +106,7 @@ fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
             && found.key == copies.key
             && found.key_id == copies.key_id
     });
+
     let mut parts = Vec::new();
     for (problem, count) in counted(wrong.map(|found| found.problem.name())) {
         parts.push(paint.red(&format!("{count} {problem}")));
@@ -100,6 +114,7 @@ fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
     if copies.old_key > 0 {
         parts.push(paint.red(&format!("{} not under the write key", copies.old_key)));
     }
+
     match parts.is_empty() {
         false => parts.join(", "),
         true if copies.live == 0 => "only in the history".to_owned(),
@@ -109,6 +124,7 @@ fn state(copies: &Copies, report: &Report, paint: Paint) -> String {
     }
 }
 
+/// Counts how often each name occurs, in the order of first occurrence.
 fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
     let mut counts: Vec<(&str, usize)> = Vec::new();
     for name in names {
@@ -128,21 +144,23 @@ const CIPHER_ERRORS: [&str; 4] = [
     "output array was not large enough",
 ];
 
-fn tally(wrong: u64, old: u64, live: u64) -> String {
-    let problems = if wrong == 1 { "has a problem" } else { "have problems" };
-    let stale = if old == 1 { "is not under the write key" } else { "are not under the write key" };
-    match (wrong, old) {
-        (_, 0) => format!("{wrong} of {live} copies {problems}"),
-        (0, _) => format!("{old} of {live} copies {stale}"),
-        _ => format!("{wrong} of {live} copies {problems}, and {old} {stale}"),
+fn tally(problem_count: u64, stale_count: u64, live: u64) -> String {
+    let problems = if problem_count == 1 { "has a problem" } else { "have problems" };
+    let stale = if stale_count == 1 { "is not under the write key" } else { "are not under the write key" };
+    match (problem_count, stale_count) {
+        (_, 0) => format!("{problem_count} of {live} copies {problems}"),
+        (0, _) => format!("{stale_count} of {live} copies {stale}"),
+        _ => format!("{problem_count} of {live} copies {problems}, and {stale_count} {stale}"),
     }
 }
 
+/// Formats the overall verdict, followed by `advice` and by notes on wrong keys and on plaintext in the history.
 fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String>, paint: Paint) -> String {
     let mut out = String::new();
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
-    let old: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
-    let wrong = report.findings.len() as u64;
+    let stale_count: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
+    let problem_count = report.findings.len() as u64;
+
     let _ = match (report.clean, report.opened) {
         _ if configuration == Some(Health::Unknown) => {
             writeln!(
@@ -150,7 +168,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
                 "Unknown: the loaded keys decrypt all {live} live objects, but the file was not checked."
             )
         }
-        _ if configuration.is_some() && wrong + old == 0 => {
+        _ if configuration.is_some() && problem_count + stale_count == 0 => {
             writeln!(out, "{}: the server's keys differ from its configuration file.", paint.red("Not clean"))
         }
         (true, false) if report.copies.iter().all(|copies| copies.resource != "secrets") => {
@@ -175,13 +193,17 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
             out,
             "{}: {} (revision {}).",
             paint.red("Not clean"),
-            tally(wrong, old, live),
+            tally(problem_count, stale_count, live),
             report.revision
         ),
     };
-    let wrong_key = |reason: &str| CIPHER_ERRORS.iter().any(|error| reason.contains(error));
-    if report.findings.iter().any(|found| found.problem == Problem::Undecryptable && wrong_key(&found.reason))
-    {
+
+    let is_cipher_error = |reason: &str| CIPHER_ERRORS.iter().any(|error| reason.contains(error));
+    let has_wrong_key = report
+        .findings
+        .iter()
+        .any(|found| found.problem == Problem::Undecryptable && is_cipher_error(&found.reason));
+    if has_wrong_key {
         let _ = writeln!(
             out,
             "A key has the right name but does not decrypt: its value differs, or the data was damaged or moved."
@@ -190,6 +212,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
     if let Some(advice) = advice {
         let _ = writeln!(out, "{advice}");
     }
+
     let history: u64 = report
         .copies
         .iter()

@@ -2,7 +2,7 @@
 
 use coffer_keys::rotation::doctor::{Check, Diagnosis, Outcome, Subject};
 
-use super::keys::either;
+use super::keys::by_output;
 use super::{Paint, escaped};
 use crate::cli::Global;
 use crate::exit::Failure;
@@ -11,7 +11,9 @@ use crate::exit::Failure;
 pub(crate) fn diagnosis(global: &Global, diagnosis: &Diagnosis) -> Result<(), Failure> {
     let paint = Paint::new(global.color);
     let paired = diagnosis.checks.iter().any(|check| check.site.is_some());
-    let (mut sections, mut names) = (Vec::new(), String::new());
+
+    let mut sections = Vec::new();
+    let mut names = String::new();
     for checks in diagnosis.checks.chunk_by(|one, other| one.site == other.site) {
         let site = checks[0].site.map_or("Pair".to_owned(), |role| format!("{role:?}"));
         let (mut text, prefix) = match paired {
@@ -26,7 +28,8 @@ pub(crate) fn diagnosis(global: &Global, diagnosis: &Diagnosis) -> Result<(), Fa
         }
         sections.push(text);
     }
-    either(global, diagnosis, &sections.join("\n"), &names)
+
+    by_output(global, diagnosis, &sections.join("\n"), &names)
 }
 
 fn lines(check: &Check, paint: Paint) -> String {

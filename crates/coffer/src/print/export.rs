@@ -3,17 +3,17 @@
 use coffer_keys::rotation::export::{Listed, Missing};
 use serde::Serialize;
 
-use super::keys::either;
+use super::keys::by_output;
 use super::{columns, escaped};
 use crate::cli::Global;
 use crate::exit::Failure;
 use crate::say;
 
-/// What `-o json` shows.
+/// The result of `coffer keys export`, as `-o json` prints it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Exported {
-    /// `None` in a dry run.
+    /// The path that was written, or `-` for standard output. It is `None` in a dry run.
     pub(crate) file: Option<String>,
     pub(crate) encrypted: bool,
     pub(crate) keys: Vec<Listed>,
@@ -22,15 +22,17 @@ pub(crate) struct Exported {
     pub(crate) plugins: Vec<String>,
     pub(crate) missing: Vec<Missing>,
     pub(crate) allowed_missing: Vec<Missing>,
-    /// The sources that could not be read, and a record that could not be written.
+    /// An error message for each source of keys that could not be read, and for a failure to record the export.
     pub(crate) unknown: Vec<String>,
-    /// Whether the cluster's annotation lists the keys.
+    /// Whether the exported keys were recorded in an annotation in the cluster.
     pub(crate) recorded: bool,
 }
 
+/// Prints the exported keys and a summary, and then warns about each key that the export lacks.
 pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failure> {
     let mut rows = vec![vec!["KEY".to_owned(), "CHECK VALUE".to_owned()]];
     rows.extend(exported.keys.iter().map(|key| vec![key.name.clone(), key.check_value.clone()]));
+
     let content = format!("{} and {}", count(exported.keys.len(), "key"), count(exported.roots, "root"));
     let summary = match &exported.file {
         Some(file) if file == "-" => format!("Wrote {content} to standard output."),
@@ -41,7 +43,7 @@ pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failu
     let names: String = exported.keys.iter().map(|key| format!("{}\n", key.name)).collect();
     match exported.file.as_deref() {
         Some("-") => say(&summary),
-        _ => either(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?,
+        _ => by_output(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?,
     }
 
     for plugin in &exported.plugins {
@@ -69,7 +71,8 @@ pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failu
 }
 
 fn missing(key: &Missing) -> String {
-    let (name, nodes) = (&key.name, key.nodes.join(", "));
+    let name = &key.name;
+    let nodes = key.nodes.join(", ");
     escaped(&match &key.check_value {
         Some(value) if nodes.is_empty() => format!("the export lacks {name} (check value {value})"),
         Some(value) => format!("the export lacks {name} (check value {value}), which is on {nodes}"),

@@ -1,4 +1,4 @@
-//! One stored value for people.
+//! The report of `coffer inspect` as text.
 
 use std::fmt::Write as _;
 
@@ -6,10 +6,11 @@ use coffer_keys::inspect::{Envelope, Explained, Object, Opened};
 
 use super::{Paint, columns, escaped};
 
-/// The text, from the outside to the inside.
+/// Describes a stored value from the outside in: its etcd key, its encryption, and the object that it contains.
 pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
     let mut out = String::new();
     let row = |name: &str, text: String| vec![name.to_owned(), escaped(&text)];
+
     let mut rows = Vec::new();
     if !explained.etcd_key.is_empty() {
         rows.push(row("key in etcd", explained.etcd_key.clone()));
@@ -26,11 +27,12 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
         rows.push(row("key", explained.key.clone()));
     }
     if let Some(envelope) = &explained.envelope {
-        rows.extend(of_plugin(envelope).into_iter().map(|(name, text)| row(name, text)));
+        rows.extend(envelope_rows(envelope).into_iter().map(|(name, text)| row(name, text)));
     }
     let parts: Vec<String> =
         explained.parts.iter().map(|part| format!("{} {}", part.name, part.length)).collect();
     rows.push(row("bytes", format!("{}: {}", explained.bytes, parts.join(", "))));
+
     let state = match &explained.opened {
         None if !explained.recognised() => "neither an object nor a known encrypted format".to_owned(),
         None => "not tried: add --config FILE".to_owned(),
@@ -45,17 +47,18 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
     };
     rows.push(vec!["state".to_owned(), state]);
     out.push_str(&columns(&rows, ""));
+
     if let Some(Opened::Readable { object, .. }) = &explained.opened {
         match object {
-            Some(object) => out.push_str(&inside(object, paint)),
+            Some(object) => out.push_str(&describe_object(object, paint)),
             None => out.push_str("\nIt is not an object in any known encoding.\n"),
         }
     }
     out
 }
 
-/// How the plugin holds the data key.
-fn of_plugin(envelope: &Envelope) -> Vec<(&'static str, String)> {
+/// Returns the table rows that describe how a KMS plugin has encrypted the value's data key.
+fn envelope_rows(envelope: &Envelope) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if !envelope.key_id.is_empty() {
         rows.push(("plugin's key", envelope.key_id.clone()));
@@ -70,7 +73,8 @@ fn of_plugin(envelope: &Envelope) -> Vec<(&'static str, String)> {
     rows
 }
 
-fn inside(object: &Object, paint: Paint) -> String {
+/// Describes the decoded object, with the names and sizes of its data but no values.
+fn describe_object(object: &Object, paint: Paint) -> String {
     let mut out = String::from("\n");
     let name = match object.namespace.as_str() {
         "" => object.name.clone(),

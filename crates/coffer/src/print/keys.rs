@@ -17,8 +17,8 @@ use crate::put;
 pub(crate) const NO_MANAGER: &str =
     "No manager has reported in the last 5 minutes. Start one with: coffer keys run";
 
-/// Prints the form that `-o` selects.
-pub(crate) fn either(
+/// Prints the form that `-o` selects: the text `table`, the list `names`, or `data` as JSON or YAML.
+pub(crate) fn by_output(
     global: &Global,
     data: &impl Serialize,
     table: &str,
@@ -31,7 +31,7 @@ pub(crate) fn either(
     }
 }
 
-/// The phase with its message.
+/// Formats the phase of the key rotation, followed by the manager's message if there is one.
 pub(crate) fn phase(report: &Report) -> String {
     match report.message.as_str() {
         "" => format!("{:?}", report.phase),
@@ -39,6 +39,7 @@ pub(crate) fn phase(report: &Report) -> String {
     }
 }
 
+/// Prints the output of `coffer keys status`: settings, keys, nodes, and the conditions that do not hold.
 pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result<(), Failure> {
     let paint = Paint::new(global.color);
     let keys = table(["KEY", "CHECK VALUE", "USE", "OBJECTS"], report.keys.iter().map(key_row).collect());
@@ -46,6 +47,7 @@ pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result
     if let Some(kms) = &report.kms {
         text += &format!("\n{}", key_ids(kms, report.role));
     }
+
     for condition in report.conditions.iter().filter(|condition| condition.status != "True") {
         let reason = if condition.status == "False" {
             paint.red(&condition.reason)
@@ -60,11 +62,13 @@ pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result
     if !report.is_current(now) {
         text += &format!("\n{NO_MANAGER}\n");
     }
-    either(global, report, &text, &lines(report.keys.iter().map(|key| &key.name)))
+
+    by_output(global, report, &text, &lines(report.keys.iter().map(|key| &key.name)))
 }
 
 fn overview(report: &Report) -> String {
-    let (derived, migration) = (report.deterministic.as_ref(), &report.migration);
+    let derived = report.deterministic.as_ref();
+    let migration = &report.migration;
     let approval = derived.map(|derived| match &derived.approval_delay {
         Some(delay) => format!("{} after {delay}", derived.activation_policy),
         None => derived.activation_policy.clone(),
@@ -97,7 +101,7 @@ fn key_row(key: &Key) -> [String; 4] {
     [key.name.clone(), or_dash(&key.key_check_value), usage.to_owned(), objects]
 }
 
-/// The key IDs of a KMS, and which of them the cluster can do without.
+/// Formats a table of the KMS's key IDs, and says which of them the cluster no longer needs.
 fn key_ids(kms: &Kms, role: Option<Role>) -> String {
     let row = |key: &KmsKey| {
         let usage = match key.usage {
@@ -133,7 +137,8 @@ fn key_ids(kms: &Kms, role: Option<Role>) -> String {
     text
 }
 
-/// A plugin chooses its key IDs, so they are escaped. One without a stored value is known only by its hash.
+/// Returns a KMS key ID, escaped because the plugin chooses it. If no stored value reveals the ID, this is the start
+/// of its hash.
 fn key_id(key: &KmsKey) -> String {
     let name = key.key_id.as_deref().or(key.key_id_hash.get(.."sha256:".len() + 12));
     name.unwrap_or_default().escape_debug().to_string()
@@ -153,6 +158,7 @@ fn nodes(nodes: &[Node]) -> String {
     table(["NODE", "STATE", "FILE", "LOADED", "MESSAGE"], nodes.iter().map(row).collect())
 }
 
+/// Prints the steps that a rotation or a rollback would take, for a dry run.
 pub(crate) fn preview(global: &Global, preview: &Preview) -> Result<(), Failure> {
     let size = preview.objects.zip(preview.migration_seconds);
     let size =
@@ -165,10 +171,10 @@ pub(crate) fn preview(global: &Global, preview: &Preview) -> Result<(), Failure>
         ("Migrate:", Some(preview.resources.join(", ") + &size.unwrap_or_default())),
         ("Prune if unused:", Some(or_dash(&preview.pruned.join(", ")))),
     ]);
-    either(global, preview, &format!("{steps}\n{}", nodes(&preview.nodes)), &format!("{}\n", preview.key))
+    by_output(global, preview, &format!("{steps}\n{}", nodes(&preview.nodes)), &format!("{}\n", preview.key))
 }
 
-/// What `coffer keys init` changes.
+/// Formats the changes that `coffer keys init` makes as a list.
 pub(crate) fn effects(effects: &[String]) -> String {
     format!("With these settings, Coffer will:\n- {}", effects.join("\n- "))
 }
@@ -179,9 +185,10 @@ pub(crate) fn history(global: &Global, history: &[HistoryEntry]) -> Result<(), F
     };
     let text = table(["TIME", "EVENT", "KEYS", "DETAIL"], history.iter().map(row).collect());
     let promoted = history.iter().filter(|entry| entry.event == "Promoted");
-    either(global, &history, &text, &lines(promoted.map(|entry| &entry.keys)))
+    by_output(global, &history, &text, &lines(promoted.map(|entry| &entry.keys)))
 }
 
+/// Prints how many values each key decrypts in `coffer keys recover`, and which keys are still missing.
 pub(crate) fn recovered(global: &Global, recovered: &Recovered) -> Result<(), Failure> {
     let names: BTreeSet<&String> = recovered.decrypted.keys().chain(recovered.undecryptable.keys()).collect();
     let row = |name: &String| {
@@ -191,6 +198,7 @@ pub(crate) fn recovered(global: &Global, recovered: &Recovered) -> Result<(), Fa
         [name.clone(), good, bad + remark]
     };
     let mut text = table(["KEY", "DECRYPTED", "UNDECRYPTABLE"], names.into_iter().map(row).collect());
+
     text += &match recovered.missing_keys().as_slice() {
         [] if recovered.undecryptable.is_empty() => {
             "\nThe configuration decrypts every encrypted value.\n".to_owned()
@@ -202,13 +210,14 @@ pub(crate) fn recovered(global: &Global, recovered: &Recovered) -> Result<(), Fa
             missing.join(", ")
         ),
     };
-    either(global, recovered, &text, &lines(recovered.keys.iter()))
+    by_output(global, recovered, &text, &lines(recovered.keys.iter()))
 }
 
 fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
     columns(&[head.map(str::to_owned)].into_iter().chain(rows).map(Vec::from).collect::<Vec<_>>(), "")
 }
 
+/// Formats names and values in two columns, and omits the fields without a value.
 fn fields(fields: Vec<(&str, Option<String>)>) -> String {
     let rows = fields.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), value?]));
     columns(&rows.collect::<Vec<_>>(), "")

@@ -20,12 +20,13 @@ use serde::Serialize;
 use crate::cli::{Color, Output};
 use crate::exit::Failure;
 
-/// Colours, or none.
+/// Adds terminal colours to text, or leaves it plain if colours are off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Paint(bool);
 
 impl Paint {
-    /// As the user wants it for standard output.
+    /// Follows `--color`. With `auto`, colours are on if standard output is a terminal and `NO_COLOR` is unset
+    /// or empty.
     pub(crate) fn new(color: Color) -> Self {
         Self(match color {
             Color::Always => true,
@@ -37,17 +38,17 @@ impl Paint {
         })
     }
 
-    /// Emphasised.
+    /// Makes `text` bold, for headings and warnings.
     pub(crate) fn bold(self, text: &str) -> String {
         self.wrap("1", text)
     }
 
-    /// Good.
+    /// Makes `text` green, for a good result.
     pub(crate) fn green(self, text: &str) -> String {
         self.wrap("32", text)
     }
 
-    /// Bad.
+    /// Makes `text` red, for a problem.
     pub(crate) fn red(self, text: &str) -> String {
         self.wrap("31", text)
     }
@@ -57,30 +58,31 @@ impl Paint {
     }
 }
 
-/// A document for programs: YAML where that is asked for, else JSON.
+/// Serializes `shown` as YAML if `output` selects that, and otherwise as JSON. The result is safe for a terminal.
 pub(crate) fn document(shown: &impl Serialize, output: Output) -> Result<String, Failure> {
     let cannot = |error: &dyn std::fmt::Display| Failure::problem(format!("cannot print: {error}"));
     if output != Output::Yaml {
         let text = serde_json::to_string_pretty(shown).map_err(|error| cannot(&error))?;
         return Ok(replace_unsafe(&text, |character| character != '\n') + "\n");
     }
+
     let text = serde_json::to_vec(shown).map_err(|error| cannot(&error))?;
     let value = json::decode_untyped(&text).map_err(|error| cannot(&error))?.object;
     let mut out = Vec::new();
     yaml::encode_untyped(&value, &mut out);
     let text = String::from_utf8_lossy(&out).into_owned();
+
     // The YAML encoder leaves direction characters as they are. JSON escapes them, and is valid YAML.
     let is_safe = replace_unsafe(&text, |character| character != '\n') == text;
     if is_safe { Ok(text) } else { document(shown, Output::Json) }
 }
 
-/// Makes a name or message from elsewhere safe for a terminal: it cannot move the cursor, start a line or
-/// reorder text.
+/// Escapes an untrusted name or message, so that it cannot move a terminal's cursor, start a line or reorder text.
 pub(crate) fn escaped(text: &str) -> String {
     replace_unsafe(text, |_| true)
 }
 
-/// Replaces control and direction characters with escapes that are valid in JSON too.
+/// Replaces the control and direction characters that `selected` accepts with escapes that are valid in JSON too.
 fn replace_unsafe(text: &str, selected: fn(char) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
@@ -94,7 +96,7 @@ fn replace_unsafe(text: &str, selected: fn(char) -> bool) -> String {
     out
 }
 
-/// Rows in aligned columns, three spaces apart, as kubectl prints them.
+/// Formats rows in aligned columns, three spaces apart, as kubectl prints them.
 pub(crate) fn columns(rows: &[Vec<String>], indent: &str) -> String {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..count)
@@ -102,6 +104,7 @@ pub(crate) fn columns(rows: &[Vec<String>], indent: &str) -> String {
             rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
         })
         .collect();
+
     let mut out = String::new();
     for row in rows {
         let mut line = String::from(indent);

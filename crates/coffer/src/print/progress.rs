@@ -1,23 +1,23 @@
-//! A bar on standard error while something takes long; nothing where nobody looks.
+//! A progress bar on standard error, which is drawn only on a terminal.
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// The bar. It disappears when it is dropped.
+/// A progress bar, which disappears when it is dropped.
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    /// Of bytes.
+    /// Creates a bar that counts bytes, with the label `what`.
     pub(crate) fn bytes(what: &'static str) -> Self {
         Self::new(what, "{msg} {wide_bar} {binary_bytes} of {binary_total_bytes}, {eta} left")
     }
 
-    /// Of things that are counted.
+    /// Creates a bar that counts items, with the label `what`.
     pub(crate) fn items(what: &'static str) -> Self {
         Self::new(what, "{msg} {wide_bar} {human_pos} of {human_len}, {eta} left")
     }
 
     fn new(what: &'static str, template: &str) -> Self {
-        // Hidden by itself when standard error is no terminal.
+        // indicatif hides the bar if standard error is not a terminal.
         let bar = ProgressBar::new(0).with_message(what);
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style);
@@ -25,7 +25,7 @@ impl Progress {
         Self(bar)
     }
 
-    /// How far it is.
+    /// Moves the bar to `done` out of `total`.
     pub(crate) fn show(&mut self, done: u64, total: u64) {
         self.0.set_length(total);
         self.0.set_position(done);

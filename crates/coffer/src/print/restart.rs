@@ -11,19 +11,23 @@ fn steps(reports: &[Report]) -> impl Iterator<Item = (&str, &Step)> {
     reports.iter().flat_map(|report| report.workloads.iter().map(|step| (report.namespace.as_str(), step)))
 }
 
-/// One row for each workload, and the commands for those that were left stale. `kind` is that of the named objects.
+/// Formats a row for each workload, followed by the commands that restart those that need a manual restart.
+/// `kind` is the kind of the objects that the user named, such as `Secret`.
 pub(crate) fn table(reports: &[Report], with_namespace: bool, kind: &str, paint: Paint) -> String {
     let row =
         |cells: [&str; 4]| cells[usize::from(!with_namespace)..].iter().map(|it| printable(it)).collect();
     let mut rows: Vec<Vec<String>> = steps(reports)
-        .map(|(namespace, it)| row([namespace, &it.name, label(it.action), &it.message]))
+        .map(|(namespace, step)| row([namespace, &step.name, label(step.action), &step.message]))
         .collect();
     if !rows.is_empty() {
         rows.insert(0, row(["NAMESPACE", "WORKLOAD", "ACTION", "REASON"]));
     }
-    let manual =
-        steps(reports).map(|(_, step)| step).filter(|it| it.action == Action::Manual && !it.fix.is_empty());
+
+    let manual = steps(reports)
+        .map(|(_, step)| step)
+        .filter(|step| step.action == Action::Manual && !step.fix.is_empty());
     let fixes: BTreeSet<_> = manual.map(|step| format!("to restart the rest, run: {}", step.fix)).collect();
+
     let mut text = columns(&rows, "");
     for line in fixes.iter().chain(reports.iter().flat_map(|it| &it.problems)) {
         text += &format!("{} {}\n", paint.red("✗"), printable(line));
@@ -31,7 +35,7 @@ pub(crate) fn table(reports: &[Report], with_namespace: bool, kind: &str, paint:
     if text.is_empty() { format!("No pod uses the {kind}.\n") } else { text }
 }
 
-/// The workloads that were restarted, or would be.
+/// Lists the workloads that were restarted, or that a dry run would restart, for `-o name`.
 pub(crate) fn names(reports: &[Report], with_namespace: bool) -> String {
     let rolled =
         steps(reports).filter(|(_, it)| matches!(it.action, Action::Restarted | Action::WouldRestart));
@@ -42,7 +46,7 @@ pub(crate) fn names(reports: &[Report], with_namespace: bool) -> String {
     rolled.map(name).collect()
 }
 
-/// Each change that is under way, with its workloads and the command that goes on.
+/// Formats each change whose restarts are under way, with its workloads and the command that continues it.
 pub(crate) fn changes(changes: &[Change], with_namespace: bool, paint: Paint) -> String {
     let block = |change: &Change| {
         let phase = change.phase.name();
@@ -67,7 +71,7 @@ pub(crate) fn changes(changes: &[Change], with_namespace: bool, paint: Paint) ->
     }
 }
 
-/// The object of a change.
+/// Returns the name of the object that has changed, after `NAMESPACE:` if `with_namespace` is set.
 pub(crate) fn name(change: &Change, with_namespace: bool) -> String {
     let prefix = if with_namespace { format!("{}:", change.namespace) } else { String::new() };
     printable(&format!("{prefix}{}", change.input))

@@ -11,56 +11,87 @@ use coffer_types::time::{Timestamp, rfc3339};
 use crate::cmd::rotate::{Plan, Untested};
 use crate::print::columns;
 
-/// The lines of a dry run.
+/// Formats the output of a dry run: the steps that the rotation would take, and its consumers.
 pub(crate) fn plan(plan: &Plan) -> String {
+    let mut text = "This would:\n".to_owned();
+    for step in [delivery_steps(plan), restart_steps(plan), revocation_steps(plan)].iter().flatten() {
+        text += &format!("  {}\n", printable(step));
+    }
+
+    text.extend(plan.consumers.lines().into_iter().map(|line| line + "\n"));
+    if let Some(missing_tests) = &plan.untested {
+        text += &untested("would test", missing_tests);
+    }
+    text
+}
+
+/// Lists the planned steps up to the write of the Secret, and the revocation that follows at once in an emergency.
+fn delivery_steps(plan: &Plan) -> Vec<String> {
     let coverage = &plan.coverage;
     let mut steps = Vec::new();
-    steps.extend(
-        coverage.adds_annotation.then(|| format!("annotate the ExternalSecret with {RETIRE}={WHEN_UNUSED}")),
-    );
-    steps.extend(coverage.restores.map(|number| format!("restore the values of generation {number}")));
-    steps
-        .extend((coverage.reads_stores && coverage.restores.is_none()).then(|| "read the stores".to_owned()));
+    if coverage.adds_annotation {
+        steps.push(format!("annotate the ExternalSecret with {RETIRE}={WHEN_UNUSED}"));
+    }
+
+    if let Some(number) = coverage.restores {
+        steps.push(format!("restore the values of generation {number}"));
+    } else if coverage.reads_stores {
+        steps.push("read the stores".to_owned());
+    }
     steps.extend(coverage.generators.iter().map(|it| format!("replace the values of {it}")));
-    steps.extend(
-        (plan.untested.is_none() && coverage.restores.is_none())
-            .then(|| "log in with the new values, and stop if that fails".to_owned()),
-    );
+    if plan.untested.is_none() && coverage.restores.is_none() {
+        steps.push("log in with the new values, and stop if that fails".to_owned());
+    }
+
     steps.push(format!("write Secret/{}", coverage.target));
-    let revoked = count(coverage.revokes.len(), "credential");
     if coverage.emergency && !coverage.revokes.is_empty() {
+        let revoked = count(coverage.revokes.len(), "credential");
         steps.push(format!("revoke {revoked} at once, which breaks the holders"));
     }
-    let pace = if coverage.emergency { " at once" } else { "" };
-    steps.push(format!("restart the stale workloads{pace}, and wait for every holder: {}", holders(plan)));
+    steps
+}
+
+/// Lists the planned restarts, and which holders the rotation waits for.
+fn restart_steps(plan: &Plan) -> Vec<String> {
+    let pace = if plan.coverage.emergency { " at once" } else { "" };
+    let mut steps =
+        vec![format!("restart the stale workloads{pace}, and wait for every holder: {}", holders(plan))];
+
     steps.extend(plan.unsearched.iter().map(|(name, cause)| {
         format!("wait unless the operator has --rotation-acknowledged-holders={name}, because {cause}")
     }));
-    steps.extend((!plan.not_awaited.is_empty()).then(|| {
+    if !plan.not_awaited.is_empty() {
         let names = plan.not_awaited.join(", ");
-        format!("not wait for these, which lose their credential because the namespace is isolated: {names}")
-    }));
-    steps.extend(match coverage.revokes.is_empty() {
-        true => Some(
-            "revoke nothing, because the ExternalSecret has no credential that Coffer can revoke".to_owned(),
-        ),
-        false => {
-            (!coverage.emergency).then(|| format!("revoke {revoked} when nobody holds an earlier value"))
-        }
-    });
-    steps.extend(
-        (!coverage.unrevocable.is_empty())
-            .then(|| format!("not revoke the older leases of: {}", coverage.unrevocable.join(", "))),
-    );
-    steps.extend(
-        (!coverage.revokes.is_empty() && !coverage.not_revoked.is_empty())
-            .then(|| format!("not revoke the values from: {}", coverage.not_revoked.join(", "))),
-    );
-    steps.iter().fold("This would:\n".to_owned(), |text, step| text + "  " + &printable(step) + "\n")
-        + &String::from_iter(plan.consumers.lines().into_iter().map(|line| line + "\n"))
-        + &plan.untested.as_ref().map(|it| untested("would test", it)).unwrap_or_default()
+        steps.push(format!(
+            "not wait for these, which lose their credential because the namespace is isolated: {names}"
+        ));
+    }
+    steps
 }
 
+/// Lists what the rotation would revoke at its end, and what it would leave valid.
+fn revocation_steps(plan: &Plan) -> Vec<String> {
+    let coverage = &plan.coverage;
+    let mut steps = Vec::new();
+    if coverage.revokes.is_empty() {
+        steps.push(
+            "revoke nothing, because the ExternalSecret has no credential that Coffer can revoke".to_owned(),
+        );
+    } else if !coverage.emergency {
+        let revoked = count(coverage.revokes.len(), "credential");
+        steps.push(format!("revoke {revoked} when nobody holds an earlier value"));
+    }
+
+    if !coverage.unrevocable.is_empty() {
+        steps.push(format!("not revoke the older leases of: {}", coverage.unrevocable.join(", ")));
+    }
+    if !coverage.revokes.is_empty() && !coverage.not_revoked.is_empty() {
+        steps.push(format!("not revoke the values from: {}", coverage.not_revoked.join(", ")));
+    }
+    steps
+}
+
+/// Warns that no login check tests the new credential. `verb` is "would test" or "has tested".
 fn untested(verb: &str, untested: &Untested) -> String {
     let probes = match untested.without_probe.as_deref() {
         None => "Not checked: which workloads have a readiness probe.\n".to_owned(),
@@ -70,6 +101,7 @@ fn untested(verb: &str, untested: &Untested) -> String {
     format!("Nothing {verb} the new credential; the annotation {CHECK} adds a login check.\n{probes}")
 }
 
+/// Lists the holders that the rotation waits for, and the locations that could not be searched.
 fn holders(plan: &Plan) -> String {
     let awaited = Vec::from_iter(plan.holders.iter().filter(|it| !plan.not_awaited.contains(it)).cloned());
     let found = if awaited.is_empty() { "none was found".to_owned() } else { awaited.join(", ") };
@@ -79,31 +111,46 @@ fn holders(plan: &Plan) -> String {
     }
 }
 
-/// What a person has to know about a request.
+/// Returns the warnings that are printed with a request for a rotation, such as the holders that an emergency breaks.
 pub(crate) fn notices(plan: &Plan) -> Vec<String> {
     let coverage = &plan.coverage;
-    let notices = [
-        coverage.adds_annotation.then(|| {
-            format!(
-                "the operator adds the annotation {RETIRE}={WHEN_UNUSED} when it accepts the request; while it stays, each new value is a rotation, so add it to your manifest"
-            )
-        }),
-        (!coverage.unrecorded.is_empty())
-            .then(|| "of the leases from before the annotation, only the present one is revoked".to_owned()),
-        (coverage.emergency && !coverage.revokes.is_empty())
-            .then(|| format!("holders that fail until they have the new value: {}", holders(plan))),
-        (coverage.emergency && coverage.revokes.is_empty())
-            .then(|| format!("Coffer can revoke none of these values; holders to restart: {}", holders(plan))),
-        (plan.untested.is_some() && !coverage.revokes.is_empty()).then(|| {
-            format!("nothing tests the new credential before the old one is revoked; the annotation {CHECK} adds a login check")
-        }),
-        (coverage.restores.is_some() && coverage.reads_stores)
-            .then(|| "the store is not changed, so correct it before the next refresh".to_owned()),
-        coverage.has_other_spec.then(|| {
-            "the ExternalSecret was edited since that value; if the edit is the cause, undo it before the next refresh".to_owned()
-        }),
-    ];
-    notices.into_iter().flatten().map(|text| format!("coffer: {}", printable(&text))).collect()
+    let mut notices = Vec::new();
+    if coverage.adds_annotation {
+        notices.push(format!(
+            "the operator adds the annotation {RETIRE}={WHEN_UNUSED} when it accepts the request; \
+             while it stays, each new value is a rotation, so add it to your manifest"
+        ));
+    }
+    if !coverage.unrecorded.is_empty() {
+        notices.push("of the leases from before the annotation, only the present one is revoked".to_owned());
+    }
+
+    let revokes = !coverage.revokes.is_empty();
+    if coverage.emergency && revokes {
+        notices.push(format!("holders that fail until they have the new value: {}", holders(plan)));
+    } else if coverage.emergency {
+        notices
+            .push(format!("Coffer can revoke none of these values; holders to restart: {}", holders(plan)));
+    }
+    if plan.untested.is_some() && revokes {
+        notices.push(format!(
+            "nothing tests the new credential before the old one is revoked; \
+             the annotation {CHECK} adds a login check"
+        ));
+    }
+
+    if coverage.restores.is_some() && coverage.reads_stores {
+        notices.push("the store is not changed, so correct it before the next refresh".to_owned());
+    }
+    if coverage.has_other_spec {
+        notices.push(
+            "the ExternalSecret was edited since that value; \
+             if the edit is the cause, undo it before the next refresh"
+                .to_owned(),
+        );
+    }
+
+    notices.iter().map(|text| format!("coffer: {}", printable(text))).collect()
 }
 
 /// Turns the records of a rotation into a line for each stage that ends, and for each new obstacle.
@@ -114,7 +161,8 @@ pub(crate) struct Display {
 }
 
 impl Display {
-    /// While it `is_early`, an obstacle that every request meets is left out.
+    /// Returns the lines for what has changed since the last call. While the wait `is_early`, a routine obstacle that
+    /// every rotation meets is left out.
     pub(crate) fn update(&mut self, progress: &Progress, is_early: bool) -> Vec<String> {
         let Progress { rotation, position, .. } = progress;
         let ended = Stage::ALL.into_iter().filter(|it| (self.stage..position.stage).contains(it));
@@ -126,6 +174,7 @@ impl Display {
         lines
     }
 
+    /// Returns a line about `obstacle`, unless it is empty or the same as at the last call.
     pub(crate) fn waiting(&mut self, obstacle: &str) -> Option<String> {
         let subject = without_ages(obstacle);
         let is_new = std::mem::replace(&mut self.obstacle, subject.clone()) != subject;
@@ -133,7 +182,7 @@ impl Display {
     }
 }
 
-/// The words of `text` without spans such as "12 s", which change while the obstacle stays the same.
+/// Removes time spans such as "12 s" from `text`, because they change while the obstacle stays the same.
 fn without_ages(text: &str) -> String {
     let mut words = Vec::new();
     for word in text.split([' ', '(', ')', ',', ';', ':', '.']) {
@@ -145,6 +194,7 @@ fn without_ages(text: &str) -> String {
     words.join(" ")
 }
 
+/// Formats the line that reports the end of `stage`, or returns `None` if there is nothing to report.
 fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
     let current = rotation.current()?;
     let (name, text) = match stage {
@@ -164,6 +214,7 @@ fn ended_line(stage: Stage, rotation: &Rotation) -> Option<String> {
     Some(format!("✓ {name:<11} {}", printable(&text)))
 }
 
+/// Names the revoked generations, as in "generations 1, 2", or returns `None` if there are none.
 fn revoked(rotation: &Rotation) -> Option<String> {
     let numbers = Vec::from_iter(
         rotation.previous().iter().filter(|it| it.fate == Fate::Revoked).map(|it| it.number.to_string()),
@@ -172,7 +223,8 @@ fn revoked(rotation: &Rotation) -> Option<String> {
     (!numbers.is_empty()).then(|| format!("{noun} {}", numbers.join(", ")))
 }
 
-/// One row for each generation, and the holders. The record does not say which earlier generation a holder has.
+/// Formats a row for each generation of the credential, followed by the holders of earlier values. The record does not
+/// say which generation a holder has.
 pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
     if rotation.generations.is_empty() {
         return String::new();
@@ -181,7 +233,9 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
     let has_limits = rotation.generations.iter().any(|it| it.limit.is_some() && is_valid(it));
 
     let mut rows = vec![Vec::from(["GENERATION", "STATE", "AGE", "EXPIRES"].map(str::to_owned))];
-    rows[0].extend(has_limits.then(|| "RENEWABLE FOR".to_owned()));
+    if has_limits {
+        rows[0].push("RENEWABLE FOR".to_owned());
+    }
     for generation in rotation.generations.iter().rev() {
         let note = generation.restores.map(|number| format!(" (restores {number})"));
         let note = note.or(generation.failed.then(|| " (failed)".to_owned())).unwrap_or_default();
@@ -194,7 +248,9 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
             span(now.as_second() - generation.delivered.as_second()),
             left(generation.expires, "in "),
         ];
-        row.extend(has_limits.then(|| left(generation.limit, "")));
+        if has_limits {
+            row.push(left(generation.limit, ""));
+        }
         rows.push(row);
     }
 
@@ -206,12 +262,13 @@ pub(crate) fn generations(rotation: &Rotation, now: Timestamp) -> String {
     text
 }
 
+/// Returns the STATE cell of a generation.
 fn state(rotation: &Rotation, generation: &Generation) -> &'static str {
     let states = &generation.states;
     match generation.fate {
         _ if states.iter().any(|it| rotation.unconfirmed.contains(it)) => "maybe valid",
         Fate::Unused => "not revoked",
-        // The fate follows only when the GeneratorStates are gone.
+        // The record's fate changes to Revoked only after the GeneratorStates are deleted.
         Fate::Retiring if !states.is_empty() && states.iter().all(|it| generation.revoked.contains(it)) => {
             Fate::Revoked.name()
         }
@@ -219,14 +276,14 @@ fn state(rotation: &Rotation, generation: &Generation) -> &'static str {
     }
 }
 
-/// What a report says beyond the record.
+/// The facts that the final report of a rotation needs in addition to the operator's record.
 #[derive(Default)]
 pub(crate) struct Notes<'a> {
-    /// `None` if a finished record is not what was asked for.
+    /// What the rotation has not replaced or revoked. With `None`, a finished rotation's report has only the table.
     pub(crate) remainder: Option<&'a Remainder>,
-    /// Present if the new values have passed no login check.
+    /// The tests that are missing, if the new values have passed no login check.
     pub(crate) untested: Option<&'a Untested>,
-    /// A database's user, and the statement that ends its hand-made password.
+    /// The name of a database user, and the SQL statement that disables the password that it had before Coffer.
     pub(crate) ending_of_password: Option<(String, String)>,
     /// Whether the request has ended with the delivery, and has not waited for the rest.
     pub(crate) is_delivered: bool,
@@ -234,7 +291,7 @@ pub(crate) struct Notes<'a> {
     pub(crate) has_revoked_leak: bool,
 }
 
-/// The generations and the result.
+/// Formats the final report of `coffer rotate`: the generations, the result, and what is left for the user to do.
 pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>, now: Timestamp) -> String {
     let remainder = notes.remainder;
     let mut text = match (position.stage, remainder) {
@@ -251,11 +308,12 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         }
         (stage, _) => format!("The rotation is unfinished ({stage}): {}.", printable(&position.obstacle)),
     };
+
     if rotation.isolated {
         text += "\nNot checked: hand-made copies in other namespaces, because this one is isolated. \
                  An administrator finds them with coffer trace.";
     }
-    // Nobody expects a new host or port.
+    // Keys such as a host or a port are not expected to change, so they are not reported.
     let table = coffer_trace::ReferenceTable::built_in();
     let keys = Vec::from_iter(
         remainder.iter().flat_map(|it| &it.unchanged_keys).filter(|key| !table.is_public(key)).cloned(),
@@ -264,6 +322,31 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         text += "\nThe values or credentials of these keys were not replaced, and are still in use: ";
         text += &printable(&keys.join(", "));
     }
+
+    text += &kept_generations(rotation);
+
+    let has_result =
+        position.stage == Stage::Finished && remainder.is_some_and(|it| !it.has_foreign_credential);
+    if let Some(generation) = rotation.left_valid().filter(|_| has_result) {
+        text += &left_valid(generation, notes);
+    }
+    if !rotation.revoked_copies.is_empty() {
+        text += &format!(
+            "\nThese copies may still have a revoked value: {}",
+            printable(&rotation.revoked_copies.join(", "))
+        );
+    }
+    if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
+        text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
+    }
+
+    let caution = notes.untested.map(|it| untested("has tested", it)).unwrap_or_default();
+    format!("{}\n{caution}{text}\n", generations(rotation, now))
+}
+
+/// Says how long each earlier generation that Coffer keeps stays valid. Each line starts with a newline.
+fn kept_generations(rotation: &Rotation) -> String {
+    let mut text = String::new();
     for generation in rotation.previous().iter().filter(|it| it.fate == Fate::Kept) {
         if let Some(end) = generation.kept_until.filter(|_| generation.has_original) {
             text += &format!(
@@ -283,25 +366,10 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
             );
         }
     }
-    let has_result =
-        position.stage == Stage::Finished && remainder.is_some_and(|it| !it.has_foreign_credential);
-    if let Some(generation) = rotation.left_valid().filter(|_| has_result) {
-        text += &left_valid(generation, notes);
-    }
-    if !rotation.revoked_copies.is_empty() {
-        text += &format!(
-            "\nThese copies may still have a revoked value: {}",
-            printable(&rotation.revoked_copies.join(", "))
-        );
-    }
-    if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
-        text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
-    }
-    let caution = notes.untested.map(|it| untested("has tested", it)).unwrap_or_default();
-    format!("{}\n{caution}{text}\n", generations(rotation, now))
+    text
 }
 
-/// Says that a credential which Coffer has not issued still works, and how to end it.
+/// Says that a credential which Coffer has not issued still works, and how to disable it.
 fn left_valid(generation: &Generation, notes: &Notes<'_>) -> String {
     if !generation.clients.is_empty() {
         let clients = Vec::from_iter(generation.clients.iter().map(ToString::to_string));
@@ -312,6 +380,7 @@ fn left_valid(generation: &Generation, notes: &Notes<'_>) -> String {
             printable(&clients.join("; "))
         );
     }
+
     let ending = match &notes.ending_of_password {
         Some((user, statement)) => format!(
             "end it. If it is the password of {}, run:\n    {}",
@@ -327,13 +396,16 @@ fn left_valid(generation: &Generation, notes: &Notes<'_>) -> String {
     )
 }
 
+/// Summarizes a finished rotation: whether an earlier value is still held, and what was revoked.
 fn result(rotation: &Rotation, remainder: &Remainder) -> String {
-    let (not_revoked, is_foreign) = (&remainder.not_revoked, remainder.has_foreign_credential);
+    let not_revoked = &remainder.not_revoked;
+    let is_foreign = remainder.has_foreign_credential;
     let found = if is_foreign {
         "Nobody in this cluster holds an earlier value"
     } else {
         "Nobody holds an earlier value"
     };
+
     let text = match revoked(rotation) {
         Some(revoked) if not_revoked.is_empty() => {
             format!("{found}, and the credentials of {revoked} are revoked.")
@@ -359,6 +431,7 @@ fn result(rotation: &Rotation, remainder: &Remainder) -> String {
         None if is_foreign || not_revoked.is_empty() => format!("{found}. Coffer has revoked nothing."),
         None => format!("{found}. Coffer has revoked nothing; you can revoke what was replaced."),
     };
+
     let caution = " An earlier credential is still valid, because it may be from a backup or a clone; \
                    revoke it only if its original is not in use.";
     text + if is_foreign { caution } else { "" }

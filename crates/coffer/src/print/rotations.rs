@@ -8,11 +8,12 @@ use coffer_types::time::{Timestamp, rfc3339};
 use crate::cmd::rotate::list::Item;
 use crate::print::columns;
 
-/// One row for each rotation, and then a line for each that needs a person.
+/// Formats a table with a row for each rotation, followed by notes on those that need attention.
 pub(crate) fn list(items: &[Item], now: Timestamp) -> String {
     if items.is_empty() {
         return "No ExternalSecret has the annotation coffer.dev/retire.\n".to_owned();
     }
+
     let mut rows = vec![cells(["NAMESPACE", "NAME", "READY", "STAGE", "VALID", "LAST", "NEXT", "REASON"])];
     let mut notes = String::new();
     for item @ Item { metadata, status, .. } in items {
@@ -26,6 +27,7 @@ pub(crate) fn list(items: &[Item], now: Timestamp) -> String {
             &or_dash(status.next.map(rfc3339)),
             &status.reason,
         ]));
+
         let leftovers = status.leftovers.iter().map(|it| format!("the leftover {} is valid too", it.name));
         let warnings = status.warnings.iter().map(|it| it.message.clone());
         let keeping =
@@ -38,7 +40,7 @@ pub(crate) fn list(items: &[Item], now: Timestamp) -> String {
     columns(&rows, "") + if notes.is_empty() { "" } else { "\n" } + &notes
 }
 
-/// The past rotations, from the oldest, and the next one.
+/// Formats a table of the past rotations, oldest first, followed by the time of the next one.
 pub(crate) fn history(record: &Rotation, now: Timestamp) -> String {
     if record.history.is_empty() {
         return String::new();

@@ -24,7 +24,7 @@ use crate::config_files::{read_for, stat};
 use crate::environment;
 use crate::exit::Failure;
 
-/// `--anonymous-auth`. As upstream, the mode AlwaysAllow turns it off.
+/// Whether anonymous requests are accepted. As in kube-apiserver, the mode AlwaysAllow overrides `--anonymous-auth`.
 pub(crate) fn anonymous(flags: &Apiserver) -> bool {
     let wanted = flags.authentication.anonymous_auth.unwrap_or(true);
     if wanted && flags.authorization.authorization_mode.iter().any(|mode| mode == "AlwaysAllow") {
@@ -34,7 +34,7 @@ pub(crate) fn anonymous(flags: &Apiserver) -> bool {
     wanted
 }
 
-/// Validates the flags and their files. Contacts no webhook and no issuer.
+/// Builds the server's authenticators and authorizers from the flags and their files. It contacts no webhook or issuer.
 pub(crate) async fn load(
     flags: &Apiserver,
     security: &SecurityConfig,
@@ -49,6 +49,7 @@ pub(crate) async fn load(
         network: Arc::new(SystemNetwork::new(environment::proxies(), clock.clone())),
         variables: environment::variables(),
     };
+
     let AuthenticationFlags { proxy, service_accounts: accounts, .. } = &flags.authentication;
     let mut access = Access::default();
     access.max_token_expiration = accounts.service_account_max_token_expiration.filter(|max| !max.is_zero());
@@ -59,6 +60,7 @@ pub(crate) async fn load(
             "--service-account-lookup=false is ignored: deleting its Secret always revokes a token"
         );
     }
+
     authorizers(&mut access, &flags.authorization, &services).await?;
     issuers(&mut access, &flags.authentication, security, &services).await?;
     if let Some(kubeconfig) = &flags.authentication.authentication_token_webhook_config_file {
@@ -69,7 +71,10 @@ pub(crate) async fn load(
             .await
             .map_err(Failure::problem)?;
     }
-    if let Some(file) = watch("--token-auth-file", regular(flags.token_auth_file.as_deref())).await? {
+
+    if let Some(file) =
+        load_watched("--token-auth-file", if_regular_file(flags.token_auth_file.as_deref())).await?
+    {
         let path = file.name.clone();
         access.reload_tokens(file, security).map_err(|error| {
             Failure::problem(SecurityError::TokenFile(error)).next(format!(
@@ -77,11 +82,13 @@ pub(crate) async fn load(
             ))
         })?;
     }
+
     let clients = authority("--client-ca-file", flags.client_ca_file.as_deref(), clock).await?;
     access.set_authorities(clients, front_proxy(proxy, clock).await?).map_err(Failure::usage)?;
     Ok(access)
 }
 
+/// Configures the authorizers from `--authorization-config`, or else from `--authorization-mode` and its related flags.
 async fn authorizers(
     access: &mut Access,
     flags: &AuthorizationFlags,
@@ -89,19 +96,20 @@ async fn authorizers(
 ) -> Result<(), Failure> {
     const CONFLICT: &str = "--authorization-config can not be specified when --authorization-mode or \
         --authorization-webhook-* flags are defined";
-    let older = authorization::Flags {
+    let mode_flags = authorization::Flags {
         modes: flags.authorization_mode.clone(),
         webhook_config_file: flags.authorization_webhook_config_file.clone(),
         webhook_version: flags.authorization_webhook_version.clone(),
         authorized_ttl: flags.authorization_webhook_cache_authorized_ttl,
         unauthorized_ttl: flags.authorization_webhook_cache_unauthorized_ttl,
     };
-    let file = watch("--authorization-config", flags.authorization_config.as_deref()).await?;
+
+    let file = load_watched("--authorization-config", flags.authorization_config.as_deref()).await?;
     let config = match &file {
-        None => older
+        None => mode_flags
             .configuration()
             .map_err(|error| Failure::usage(error).next("write it as: --authorization-mode RBAC"))?,
-        Some(_) if older != authorization::Flags::default() => return Err(Failure::usage(CONFLICT)),
+        Some(_) if mode_flags != authorization::Flags::default() => return Err(Failure::usage(CONFLICT)),
         Some(file) => authorization::parse(file.content.expose(), &stat).map_err(|error| match error {
             Rejected::Decode(_) => {
                 rejected(file, "failed to load AuthorizationConfiguration from file", &error)
@@ -109,11 +117,13 @@ async fn authorizers(
             _ => rejected(file, "invalid authorization configuration", &error),
         })?,
     };
+
     let policy = flags.authorization_policy_file.as_deref();
     if policy.is_some() && file.is_none() && !config.authorizers.contains(&Authorizer::Abac) {
         return Err(Failure::usage("cannot specify --authorization-policy-file without mode ABAC"));
     }
-    let (abac, file) = (policy.map(abac).transpose()?, file.map(|file| (file, stat as Stat)));
+    let abac = policy.map(abac).transpose()?;
+    let file = file.map(|file| (file, stat as Stat));
     access.set_authorization(config, abac, file, services).await.map_err(Failure::problem)
 }
 
@@ -122,6 +132,7 @@ fn abac(path: &Path) -> Result<Abac, Failure> {
         .map_err(|error| Failure::problem(format!("error reading policy file {}, {error}", path.display())))
 }
 
+/// Configures the JWT issuers from `--authentication-config`, or else from the `--oidc-*` flags.
 async fn issuers(
     access: &mut Access,
     flags: &AuthenticationFlags,
@@ -131,8 +142,9 @@ async fn issuers(
     const CONFLICT: &str = "authentication-config file and oidc-* flags are mutually exclusive";
     const ANONYMOUS: &str = "anonymous: Forbidden: --anonymous-auth flag cannot be set when anonymous field is \
         configured in authentication configuration file";
+
     let oidc = oidc(flags.oidc.clone())?;
-    let file = watch("--authentication-config", flags.authentication_config.as_deref()).await?;
+    let file = load_watched("--authentication-config", flags.authentication_config.as_deref()).await?;
     let config = match &file {
         None => oidc.configuration(&security.issuers).map_err(Failure::usage)?,
         Some(_) if oidc != OidcFlags::default() => return Err(Failure::usage(CONFLICT)),
@@ -149,18 +161,21 @@ async fn issuers(
             }
         })?,
     };
+
     if config.anonymous.is_some() && flags.anonymous_auth.is_some() {
         return Err(Failure::usage(ANONYMOUS));
     }
     access.set_authentication(config, file, security, services).map_err(Failure::problem)?;
-    if let Some(file) = watch("--oidc-ca-file", regular(flags.oidc.oidc_ca_file.as_deref())).await? {
+    if let Some(file) =
+        load_watched("--oidc-ca-file", if_regular_file(flags.oidc.oidc_ca_file.as_deref())).await?
+    {
         access.reload_oidc_ca(oidc, file, security, services);
     }
     Ok(())
 }
 
-/// A pipe can be read only once, so it is not reloaded.
-fn regular(path: Option<&Path>) -> Option<&Path> {
+/// Keeps `path` only if it is a regular file. A pipe can be read only once, so it cannot be reloaded.
+fn if_regular_file(path: Option<&Path>) -> Option<&Path> {
     path.filter(|path| path.is_file())
 }
 
@@ -187,6 +202,7 @@ async fn front_proxy(
     let Some((authority, file)) = authority("--requestheader-client-ca-file", path, clock).await? else {
         return Ok(None);
     };
+
     let list = |flag: &str, values: &[String]| match values {
         // Go reads `--flag=` as an empty list.
         [only] if only.is_empty() => Ok(Vec::new()),
@@ -204,12 +220,13 @@ async fn front_proxy(
     Ok(Some((proxy, file)))
 }
 
+/// Loads the CA bundle at `path` for verifying client certificates. `flag` names it in errors.
 async fn authority(
     flag: &str,
     path: Option<&Path>,
     clock: &Arc<dyn Clock>,
 ) -> Result<Option<(Arc<X509>, LoadedFile)>, Failure> {
-    let Some(file) = watch(flag, path).await? else { return Ok(None) };
+    let Some(file) = load_watched(flag, path).await? else { return Ok(None) };
     let authority = X509::new(file.content.expose(), clock.clone()).map_err(|error| {
         Failure::problem(SecurityError::ClientCa(error))
             .next(format!("{flag} {} must contain PEM certificates", file.name))
@@ -217,9 +234,11 @@ async fn authority(
     Ok(Some((Arc::new(authority), file)))
 }
 
-async fn watch(flag: &str, path: Option<&Path>) -> Result<Option<LoadedFile>, Failure> {
+/// Reads the file that `flag` names, together with a source from which the server can reload it.
+async fn load_watched(flag: &str, path: Option<&Path>) -> Result<Option<LoadedFile>, Failure> {
     let Some(path) = path else { return Ok(None) };
-    let (name, source) = (path.display().to_string(), WatchedFile::new(path));
+    let name = path.display().to_string();
+    let source = WatchedFile::new(path);
     let content = source.read().await.map_err(|error| {
         Failure::unreachable(format!("cannot read {name}: {error}"))
             .next(format!("specify a readable file with {flag}"))

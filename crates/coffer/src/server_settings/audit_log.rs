@@ -1,4 +1,4 @@
-//! The two files of the audit log.
+//! Loads the audit policy and opens the audit log.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -26,7 +26,7 @@ pub(crate) fn create_directory(flags: &AuditLogFlags) -> Result<(), Failure> {
     })
 }
 
-/// Reads `--audit-policy-file` and opens `--audit-log-path`, where they are given.
+/// Reads `--audit-policy-file` and opens `--audit-log-path`. Returns `None` unless both are given.
 pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Failure> {
     let (Some(policy), Some(log)) = (&flags.audit_policy_file, &flags.audit_log_path) else {
         if flags.audit_log_path.is_some() {
@@ -34,6 +34,7 @@ pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Fail
         }
         return Ok(None);
     };
+
     let policy = Policy::parse(&read_for("--audit-policy-file", policy)?).map_err(|why| {
         Failure::problem(format!("loading audit policy file: {why}: from file {}", policy.display())).next(
             "a minimal policy is: {apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}",
@@ -47,7 +48,8 @@ pub(crate) fn open(flags: &AuditLogFlags) -> Result<Option<(Policy, Sink)>, Fail
     Ok(Some((policy, sink(log, rotation(flags))?)))
 }
 
-/// kube-apiserver's defaults apply only once a rotation flag is set, so that no log is deleted unasked.
+/// Returns the settings for rotating the log. kube-apiserver's defaults apply only once one of the flags is set, so
+/// that no log is deleted unexpectedly.
 fn rotation(flags: &AuditLogFlags) -> Rotation {
     match (
         flags.audit_log_maxsize,
@@ -73,7 +75,7 @@ fn sink(log: &Path, rotation: Rotation) -> Result<Sink, Failure> {
         Failure::unreachable(format!("--audit-log-path {}: {error}", log.display()))
             .next("specify a file in an existing, writable directory")
     })?;
-    // A pipe mixes long lines that are written together.
+    // The lock keeps long lines from interleaving when the log is a pipe.
     let file = parking_lot::Mutex::new(file);
     Ok(Box::new(move |line| file.lock().write(line)))
 }

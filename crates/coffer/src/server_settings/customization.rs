@@ -21,13 +21,14 @@ pub(crate) struct Customization {
 }
 
 impl Customization {
-    /// Completes `review`, and fails with all rejected flags at once.
+    /// Builds the settings, and adds its warnings to `review`. A failure lists all rejected flags at once.
     pub(crate) fn load(flags: &Apiserver, review: &mut Review) -> Result<Self, Failure> {
         let serving = flags.serving.options().map_err(|error| review.rejected.push(error));
         let selection = Selection::parse(&flags.enable_admission_plugins, &flags.disable_admission_plugins)
             .map_err(|errors| review.rejected.extend(errors));
         let controllers = controllers::Selection::parse(&flags.controllers)
             .map_err(|error| review.rejected.push(format!("--controllers or COFFER_CONTROLLERS: {error}")));
+
         if flags.audit_log.audit_policy_file.is_some() && flags.audit_log.audit_log_path.is_none() {
             review
                 .rejected
@@ -37,6 +38,7 @@ impl Customization {
             review.rejected.push("--endpoint-reconciler-type: must be lease or none".to_owned());
         }
         let files = check_unused_files(flags, review);
+
         let (Ok(serving), Ok(selection), Ok(controllers), []) =
             (serving, selection, controllers, review.rejected.as_slice())
         else {
@@ -44,6 +46,7 @@ impl Customization {
                 .next("remove or correct these flags; docs/reference/apiserver-flags.md lists all flags"));
         };
         files?;
+
         if controllers.is_empty() && flags.controllers.iter().all(|item| item.starts_with('-')) {
             review.ignored.push(
                 "warning: --controllers only omits names, so none runs; add * to run the others".to_owned(),
@@ -53,12 +56,14 @@ impl Customization {
         if !missing.is_empty() {
             review.ignored.push(format!("these admission plugins are not implemented: {missing}"));
         }
+
         let mut admission = plugins(flags, selection, review)?;
         admission.deny_privileged = !flags.allow_privileged;
         Ok(Self { admission, controllers, serving })
     }
 }
 
+/// Builds the enabled admission plugins with their settings from `--admission-control-config-file`.
 fn plugins(flags: &Apiserver, selection: Selection, review: &mut Review) -> Result<Plugins, Failure> {
     const FLAG: &str = "--admission-control-config-file";
     let config = match &flags.admission_control_config_file {
@@ -76,7 +81,7 @@ fn plugins(flags: &Apiserver, selection: Selection, review: &mut Review) -> Resu
         .map_err(|error| Failure::problem(error).next(format!("configure the plugin in {FLAG}")))
 }
 
-/// Validates the tracing and egress files, which change nothing.
+/// Validates the tracing and egress files. Neither has an effect, so an egress file that needs a proxy is rejected.
 fn check_unused_files(flags: &Apiserver, review: &mut Review) -> Result<(), Failure> {
     const EGRESS: &str = "--egress-selector-config-file";
     if let Some(file) = &flags.egress_selector_config_file

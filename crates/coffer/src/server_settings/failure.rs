@@ -72,6 +72,7 @@ impl From<Error> for Failure {
 
 const CORRECT_OVERRIDE: &str = "start that etcd, or correct its URLs in --etcd-servers-overrides";
 
+/// Returns the flag that names `file`, if there is one.
 fn flag(file: InputFile) -> Option<&'static str> {
     match file {
         InputFile::EtcdCa => Some("--etcd-cafile"),

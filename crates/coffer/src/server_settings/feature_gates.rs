@@ -2,15 +2,15 @@
 
 use crate::exit::Failure;
 
-/// Feature gates that a flag may set.
+/// The feature gates that `--feature-gates` can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct FeatureGates {
-    /// `KMSv1`.
+    /// Whether the gate `KMSv1` allows KMS v1 providers.
     pub(crate) kms_v1: bool,
 }
 
 impl FeatureGates {
-    /// From `--feature-gates`: `NAME=true` or `NAME=false`.
+    /// Parses the values of `--feature-gates`, each of which is `NAME=true` or `NAME=false`.
     pub(crate) fn parse(flags: &[String]) -> Result<Self, Failure> {
         let mut gates = Self::default();
         for flag in flags {
@@ -50,9 +50,9 @@ mod tests {
         assert_eq!(parse(&[]), Ok(FeatureGates { kms_v1: false }));
         assert_eq!(parse(&["KMSv1=true"]), Ok(FeatureGates { kms_v1: true }));
         assert_eq!(parse(&["KMSv1=true", "KMSv1=false"]), Ok(FeatureGates { kms_v1: false }));
-        let refused = |text: &str| Err((Exit::Usage, format!("--feature-gates: {text}")));
-        assert_eq!(parse(&["KMSv1"]), refused("missing bool value for KMSv1"));
-        assert_eq!(parse(&["KMSv1=yes"]), refused("invalid value of KMSv1: yes"));
-        assert_eq!(parse(&["Pandas=true"]), refused("unrecognized feature gate: Pandas"));
+        let rejected = |text: &str| Err((Exit::Usage, format!("--feature-gates: {text}")));
+        assert_eq!(parse(&["KMSv1"]), rejected("missing bool value for KMSv1"));
+        assert_eq!(parse(&["KMSv1=yes"]), rejected("invalid value of KMSv1: yes"));
+        assert_eq!(parse(&["Pandas=true"]), rejected("unrecognized feature gate: Pandas"));
     }
 }

@@ -14,17 +14,19 @@ pub(super) const INSTALL: &str =
     "install the CRDs with installCRDs=true in the chart, or start the operator with --install-crds";
 /// No operator starts without these. One that serves a single namespace needs no ClusterSecretStore.
 const REQUIRED: [Resource; 2] = [EXTERNAL_SECRETS, SECRET_STORES];
-/// The missing CRDs that a message names.
+/// How many missing CRDs a message names.
 const MAX_NAMED: usize = 4;
 
 /// The operator's CRDs in a cluster.
 pub(super) struct Crds {
     pub(super) total: usize,
-    /// Their names, such as `externalsecrets.external-secrets.io`.
+    /// The names of the CRDs that are not served, such as `externalsecrets.external-secrets.io`.
     pub(super) missing: Result<Vec<String>, ApiError>,
 }
 
 impl Crds {
+    /// Finds out through API discovery which of the operator's CRDs the cluster serves.
+    ///
     /// # Errors
     /// If the API server cannot be reached, or rejects the credentials.
     pub(super) async fn read(server: &Server) -> Result<Self, Failure> {
@@ -44,7 +46,7 @@ impl Crds {
         Ok(Self { total, missing: Ok(missing) })
     }
 
-    /// False if a CRD is known to be missing without which the operator does not start.
+    /// Whether the CRDs that the operator needs to start are installed. This is also true if discovery was denied.
     pub(super) fn has_required(&self) -> bool {
         self.missing_required().is_empty()
     }
@@ -78,7 +80,7 @@ impl Crds {
     }
 }
 
-/// The plurals of the operator's kinds, by their group and version.
+/// Returns the plural names of the operator's kinds, by their group and version.
 fn expected() -> BTreeMap<(String, String), Vec<String>> {
     let mut expected = BTreeMap::<_, Vec<String>>::new();
     for crd in coffer_operator::crd::each(false) {
@@ -89,7 +91,7 @@ fn expected() -> BTreeMap<(String, String), Vec<String>> {
     expected
 }
 
-/// The plurals that the server has in `api_version`.
+/// Returns the names of the resources that the server has in `api_version`, which are none if it lacks that version.
 pub(super) async fn served(server: &Server, api_version: &str) -> Result<BTreeSet<String>, ApiError> {
     #[derive(Deserialize)]
     struct Discovery {

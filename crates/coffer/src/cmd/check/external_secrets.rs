@@ -17,9 +17,9 @@ use super::report::{Affected, Finding, Part, Severity};
 use super::stores::{all_ready, title, unlistable};
 
 pub(super) const CHECK_OPERATOR: &str = "check that the operator runs, and that its --namespace (scopedNamespace in the chart) does not exclude this one";
-/// The most stores that are suggested for one that does not exist.
+/// How many existing stores a remedy suggests in place of one that does not exist.
 const MAX_SUGGESTED: usize = 3;
-/// The reasons of a Ready condition that holds although there is no target.
+/// The reasons with which a Ready condition is true although the target does not exist.
 const NO_TARGET: [&str; 2] = ["SecretMissing", "ResourceMissing"];
 
 /// Why an ExternalSecret does not deliver. Groups are printed in this order.
@@ -31,15 +31,15 @@ enum Cause {
     /// The conditions of a ClusterSecretStore exclude the namespace.
     NamespaceNotAdmitted(StoreKey),
     StoreNotReady(StoreKey),
-    /// It has had no status for too long.
+    /// The ExternalSecret has had no status for too long.
     NotReconciled,
-    /// It is Ready, but its refresh is late.
+    /// The ExternalSecret is Ready, but its refresh is late.
     Overdue,
     /// The operator has recorded a failure with this reason.
     Failed(String),
-    /// It has no status yet.
+    /// The ExternalSecret was just created, and has no status yet.
     New,
-    /// It waits for a rotation, for a delay or for a Secret to merge into.
+    /// The ExternalSecret waits for a rotation, for a delay or for a Secret to merge into.
     Waiting,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn evaluate(observed: &Observed) -> Vec<Finding> {
 }
 
 impl Cause {
-    /// `None` if `object` is in order.
+    /// Returns why `object` does not deliver, or `None` if it is healthy. A problem of its store takes precedence.
     fn of(object: &ExternalSecret, observed: &Observed) -> Option<Self> {
         let symptom = match Condition::ready(&object.status.conditions) {
             None if observed.is_new(object.created) => Self::New,
@@ -84,7 +84,7 @@ impl Cause {
         Some(of_stores.min().unwrap_or(symptom))
     }
 
-    /// `None` if `object` can use the store, or if that is unknown.
+    /// Returns why `object` cannot use the store `key`, or `None` if it can or if that is unknown.
     fn of_store(key: StoreKey, object: &ExternalSecret, observed: &Observed) -> Option<Self> {
         let namespace = &object.key.namespace;
         let Some(found) = observed.store(&key).ok()? else {

@@ -46,7 +46,8 @@ pub(crate) async fn run(global: &Global, flags: &Check) -> Result<Exit, Failure>
     Ok(report.exit())
 }
 
-/// The JSON output for the console, which sends no request that writes, and so does not test the webhook.
+/// Checks the installation for the console, and returns the report as JSON. The console sends no request that writes,
+/// so the webhook is not tested.
 pub(super) async fn without_dry_run(
     global: &Global,
     server: &Server,
@@ -56,13 +57,13 @@ pub(super) async fn without_dry_run(
     Ok(serde_json::json!(evaluate(&observed)))
 }
 
-/// Reads `namespace`, or all namespaces if that is empty.
+/// Reads the state of the installation and the objects in `namespace`, or in all namespaces if that is empty.
 async fn observe(global: &Global, server: &Server, namespace: &str) -> Result<Observed, Failure> {
     let connection_flags = super::trace::defaults(global).quoted_connection_flags();
     Observed::read(server, namespace, connection_flags, &SystemClock::new()).await
 }
 
-/// Each part depends only on those before it, so the first error is a cause and not an effect.
+/// Builds the report. Each part depends only on those before it, so the first error is a cause and not an effect.
 fn evaluate(observed: &Observed) -> Report {
     let mut findings: Vec<Finding> = vec![observed.crds.finding()];
     let operators = operator::evaluate(&observed.operators, &observed.commands);

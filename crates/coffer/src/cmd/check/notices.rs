@@ -18,7 +18,7 @@ use crate::say;
 
 const NO_CRDS: &str = "the cluster does not have the operator's CRDs";
 
-/// Replaces the text of a `failure` to find an object if the cluster does not even have its kind.
+/// Replaces the message of a `failure` to find an object if the cluster lacks the operator's CRDs altogether.
 pub(crate) async fn blame_missing_crds(server: &Server, failure: Failure) -> Failure {
     if !lacks_crds(server).await {
         return failure;
@@ -35,7 +35,8 @@ pub(crate) async fn warn_about_installation(global: &Global, server: &Server) {
     }
 }
 
-/// `None` also if the user may not read the evidence.
+/// Says whether the CRDs are missing or the operator has stopped. Returns `None` if neither is the case, or if the user
+/// may not find out.
 pub(crate) async fn installation_problem(server: &Server) -> Option<&'static str> {
     if lacks_crds(server).await {
         return Some(NO_CRDS);
@@ -51,7 +52,7 @@ async fn is_operator_stopped(server: &Server) -> bool {
     let Ok(leases) = presence::leases(&Api::new(server.client.clone()), &SystemClock::new()).await else {
         return false;
     };
-    // The Deployments of a large cluster are many, and a held Lease spares their list.
+    // A held Lease is proof enough, and saves listing the Deployments of a large cluster.
     if leases.iter().any(|lease| lease.is_held) {
         return false;
     }

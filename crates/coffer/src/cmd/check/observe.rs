@@ -32,13 +32,13 @@ pub(super) struct Observed {
     pub(super) commands: Commands,
     pub(super) crds: Crds,
     pub(super) operators: Operators,
-    /// `None` if it was not tested.
+    /// The result of testing the webhook, or `None` if it was not tested.
     pub(super) webhook: Option<Webhook>,
     /// The labels of each namespace.
     pub(super) namespaces: Result<BTreeMap<String, Labels>, ApiError>,
     pub(super) secret_stores: Result<Stores, ApiError>,
     pub(super) cluster_stores: Result<Stores, ApiError>,
-    /// Without those that are being deleted.
+    /// The ExternalSecrets, except those that are being deleted.
     pub(super) external_secrets: Result<Vec<ExternalSecret>, ApiError>,
 }
 
@@ -69,7 +69,7 @@ impl Observed {
             list(client, &CLUSTER_SECRET_STORES, "", |object| store(&object, true)),
             list(client, &EXTERNAL_SECRETS, namespace, external_secret),
         );
-        // A mistyped namespace has no failing object, and must not pass for that.
+        // A mistyped namespace has no failing objects, so the check would pass if this were not an error.
         if !namespace.is_empty() && namespaces.as_ref().is_ok_and(BTreeMap::is_empty) {
             let message = printable(&format!("there is no namespace {namespace:?}"));
             return Err(Failure::unreachable(message)
@@ -131,7 +131,8 @@ async fn namespaces(client: &Client, namespace: &str) -> Result<BTreeMap<String,
     Ok(BTreeMap::from_iter(found.and_then(labelled)))
 }
 
-/// Keeps only what `reduce` returns for each object. A kind that the server lacks has no objects.
+/// Lists `resource` page by page, and keeps only what `reduce` returns for each object. A kind that the server does not
+/// have gives an empty list.
 pub(super) async fn list<Whole: DeserializeOwned, Reduced>(
     client: &Client,
     resource: &Resource,

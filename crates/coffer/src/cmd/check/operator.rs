@@ -15,7 +15,7 @@ use crate::cmd::operator::presence::{self, OperatorLease, Scope};
 const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "deployments", "Deployment");
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The signs of operators in a cluster.
+/// The Leases and Deployments that show whether an operator runs in a cluster.
 pub(super) struct Operators {
     pub(super) leases: Result<Vec<OperatorLease>, ApiError>,
     pub(super) deployments: Result<Vec<OperatorDeployment>, ApiError>,
@@ -31,10 +31,10 @@ pub(super) struct OperatorDeployment {
     ready_pods: i32,
 }
 
-/// What the signs mean.
+/// The findings about the operators of a cluster.
 pub(super) struct Evaluation {
     pub(super) findings: Vec<Finding>,
-    /// Whether all signs could be read, and none shows a running operator.
+    /// Whether the Leases and Deployments show that no operator runs. It is false if that is unknown.
     pub(super) is_stopped: bool,
 }
 
@@ -44,7 +44,8 @@ impl Operators {
         Self { leases, deployments: deployments(client).await }
     }
 
-    /// What the running operators have announced.
+    /// Returns the scopes, such as the namespaces that rotate, that the running operators have announced in
+    /// their Leases.
     pub(super) fn scopes(&self) -> impl Iterator<Item = &Scope> {
         self.leases.iter().flatten().filter_map(|lease| lease.scope.as_ref())
     }
@@ -71,7 +72,8 @@ impl OperatorDeployment {
         })
     }
 
-    /// `None` if a held Lease says more about the same operator.
+    /// Reports whether this Deployment runs. Returns `None` if its Lease is held, because the Lease has its own
+    /// finding.
     fn finding(&self, leases: &[OperatorLease], commands: &Commands) -> Option<Finding> {
         let Self { key, image, .. } = self;
         let command = |program| commands.line(program, &key.namespace, &format!("deployment/{}", key.name));
@@ -108,7 +110,8 @@ impl OperatorDeployment {
     }
 }
 
-/// Both charts give the container the same name. Other manifests are recognized by the image and its command.
+/// Whether `container` runs Coffer's operator or ESO's controller. Both charts give it the same name, and other
+/// manifests are recognized by the image and its command.
 fn is_operator(container: &Container) -> bool {
     let image = container.image.as_deref().unwrap_or_default();
     let repository = image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());
@@ -125,15 +128,15 @@ pub(super) fn evaluate(operators: &Operators, commands: &Commands) -> Evaluation
     let mut findings = Vec::from_iter(leases.iter().filter(|lease| lease.is_held).map(running));
     findings.extend(of_deployments(operators, commands));
     if findings.is_empty() {
-        return without_signs(operators);
+        return none_found(operators);
     }
 
     let is_stopped = findings.iter().all(|finding| finding.severity != Severity::Ok);
     Evaluation { findings, is_stopped }
 }
 
-/// After a switch between ESO and Coffer, the other one stays at zero as the way back. So a Deployment without
-/// replicas has a finding only if no operator runs.
+/// Returns the findings about the operators' Deployments. One without replicas is reported only if no operator runs,
+/// because after a switch between ESO and Coffer the former operator stays at zero for a rollback.
 fn of_deployments(operators: &Operators, commands: &Commands) -> Vec<Finding> {
     let leases = operators.leases.as_deref().unwrap_or_default();
     let deployments = operators.deployments.iter().flatten();
@@ -149,8 +152,9 @@ fn of_deployments(operators: &Operators, commands: &Commands) -> Vec<Finding> {
     findings
 }
 
-/// Neither a held Lease nor a Deployment was found. That proves something only if both could be listed.
-fn without_signs(operators: &Operators) -> Evaluation {
+/// Evaluates a cluster in which neither a held Lease nor a Deployment was found. That proves a stopped operator only if
+/// both kinds could be listed.
+fn none_found(operators: &Operators) -> Evaluation {
     let (finding, is_stopped) = match (&operators.leases, &operators.deployments) {
         (Err(error), _) => (Finding::unreadable(Part::Operator, "the operator's Lease", error), false),
         (_, Err(error)) => (Finding::unreadable(Part::Operator, "the operator's Deployment", error), false),
@@ -176,7 +180,7 @@ fn running(lease: &OperatorLease) -> Finding {
     Finding::new(Part::Operator, Severity::Ok, message)
 }
 
-/// No Deployment exists, and nobody holds any of `leases`.
+/// Builds the finding for a cluster in which no operator has a Deployment, and none of `leases` is held.
 fn absent(leases: &[OperatorLease]) -> Finding {
     let message = match leases.first() {
         Some(lease) => format!("the operator has stopped: nobody holds its Lease {}", lease.key),

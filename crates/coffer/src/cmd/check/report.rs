@@ -9,7 +9,7 @@ use crate::client::{CHECK_PERMISSIONS, CHECK_SERVER};
 use crate::exit::Exit;
 use crate::print::Paint;
 
-/// The objects of one finding that the table lists. JSON has all of them.
+/// How many objects of one finding the table lists. JSON has all of them.
 const MAX_LISTED: usize = 5;
 
 /// The result of `coffer check`.
@@ -62,12 +62,12 @@ pub(super) enum Part {
     ExternalSecrets,
 }
 
-/// From the best to the worst.
+/// How serious a finding is. The variants are ordered from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Severity {
     Ok,
-    /// Secrets arrive, or will without a person's help.
+    /// Secrets are delivered, or will be without anyone's intervention.
     Warning,
     /// The evidence could not be read, or does not exist yet.
     Unknown,
@@ -79,19 +79,19 @@ pub(super) enum Severity {
 pub(super) struct Affected {
     pub(super) namespace: String,
     pub(super) name: String,
-    /// What sets it apart from the others of the finding, or "".
+    /// The message that is specific to this ExternalSecret, or "" if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) message: String,
 }
 
 /// Builds the commands that remedies suggest, so that they reach the same cluster.
 pub(super) struct Commands {
-    /// Quoted for a shell, each after a space.
+    /// The user's flags that select the cluster, quoted for a shell and each preceded by a space.
     pub(super) connection_flags: String,
 }
 
 impl Commands {
-    /// `namespace` is empty for an object of the cluster.
+    /// Formats a command line that runs `program` on `object`. `namespace` is empty for a cluster-scoped object.
     pub(super) fn line(&self, program: &str, namespace: &str, object: &str) -> String {
         let scope = if namespace.is_empty() { String::new() } else { format!(" -n {}", quote(namespace)) };
         format!("{program}{}{scope} {}", self.connection_flags, quote(object))
@@ -103,7 +103,7 @@ impl Finding {
         Self { check, severity, message: message.into(), remedy: None, objects: Vec::new() }
     }
 
-    /// The finding for evidence that could not be read.
+    /// Creates the finding for a part that is unknown because the request for `what` has failed.
     pub(super) fn unreadable(check: Part, what: &str, error: &ApiError) -> Self {
         let remedy = if error.code == 403 { CHECK_PERMISSIONS } else { CHECK_SERVER };
         Self::new(check, Severity::Unknown, format!("{what} cannot be read: {error}")).remedy(remedy)

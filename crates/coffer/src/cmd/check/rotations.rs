@@ -1,4 +1,4 @@
-//! Which namespaces rotate credentials, and which ExternalSecrets expect that in vain.
+//! Reports which namespaces rotate credentials, and the ExternalSecrets that request rotation in any other.
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::observe::{Observed, ObservedStore};
 use super::report::{Finding, Part, Severity};
 
-/// One store, for programs and the console.
+/// The state of one store, in the JSON output and the console.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct StoreRow {
@@ -21,7 +21,7 @@ pub(super) struct StoreRow {
     severity: Severity,
     /// The message of its Ready condition, or "".
     message: String,
-    /// How many of the checked ExternalSecrets name it.
+    /// How many of the checked ExternalSecrets refer to the store.
     external_secrets: usize,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn unlistable(part: Part, kinds: &str, error: &ApiError) -> Finding {
     finding
 }
 
-/// A store as people name it, such as `SecretStore shop/vault`.
+/// Formats a store's kind and name for a message, such as `SecretStore shop/vault`.
 pub(super) fn title(key: &StoreKey) -> String {
     let separator = if key.cluster { "" } else { "/" };
     format!("{} {}{separator}{}", key.kind(), key.namespace, key.name)
@@ -86,6 +86,7 @@ fn users(observed: &Observed) -> BTreeMap<StoreKey, usize> {
     users
 }
 
+/// Returns the finding for a store that is not ready, or `None` for one that is.
 fn problem(observed: &Observed, found: &ObservedStore, users: &BTreeMap<StoreKey, usize>) -> Option<Finding> {
     let store = &found.store;
     let title = title(&store.key);

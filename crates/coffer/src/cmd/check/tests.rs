@@ -46,7 +46,7 @@ fn external_secret(name: &str, store: &str) -> Json {
     })
 }
 
-/// With ESO's message, which has no cause.
+/// Builds an ExternalSecret that fails with ESO's generic message, which names no cause.
 fn failing(name: &str, store: &str) -> Json {
     let mut object = external_secret(name, store);
     object["status"] = ready("False", "SecretSyncedError", "could not get secret data from provider");
@@ -84,7 +84,7 @@ impl Cluster {
         }
     }
 
-    /// Its Lease has expired, and its ExternalSecrets show the effects.
+    /// Lets the operator's Lease expire, and makes the first ExternalSecret's refresh overdue.
     fn stop_operator(&mut self) {
         self.lease["spec"]["renewTime"] = YESTERDAY.into();
         self.external_secrets[0]["status"]["refreshTime"] = YESTERDAY.into();
@@ -127,7 +127,8 @@ fn table(observed: &Observed) -> String {
     evaluate(observed).table(Paint::new(Color::Never))
 }
 
-/// The first finding that is not `ok` has to be an error with `problem` and `remedy`.
+/// Applies `damage` to a working cluster, and asserts that the first finding that is not `ok` is an error that
+/// contains `problem` and `remedy`.
 #[track_caller]
 fn check(damage: fn(&mut Cluster), problem: &str, remedy: &str) {
     let mut cluster = Cluster::working();

@@ -15,13 +15,13 @@ const CONFIGURATIONS: Resource = Resource::cluster(
     "validatingwebhookconfigurations",
     "ValidatingWebhookConfiguration",
 );
-/// ESO's chart and Coffer's have the same fixed names.
+/// The name of the ValidatingWebhookConfiguration, which is the same in ESO's chart and in Coffer's.
 const CONFIGURATION: &str = "externalsecret-validate";
 const WEBHOOK: &str = "validate.externalsecret.external-secrets.io";
 
 /// The webhook for ExternalSecrets. The same process validates stores.
 pub(super) struct Webhook {
-    /// How the API server calls it; `None` if it is not registered.
+    /// How the API server calls the webhook, or `None` if the webhook is not registered.
     pub(super) client: Result<Option<WebhookClientConfig>, ApiError>,
     /// The API server's response to the dry run.
     pub(super) dry_run: Result<(), ApiError>,
@@ -41,7 +41,7 @@ pub(super) async fn observe(server: &Server) -> Webhook {
     Webhook { client, dry_run }
 }
 
-/// The object matches its schema, but has neither `data` nor `dataFrom`.
+/// Requests a dry run of creating an ExternalSecret that matches its schema, but has neither `data` nor `dataFrom`.
 async fn dry_run(api: &Api, namespace: &str) -> Result<(), ApiError> {
     let object = json!({
         "apiVersion": EXTERNAL_SECRETS.api_version(),

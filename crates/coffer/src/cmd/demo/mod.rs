@@ -1,4 +1,4 @@
-//! `coffer demo`: the main job, shown step by step.
+//! `coffer demo`: delivers and rotates a credential step by step, in a temporary cluster.
 
 mod dr;
 mod service;
@@ -14,7 +14,7 @@ use coffer_types::time::Clock;
 use self::service::Service;
 use self::story::Story;
 use super::ui;
-use super::up::{Chain, ChainOptions};
+use super::up::{LocalCluster, LocalClusterOptions};
 use crate::cli::{Demo, EtcdFlags, Global};
 use crate::exit::{Exit, Failure};
 use crate::print::Paint;
@@ -25,34 +25,38 @@ use crate::vault::Vault;
 const NAMESPACE: &str = "default";
 const NODE: &str = "coffer";
 
-/// Runs the show.
+/// Runs the demo. Unless `--once` is set, its cluster keeps running until Ctrl-C.
 pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
-    let fresh = Fresh::make(flags.data_dir.as_deref())?;
+    let directory = EmptyDirectory::choose(flags.data_dir.as_deref())?;
     let vault = match (&flags.vault_addr, &flags.vault_token_file) {
         (Some(address), Some(file)) => Some(Vault::new(address, read_token(file)?)?),
         _ => None,
     };
     let clock = SystemClock::new();
     let started = clock.monotonic();
-    let mut show = Show { paint: Paint::new(global.color), step: 0 };
+    let mut narrator = Narrator { paint: Paint::new(global.color), step: 0 };
+
     if flags.dr {
-        let outcome = Box::pin(dr::run(global, &mut show, &fresh.path, flags.once, &mut signals)).await;
-        fresh.remove();
+        let outcome =
+            Box::pin(dr::run(global, &mut narrator, &directory.path, flags.once, &mut signals)).await;
+        directory.remove();
         return outcome.map(|()| Exit::Done);
     }
-    show.step("Everything starts in one process: API server, operator, node, keys")?;
+
+    narrator.step("Everything starts in one process: API server, operator, node, keys")?;
     let service = Service::start().await?;
-    let options = chain_options(&fresh.path);
-    let chain = match Chain::start_unless_asked_to_end(options, &mut signals).await {
-        Ok(Some(chain)) => chain,
+    let options = cluster_options(&directory.path);
+    let cluster = match LocalCluster::start_unless_interrupted(options, &mut signals).await {
+        Ok(Some(cluster)) => cluster,
         ended => {
-            fresh.remove();
+            directory.remove();
             return ended.and(Err(interrupted()));
         }
     };
+
     let story = Box::pin(async {
-        let mut story = Story { show: &mut show, client: &chain.admin, clock: &clock, started };
+        let mut story = Story { narrator: &mut narrator, client: &cluster.admin, clock: &clock, started };
         match &vault {
             Some(vault) => story.of_store(vault).await?,
             None => story.of_token(&service).await?,
@@ -61,13 +65,14 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     });
     let mut outcome = tokio::select! {
         outcome = story => outcome,
-        () = signals.asked_to_end() => Err(interrupted()),
+        () = signals.shutdown_requested() => Err(interrupted()),
     };
     if outcome.is_ok() && !flags.once {
-        outcome = stay(global, &mut show, &chain, &mut signals).await;
+        outcome = serve_console(global, &mut narrator, &cluster, &mut signals).await;
     }
-    let stopped = chain.stop().await;
-    fresh.remove();
+
+    let stopped = cluster.stop().await;
+    directory.remove();
     outcome.and(stopped)?;
     if !flags.once {
         signals::ended();
@@ -76,26 +81,31 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
 }
 
 /// Serves the console until Ctrl-C.
-async fn stay(global: &Global, show: &mut Show, chain: &Chain, signals: &mut Signals) -> Result<(), Failure> {
-    let console = ui::of_demo(global, &chain.kubeconfig).await?;
-    show.step("It keeps running until Ctrl-C; open the console, or use another terminal")?;
-    show.line(&console.link(&format!("/secrets/{NAMESPACE}/db")))?;
-    show.line(&format!("export KUBECONFIG={}", quote(&chain.kubeconfig.to_string_lossy())))?;
-    show.line("kubectl get secret,externalsecret,pod")?;
-    show.line(&command("rotate es/db --status"))?;
-    show.line(&command("trace secret/db"))?;
+async fn serve_console(
+    global: &Global,
+    narrator: &mut Narrator,
+    cluster: &LocalCluster,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let console = ui::of_demo(global, &cluster.kubeconfig).await?;
+    narrator.step("It keeps running until Ctrl-C; open the console, or use another terminal")?;
+    narrator.line(&console.link(&format!("/secrets/{NAMESPACE}/db")))?;
+    narrator.line(&format!("export KUBECONFIG={}", quote(&cluster.kubeconfig.to_string_lossy())))?;
+    narrator.line("kubectl get secret,externalsecret,pod")?;
+    narrator.line(&command("rotate es/db --status"))?;
+    narrator.line(&command("trace secret/db"))?;
     ui::serve(console, signals).await;
     Ok(())
 }
 
-/// A command for another terminal. After `cargo quick demo`, no `coffer` is on the `PATH`.
+/// Formats a `coffer` command for another terminal, with this program's full path, because it may not be on the `PATH`.
 fn command(arguments: &str) -> String {
     let program = std::env::current_exe().unwrap_or_else(|_| "coffer".into());
     format!("{} {arguments}", quote(&program.to_string_lossy()))
 }
 
-fn chain_options(directory: &Path) -> ChainOptions {
-    ChainOptions {
+fn cluster_options(directory: &Path) -> LocalClusterOptions {
+    LocalClusterOptions {
         runtime: Default::default(),
         audit_log: Default::default(),
         data_dir: directory.to_owned(),
@@ -124,22 +134,25 @@ fn read_token(file: &Path) -> Result<SecretBytes, Failure> {
     Ok(SecretBytes::new(trimmed.to_vec()))
 }
 
-/// A directory that was empty.
-struct Fresh {
+/// The demo's data directory, which is empty or does not exist at the start.
+struct EmptyDirectory {
     path: PathBuf,
-    /// Whether we made it and may remove it.
-    ours: bool,
+    /// Whether the demo has chosen the directory itself, and so removes it at the end.
+    is_temporary: bool,
 }
 
-impl Fresh {
-    fn make(wanted: Option<&Path>) -> Result<Self, Failure> {
+impl EmptyDirectory {
+    /// Uses the directory `wanted` if it is empty or missing. Without one, it picks a random name among the
+    /// temporary files.
+    fn choose(wanted: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = wanted else {
             let mut bytes = [0_u8; 8];
             coffer_types::random::Random::fill(&coffer_runtime::random::SystemRandom::new(), &mut bytes)
                 .map_err(Failure::problem)?;
             let name = format!("coffer-demo-{:016x}", u64::from_le_bytes(bytes));
-            return Ok(Self { path: std::env::temp_dir().join(name), ours: true });
+            return Ok(Self { path: std::env::temp_dir().join(name), is_temporary: true });
         };
+
         match std::fs::read_dir(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => {
@@ -154,23 +167,23 @@ impl Fresh {
                 }
             }
         }
-        Ok(Self { path: path.to_owned(), ours: false })
+        Ok(Self { path: path.to_owned(), is_temporary: false })
     }
 
     fn remove(self) {
-        if self.ours {
+        if self.is_temporary {
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// The show's own lines are the command's output.
-struct Show {
+/// Prints the demo's numbered steps and their lines to standard output.
+struct Narrator {
     paint: Paint,
     step: usize,
 }
 
-impl Show {
+impl Narrator {
     fn step(&mut self, title: &str) -> Result<(), Failure> {
         self.step += 1;
         put(&format!("{} {}\n", self.paint.bold(&format!("{}.", self.step)), self.paint.bold(title)))

@@ -19,22 +19,22 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::exit::Failure;
 
 /// The time between two logins of the client.
-const PAUSE: Duration = Duration::from_millis(50);
+const LOGIN_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The credential with this number. It protects nothing, so it can be predictable.
+/// Returns the demo's credential with this number. It protects nothing, so it can be predictable.
 pub(super) fn credential(number: u32) -> String {
     format!("correct-horse-{number}")
 }
 
-/// Serves until it is dropped.
+/// The demo's HTTP service, which issues, checks and revokes tokens. It serves until it is dropped.
 pub(super) struct Service {
     pub(super) url: String,
-    api: Arc<Api>,
+    handler: Arc<TokenHandler>,
     https: Https,
     _stop: DropGuard,
 }
 
-/// What the client uses, and how it has fared.
+/// The token that the demo's client logs in with, and the counts of its attempts and failures.
 #[derive(Default)]
 pub(super) struct Logins {
     pub(super) token: String,
@@ -48,12 +48,13 @@ impl Service {
         let url = format!("http://{}", listener.local_addr().map_err(Failure::problem)?);
         let network = SystemNetwork::new(Proxies::default(), Arc::new(SystemClock::new()));
         let https = network.client(Options::default()).map_err(Failure::problem)?;
-        let (api, stop) = (Arc::<Api>::default(), CancellationToken::new());
-        tokio::spawn(serve(listener, None, api.clone(), stop.clone()));
-        Ok(Self { url, api, https, _stop: stop.drop_guard() })
+        let handler = Arc::<TokenHandler>::default();
+        let stop = CancellationToken::new();
+        tokio::spawn(serve(listener, None, handler.clone(), stop.clone()));
+        Ok(Self { url, handler, https, _stop: stop.drop_guard() })
     }
 
-    /// The spec of its HttpCredential.
+    /// Returns the spec of an HttpCredential generator that gets its tokens from this service.
     pub(super) fn generator(&self) -> Value {
         let url = |path: &str| format!("{}{path}", self.url);
         json!({
@@ -64,12 +65,12 @@ impl Service {
         })
     }
 
-    /// Whether the tokens that it issues from now on fail to log in.
+    /// Sets whether the tokens that the service issues from now on fail to log in.
     pub(super) fn set_faulty(&self, is_faulty: bool) {
-        self.api.0.lock().is_faulty = is_faulty;
+        self.handler.0.lock().is_faulty = is_faulty;
     }
 
-    /// The status of a login.
+    /// Logs in with `token`, and returns the HTTP status.
     pub(super) async fn log_in(&self, token: &str) -> Result<u16, Failure> {
         let request =
             Request::get(format!("{}/login", self.url)).header("authorization", format!("Bearer {token}"));
@@ -83,13 +84,13 @@ impl Service {
             let has_failed = !matches!(self.log_in(&token).await, Ok(200));
             logins.lock().attempts += 1;
             logins.lock().failures += u32::from(has_failed);
-            clock.sleep(PAUSE).await;
+            clock.sleep(LOGIN_INTERVAL).await;
         }
     }
 }
 
 #[derive(Default)]
-struct Api(Mutex<Tokens>);
+struct TokenHandler(Mutex<Tokens>);
 
 #[derive(Default)]
 struct Tokens {
@@ -99,17 +100,20 @@ struct Tokens {
 }
 
 #[async_trait::async_trait]
-impl Handler for Api {
+impl Handler for TokenHandler {
     async fn handle(&self, request: Request<Bytes>) -> Reply {
         let Tokens { issued, valid, is_faulty } = &mut *self.0.lock();
         let path = request.uri().path();
         let id = path.strip_prefix("/tokens/").and_then(|id| id.parse::<u32>().ok());
         let header = request.headers().get("authorization");
         let is_sent = |id: &u32| header.is_some_and(|it| *it == format!("Bearer {}", credential(*id)));
+
         match (request.method(), path, id) {
             (&Method::POST, "/tokens", _) => {
                 *issued += 1;
-                valid.extend((!*is_faulty).then_some(*issued));
+                if !*is_faulty {
+                    valid.insert(*issued);
+                }
                 let body = json!({"id": *issued, "token": credential(*issued)});
                 reply(StatusCode::CREATED, "application/json", body.to_string())
             }

@@ -18,21 +18,22 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::service::{Logins, Service, credential};
-use super::{NAMESPACE, Show};
+use super::{NAMESPACE, Narrator};
 use crate::exit::Failure;
 use crate::print;
 use crate::vault::Vault;
 
 /// How long a step may take before the demo gives up.
-const STEP_LIMIT: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(50);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Path of the credential in an external store.
 const REMOTE: &str = "coffer-demo/db";
 const MANAGER: &str = "coffer-demo";
 const GENERATORS: Resource = Resource::namespaced(OWN_GROUP, VERSION, "httpcredentials", "HttpCredential");
 
+/// Runs the demo's steps against its cluster. `started` is the monotonic time at which the demo began.
 pub(super) struct Story<'a> {
-    pub(super) show: &'a mut Show,
+    pub(super) narrator: &'a mut Narrator,
     pub(super) client: &'a kube::Client,
     pub(super) clock: &'a SystemClock,
     pub(super) started: Duration,
@@ -41,32 +42,35 @@ pub(super) struct Story<'a> {
 impl Story<'_> {
     /// Rotates a token of the built-in service.
     pub(super) async fn of_token(&mut self, service: &Service) -> Result<(), Failure> {
-        self.show.step(&format!("The operator gets a token from a built-in service, {}", service.url))?;
+        self.narrator.step(&format!("The operator gets a token from a built-in service, {}", service.url))?;
         self.create(&GENERATORS, "db", json!({"spec": service.generator()})).await?;
         let generator =
             json!({"apiVersion": GENERATORS.api_version(), "kind": GENERATORS.kind, "name": "db"});
         let spec =
             json!({"refreshInterval": "24h", "dataFrom": [{"sourceRef": {"generatorRef": generator}}]});
         let (file, first) = self.deliver(spec).await?;
-        self.show.line("a client keeps logging in with the token that the pod had at its start")?;
-        let (logins, clock) = (Mutex::new(Logins { token: first.clone(), ..Logins::default() }), self.clock);
+        self.narrator.line("a client keeps logging in with the token that the pod had at its start")?;
+
+        let logins = Mutex::new(Logins { token: first.clone(), ..Logins::default() });
+        let clock = self.clock;
         let rotation = async {
-            self.withhold(service, &first).await?;
-            self.show.step("The next token passes the check, and is delivered")?;
+            self.fail_login_check(service, &first).await?;
+            self.narrator.step("The next token passes the check, and is delivered")?;
             self.request_rotation().await?;
-            self.hold(&file, &first).await?;
-            self.show.step("The demo replaces the pod; the operator finds no holder, and revokes")?;
+            self.wait_for_holder(&file, &first).await?;
+            self.narrator.step("The demo replaces the pod; the operator finds no holder, and revokes")?;
             // As in a rolling update, the client changes over before the old pod is gone.
             logins.lock().token = std::fs::read_to_string(&file).map_err(Failure::problem)?;
-            self.finish().await
+            self.replace_pod().await
         };
         tokio::select! {
             result = rotation => result?,
             never = service.keep_logging_in(&logins, clock) => match never {},
         }
-        let (status, Logins { attempts, failures, .. }) =
-            (service.log_in(&first).await?, logins.into_inner());
-        self.show.line(&format!(
+
+        let status = service.log_in(&first).await?;
+        let Logins { attempts, failures, .. } = logins.into_inner();
+        self.narrator.line(&format!(
             "the old token gets status {status}; {failures} of the client's {attempts} logins failed"
         ))?;
         ensure(status == 401, "the service has not rejected the old token")?;
@@ -77,8 +81,9 @@ impl Story<'_> {
     pub(super) async fn of_store(&mut self, vault: &Vault) -> Result<(), Failure> {
         let write =
             async |number| vault.write(REMOTE, &json!({"user": "app", "password": credential(number)})).await;
-        self.show.step(&format!("A credential is written to {} at secret/{REMOTE}", vault.address()))?;
+        self.narrator.step(&format!("A credential is written to {} at secret/{REMOTE}", vault.address()))?;
         write(1).await?;
+
         let token = ByteString(vault.token().expose().to_vec());
         self.create(&SECRETS, "vault-token", json!({"data": {"token": token}})).await?;
         let auth = json!({"tokenSecretRef": {"name": "vault-token", "key": "token"}});
@@ -86,15 +91,17 @@ impl Story<'_> {
         self.create(&SECRET_STORES, "demo", json!({"spec": {"provider": {"vault": provider}}})).await?;
         // An ExternalSecret that is created earlier fails its first sync.
         self.condition(&SECRET_STORES, "demo", "Valid").await?;
+
         let data = ["user", "password"]
             .map(|key| json!({"secretKey": key, "remoteRef": {"key": REMOTE, "property": key}}));
         let spec = json!({"refreshInterval": "1s", "secretStoreRef": {"name": "demo"}, "data": data});
         let (file, first) = self.deliver(spec).await?;
-        self.show.step("It is changed in the store, which the operator reads every second")?;
+
+        self.narrator.step("It is changed in the store, which the operator reads every second")?;
         write(2).await?;
-        self.hold(&file, &first).await?;
-        self.show.step("The demo replaces the pod; the operator finds no holder, so you could revoke")?;
-        self.finish().await
+        self.wait_for_holder(&file, &first).await?;
+        self.narrator.step("The demo replaces the pod; the operator finds no holder, so you could revoke")?;
+        self.replace_pod().await
     }
 
     /// Creates the ExternalSecret and the pod. Returns the pod's file and its content.
@@ -103,66 +110,74 @@ impl Story<'_> {
         self.create(&EXTERNAL_SECRETS, "db", object).await?;
         self.condition(&EXTERNAL_SECRETS, "db", "SecretSynced").await?;
         self.create(&PODS, "web", pod()).await?;
+
         let mounted = |trace: &Trace| {
             let consumer = trace.life.consumers.iter().find(|it| Path::new(&it.path).is_absolute())?;
             let file = Path::new(&consumer.path).join("password");
             Some((std::fs::read_to_string(&file).ok()?, file, trace.life.at_rest.clone()))
         };
-        let (content, file, at_rest) = self.traced("the node to write the file", mounted).await?;
+        let (content, file, at_rest) = self.trace_until("the node to write the file", mounted).await?;
         let AtRest::Encrypted { provider, key, stale: false, .. } = &at_rest else {
             return Err(Failure::problem(format!(
                 "the stored copy is not encrypted as configured: {at_rest:?}"
             )));
         };
-        self.show.line(&format!("Secret db has it, encrypted at rest with {provider} and {key}"))?;
+
+        self.narrator.line(&format!("Secret db has it, encrypted at rest with {provider} and {key}"))?;
         let seconds = (self.clock.monotonic() - self.started).as_secs_f64();
-        self.show
+        self.narrator
             .line(&format!("pod web has it as a variable and as a file, {seconds:.1} s after the start"))?;
         Ok((file, content))
     }
 
-    async fn withhold(&mut self, service: &Service, present: &str) -> Result<(), Failure> {
-        self.show.step("A rotation starts, but the service issues a token that does not work")?;
+    /// Starts a rotation whose new token does not work, and verifies that the Secret keeps the `present` one.
+    async fn fail_login_check(&mut self, service: &Service, present: &str) -> Result<(), Failure> {
+        self.narrator.step("A rotation starts, but the service issues a token that does not work")?;
         service.set_faulty(true);
         self.request_rotation().await?;
         self.condition(&EXTERNAL_SECRETS, "db", "LoginFailed").await?;
         service.set_faulty(false);
+
         let secret = self.get(&SECRETS, "db").await?;
         ensure(
             secret["data"]["password"] == json!(ByteString(present.into())),
             "the faulty token was delivered",
         )?;
-        self.show.line("the operator's check fails with LoginFailed, and the Secret keeps its token")
+        self.narrator.line("the operator's check fails with LoginFailed, and the Secret keeps its token")
     }
 
-    async fn hold(&self, file: &Path, old: &str) -> Result<(), Failure> {
+    /// Waits until the mounted `file` no longer has the value `old`, and the operator reports the pod as its holder.
+    async fn wait_for_holder(&self, file: &Path, old: &str) -> Result<(), Failure> {
         let is_new = || std::fs::read_to_string(file).is_ok_and(|content| content != old);
         let held =
             self.rotation("the operator to find the holder", |it| !it.holders.is_empty() && is_new()).await?;
         let holders = held.holders.join(", ");
-        self.show.line(&format!("the file is updated; the rotation waits for the old variable of {holders}"))
+        self.narrator
+            .line(&format!("the file is updated; the rotation waits for the old variable of {holders}"))
     }
 
-    /// No controller owns the pod. The operator would restart a Deployment itself.
-    async fn finish(&self) -> Result<(), Failure> {
+    /// Replaces the pod, and waits for the rotation to finish. The operator would restart a Deployment itself, but no
+    /// controller owns this pod.
+    async fn replace_pod(&self) -> Result<(), Failure> {
         let pods = kube::Api::<Pod>::namespaced(self.client.clone(), NAMESPACE);
         pods.delete("web", &DeleteParams::default().grace_period(0)).await.map_err(Failure::problem)?;
         self.create(&PODS, "web", pod()).await?;
         let finished = self.rotation("the rotation to finish", |it| it.stage == Stage::Finished).await?;
         let report = print::rotate::generations(&finished, self.clock.now());
-        report.lines().try_for_each(|line| self.show.line(line))
+        report.lines().try_for_each(|line| self.narrator.line(line))
     }
 
-    /// What `coffer rotate` sends.
+    /// Requests a rotation with the annotation that `coffer rotate` sets.
     async fn request_rotation(&self) -> Result<(), Failure> {
-        let (key, patch) =
-            (ObjectKey::new(NAMESPACE, "db"), json!({"metadata": {"annotations": {ROTATE: ""}}}));
+        let key = ObjectKey::new(NAMESPACE, "db");
+        let patch = json!({"metadata": {"annotations": {ROTATE: ""}}});
         let patched = self.api().merge_patch::<Value>(&EXTERNAL_SECRETS, &key, "", &patch, MANAGER).await;
         patched.map(drop).map_err(Failure::problem)
     }
 
     async fn create(&self, resource: &Resource, name: &str, mut object: Value) -> Result<(), Failure> {
-        (object["apiVersion"], object["kind"]) = (resource.api_version().into(), resource.kind.into());
+        object["apiVersion"] = resource.api_version().into();
+        object["kind"] = resource.kind.into();
         object["metadata"]["name"] = name.into();
         let created =
             self.api().create::<Value>(resource, &ObjectKey::new(NAMESPACE, ""), "", &object, MANAGER).await;
@@ -182,7 +197,8 @@ impl Story<'_> {
 
     /// Waits until an object's condition has this reason.
     async fn condition(&self, resource: &Resource, name: &str, reason: &str) -> Result<(), Failure> {
-        let (what, since) = (format!("{} {name} to report {reason}", resource.kind), self.clock.monotonic());
+        let what = format!("{} {name} to report {reason}", resource.kind);
+        let since = self.clock.monotonic();
         loop {
             let condition = &self.get(resource, name).await?["status"]["conditions"][0];
             if condition["reason"] == reason {
@@ -192,17 +208,18 @@ impl Story<'_> {
         }
     }
 
-    /// The record of the rotation, once it passes `test`.
+    /// Waits until the record of the rotation passes `test`, and returns it. `what` describes the wait if it times out.
     async fn rotation(&self, what: &str, test: impl Fn(&Rotation) -> bool) -> Result<Rotation, Failure> {
         let find = |trace: &Trace| {
             trace.rotations.last().filter(|it| !it.previous().is_empty() && test(it)).cloned()
         };
-        self.traced(what, find).await
+        self.trace_until(what, find).await
     }
 
     /// Traces the Secret until `find` has a result.
-    async fn traced<T>(&self, what: &str, find: impl Fn(&Trace) -> Option<T>) -> Result<T, Failure> {
-        let (options, since) = (Options::new(Arc::new(SystemClock::new())), self.clock.monotonic());
+    async fn trace_until<T>(&self, what: &str, find: impl Fn(&Trace) -> Option<T>) -> Result<T, Failure> {
+        let options = Options::new(Arc::new(SystemClock::new()));
+        let since = self.clock.monotonic();
         loop {
             let traces = gather::report(self.client, NAMESPACE, &["db".to_owned()], &options).await;
             let trace = traces.map_err(Failure::problem)?.items.remove(0);
@@ -215,14 +232,14 @@ impl Story<'_> {
         }
     }
 
-    /// Fails if the wait for `what` has reached its limit. A long wait polls less often.
+    /// Sleeps between two polls, or fails if the wait for `what` has timed out. A long wait polls less often.
     async fn pause(&self, since: Duration, what: &str, last_seen: &str) -> Result<(), Failure> {
         let waited = self.clock.monotonic() - since;
-        if waited < STEP_LIMIT {
-            self.clock.sleep(POLL.max(waited / 10)).await;
+        if waited < STEP_TIMEOUT {
+            self.clock.sleep(POLL_INTERVAL.max(waited / 10)).await;
             return Ok(());
         }
-        let failure = Failure::timed_out(format!("waited {} s for {what}", STEP_LIMIT.as_secs()));
+        let failure = Failure::timed_out(format!("waited {} s for {what}", STEP_TIMEOUT.as_secs()));
         Err(if last_seen.is_empty() { failure } else { failure.next(format!("last seen: {last_seen}")) })
     }
 }

@@ -58,7 +58,7 @@ pub(crate) async fn run(global: &Global, flags: &Import) -> Result<Exit, Failure
     Ok(Exit::Done)
 }
 
-/// Parses the file, and prints its warnings.
+/// Parses the `.env` file at `path`, and prints its warnings.
 fn read(path: &Path) -> Result<SecretMap, Failure> {
     let input = Input::read_at_most(path, MAX_FILE)?;
     let name = printable(&input.name);
@@ -82,20 +82,20 @@ fn read(path: &Path) -> Result<SecretMap, Failure> {
     Ok(file.values)
 }
 
-/// Fails if the Secret cannot change, or if the change would displace the work of another tool unasked.
+/// Fails if the Secret is immutable, or if the import would overwrite another tool's values without `--overwrite`.
 fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), Failure> {
-    let held = |reason: String| {
+    let blocked = |reason: String| {
         Failure::problem(printable(&format!("secret/{} {reason}; nothing was written", flags.name)))
     };
     if secret.immutable == Some(true) {
-        return Err(held("is immutable".to_owned()).next("delete it first, or import under another name"));
+        return Err(blocked("is immutable".to_owned()).next("delete it first, or import under another name"));
     }
     if flags.overwrite {
         return Ok(());
     }
 
     if let Some(controller) = plan::controller(secret) {
-        return Err(held(format!("is managed by {controller}, which may undo the import"))
+        return Err(blocked(format!("is managed by {controller}, which may undo the import"))
             .next("change the values at their source, or add --overwrite"));
     }
 
@@ -106,7 +106,7 @@ fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), F
     if conflicts.is_empty() {
         return Ok(());
     }
-    Err(held(format!("differs from the file in {}", conflicts.join(" and ")))
+    Err(blocked(format!("differs from the file in {}", conflicts.join(" and ")))
         .next("to replace those values, which keeps no copy of them, add --overwrite"))
 }
 
@@ -169,7 +169,7 @@ fn failure(url: &str, error: &ApiError) -> Failure {
     }
 }
 
-/// A line for each group of keys. Unchanged keys are only counted.
+/// Formats a line for each action of the plan, with the names of its keys. Unchanged keys are only counted.
 fn describe(plan: &Plan) -> String {
     let mut text = String::new();
     for (action, names) in plan {

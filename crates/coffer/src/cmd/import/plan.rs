@@ -73,7 +73,7 @@ pub(super) fn plan(file: &SecretMap, secret: &Secret, prune: bool) -> Plan {
     plan
 }
 
-/// `None` only if the API server records imports as the sole manager of `key`.
+/// Returns the other tool that manages `key`. It is `None` only if the API server records imports as the sole manager.
 fn other_writer(secret: &Secret, key: &str) -> Option<OtherTool> {
     let field = format!("f:{key}");
     let entries = secret.metadata.managed_fields.iter().flatten();

@@ -15,6 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::print::keys as print;
 use crate::{put, say};
 
+/// Previews the next rotation, or the effects of `coffer keys init` if rotation is not set up.
 pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     if cluster.report_if_set_up().await?.is_none()
         && !is_embedded(&cluster.server).await
@@ -30,41 +31,48 @@ pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
         if cluster.global.output != Output::Table {
             say(text.trim_end());
         }
-        return print::either(cluster.global, &config, &text, "").map(|()| Exit::Done);
+        return print::by_output(cluster.global, &config, &text, "").map(|()| Exit::Done);
     }
+
     let change = Change { wait: Wait { wait: false, timeout: None }, dry_run: true };
     rotate(cluster, &Rotate { emergency: false, change }).await
 }
 
+/// Requests a rotation. On a `coffer up` where rotation is not set up yet, it sets that up instead.
 pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit, Failure> {
     if cluster.report_if_set_up().await?.is_none() && is_embedded(&cluster.server).await {
         return set_up(cluster, &flags.change).await;
     }
+
     let mut report = active_report(cluster).await?;
     if !flags.emergency && !flags.change.dry_run {
         report = cluster.after_queued_rollback(report, flags.change.wait.timeout).await?;
     }
     if flags.emergency {
-        (report.target_revision, report.deterministic) = (None, None);
+        report.target_revision = None;
+        report.deterministic = None;
     }
     let request = if flags.emergency { Request::Emergency } else { Request::Rotate };
     submit(cluster, &report, request, &flags.change).await
 }
 
-/// The first rotation on `coffer up`. Its one local server needs no throttling, and checks each file for losses.
+/// Sets up rotation on `coffer up`, which starts the first one. The delays are short, because the one local server
+/// needs no throttling and rejects a file that would lose a key.
 async fn set_up(cluster: &Cluster<'_>, flags: &Change) -> Result<Exit, Failure> {
     let spec = json!({"resources": ["secrets"], "pruneDelay": "1s", "migration": {"qps": 1000}});
     if flags.dry_run {
         let config = cluster.check(control::preview(&cluster.api, &spec).await)?;
         let text = "Rotation is not set up yet. The first rotation installs its CRDs, adds a new key to encryption.yaml,\n\
                     re-encrypts the stored objects and copies the old keys to encryption-history.bak.\n";
-        return print::either(cluster.global, &config, text, "").map(|()| Exit::Done);
+        return print::by_output(cluster.global, &config, text, "").map(|()| Exit::Done);
     }
+
     cluster.check(control::configure(&cluster.api, &cluster.clock, &spec).await)?;
     say("coffer: keys now rotate every 168h; change that with coffer keys init or coffer keys pause");
     conclude(cluster, &flags.wait, None, "Started the first rotation.").await
 }
 
+/// Requests an earlier key as the write key: the one of `--to`, or else the previous write key.
 pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<Exit, Failure> {
     let report = active_report(cluster).await?;
     let loaded = || report.keys.iter().filter(|key| key.loaded).filter_map(|key| key.revision);
@@ -72,6 +80,7 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     let is_recorded = |event: &str, revision| {
         report.history.iter().any(|entry| entry.event == event && entry.keys == format!("key_{revision}"))
     };
+
     let revision = match flags.to {
         Some(to) if report.keys.iter().all(|key| key.revision != Some(to)) => {
             Err(format!("key_{to} is in no configuration; it was pruned, or never created"))
@@ -81,7 +90,7 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
         }
         None => report
             .unfinished_rollback()
-            .or_else(|| last_writer(loaded().filter(|revision| *revision < limit), is_recorded))
+            .or_else(|| last_write_key(loaded().filter(|revision| *revision < limit), is_recorded))
             .ok_or("no earlier revision has been the write key; --to selects any loaded one".to_owned()),
     };
     let revision =
@@ -89,8 +98,12 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     submit(cluster, &report, Request::Rollback(revision), &flags.change).await
 }
 
-/// The newest revision that has been the write key. One that was started and never promoted may lack approval.
-fn last_writer(revisions: impl Iterator<Item = u64>, is_recorded: impl Fn(&str, u64) -> bool) -> Option<u64> {
+/// Returns the newest of `revisions` that has been the write key. One that was started and never promoted is skipped,
+/// because it may lack approval.
+fn last_write_key(
+    revisions: impl Iterator<Item = u64>,
+    is_recorded: impl Fn(&str, u64) -> bool,
+) -> Option<u64> {
     revisions
         .filter(|revision| is_recorded("Promoted", *revision) || !is_recorded("Started", *revision))
         // A former Standby has recorded promotions, but no start.
@@ -104,6 +117,7 @@ pub(super) async fn approve(cluster: &Cluster<'_>, flags: &Approve) -> Result<Ex
     if let Some(other) = flags.revision.filter(|named| *named != revision) {
         return Err(Failure::problem(format!("the pending revision is {revision}, not {other}")));
     }
+
     warn(&report);
     if flags.change.dry_run {
         return print::preview(cluster.global, &report.preview(None)).map(|()| Exit::Done);
@@ -119,9 +133,10 @@ pub(super) async fn pause(cluster: &Cluster<'_>, flags: &Pause, paused: bool) ->
     }
     cluster.check(control::set_paused(&cluster.api, paused).await)?;
     let text = if paused { "Paused. Continue with: coffer keys resume\n" } else { "Resumed.\n" };
-    print::either(cluster.global, &cluster.report().await?, text, "").map(|()| Exit::Done)
+    print::by_output(cluster.global, &cluster.report().await?, text, "").map(|()| Exit::Done)
 }
 
+/// Returns the manager's report, and fails on a cluster that does not choose its keys: a Standby, or one with a KMS.
 async fn active_report(cluster: &Cluster<'_>) -> Result<Report, Failure> {
     let report = cluster.report().await?;
     if report.kms.is_some() {
@@ -135,6 +150,7 @@ async fn active_report(cluster: &Cluster<'_>) -> Result<Report, Failure> {
     }
 }
 
+/// Submits `request` to the manager, or only previews it in a dry run.
 async fn submit(
     cluster: &Cluster<'_>,
     report: &Report,
@@ -152,15 +168,16 @@ async fn submit(
     if report.paused {
         return Err(paused());
     }
-    let id = match joined(report, request) {
+
+    let id = match covering_request(report, request) {
         Some(id) => id.to_owned(),
         None => cluster.check(control::request(&cluster.api, request, &SystemRandom::new()).await)?,
     };
     conclude(cluster, &flags.wait, Some(&id), &format!("Requested {} as the write key.", preview.key)).await
 }
 
-/// The ID of an unfinished request that does all that `request` asks for. A new one would replace it.
-fn joined(report: &Report, request: Request) -> Option<&str> {
+/// Returns the ID of an unfinished request that already covers `request`, and that a new one would replace.
+fn covering_request(report: &Report, request: Request) -> Option<&str> {
     match (request, report.queued()) {
         (Request::Rotate, Some(Request::Rotate | Request::Emergency)) => report.pending_request.as_deref(),
         (Request::Rollback(_), Some(queued)) if queued == request => report.pending_request.as_deref(),
@@ -179,6 +196,7 @@ fn warn(report: &Report) {
     }
 }
 
+/// Ends a command that has submitted a change. It prints `done` or the status, and with `--wait` it first waits.
 async fn conclude(
     cluster: &Cluster<'_>,
     flags: &Wait,
@@ -188,6 +206,7 @@ async fn conclude(
     if !flags.wait && cluster.global.output == Output::Table {
         return put(&format!("{done} Follow it with: coffer keys status --wait\n")).map(|()| Exit::Done);
     }
+
     let report =
         if flags.wait { cluster.wait(flags.timeout, request).await? } else { cluster.report().await? };
     print::status(cluster.global, &report, cluster.clock.now())?;
@@ -196,12 +215,12 @@ async fn conclude(
 
 #[cfg(test)]
 mod tests {
-    use super::last_writer;
+    use super::last_write_key;
 
     #[test]
     fn a_rollback_skips_a_key_that_never_wrote() {
         let choose =
-            |history: &[(&str, u64)]| last_writer(1..3, |event, key| history.contains(&(event, key)));
+            |history: &[(&str, u64)]| last_write_key(1..3, |event, key| history.contains(&(event, key)));
         assert_eq!(choose(&[]), Some(2));
         assert_eq!(choose(&[("Started", 2)]), Some(1));
         assert_eq!(choose(&[("Promoted", 1)]), Some(1));

@@ -22,6 +22,7 @@ const PROBLEM_TIMEOUT: Duration = Duration::from_secs(20);
 /// Waiting ends when the API server or the manager has been absent this long.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// A connection to the cluster whose keys a command manages.
 pub(in crate::cmd) struct Cluster<'a> {
     pub(super) global: &'a Global,
     pub(super) server: Server,
@@ -38,7 +39,7 @@ impl<'a> Cluster<'a> {
         Self { global, api: Api::new(server.client.clone()), server, clock: SystemClock::new() }
     }
 
-    /// Gives an error its exit code and hint.
+    /// Converts an error of the rotation API to a failure with the right exit code and advice.
     pub(super) fn check<T>(&self, result: Result<T, Error>) -> Result<T, Failure> {
         result.map_err(|error| {
             let unreachable = Failure::unreachable(format!("{}: {error}", self.server.url));
@@ -62,7 +63,7 @@ impl<'a> Cluster<'a> {
         self.confirmed(true).await
     }
 
-    /// See [`Report::confirm`].
+    /// Reads the manager's report, and fails if rotation is not set up. `always` is passed to [`Report::confirm`].
     async fn confirmed(&self, always: bool) -> Result<Report, Failure> {
         let found = self.report_if_set_up().await?;
         if found.is_none()
@@ -95,9 +96,13 @@ impl<'a> Cluster<'a> {
         request: Option<&str>,
     ) -> Result<Report, Failure> {
         let started = self.clock.monotonic();
-        let (mut healthy_at, mut idle_at, mut narrator) = (started, None, Narrator::default());
+        let mut healthy_at = started;
+        let mut idle_at = None;
+        let mut narrator = Narrator::default();
+
         loop {
-            let (result, now) = (self.confirmed(false).await, self.clock.monotonic());
+            let result = self.confirmed(false).await;
+            let now = self.clock.monotonic();
             let trouble = match result {
                 Ok(report) if is_finished(&report, request)? => {
                     if !is_settling(&report) || PROBLEM_TIMEOUT <= now - *idle_at.get_or_insert(now) {
@@ -113,6 +118,7 @@ impl<'a> Cluster<'a> {
                 Err(failure) if failure.exit == Exit::Unreachable => Some((failure, ABSENCE_TIMEOUT)),
                 Err(failure) => return Err(failure),
             };
+
             match trouble {
                 Some((failure, limit)) if limit <= now - healthy_at => return Err(failure),
                 Some(_) => {}
@@ -122,6 +128,7 @@ impl<'a> Cluster<'a> {
                 return Err(Failure::timed_out(format!("timed out in {}", narrator.line))
                     .next("the manager continues; follow it with: coffer keys status --wait"));
             }
+
             self.clock
                 .sleep(((now - started) / 5).clamp(Duration::from_millis(200), Duration::from_secs(1)))
                 .await;
@@ -148,14 +155,15 @@ impl<'a> Cluster<'a> {
         Ok(report)
     }
 
-    /// A reason to stop waiting, and how long it is tolerated.
+    /// Returns a problem that keeps the manager from finishing, and how long the wait tolerates it.
     fn trouble(&self, report: &Report) -> Option<(Failure, Duration)> {
         let is_current = report.is_current(self.clock.now());
         if report.phase == Phase::Pending || !is_current {
             let outdated = report.conditions.iter().find(|it| is_current && it.reason == "StatusOutdated");
             return Some((undetermined(outdated.map(|it| it.message.as_str())), ABSENCE_TIMEOUT));
         }
-        // Only ready approval waits for a Standby that has other keys.
+
+        // Only the policy ready-approval waits for the Standby, so only then do its conditions block the rotation.
         let awaits_standby = report.phase == Phase::AwaitingApproval
             && report
                 .deterministic
@@ -178,10 +186,13 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Why the phase is not known. `doubt` is the reason for which a recent status does not count.
-fn undetermined(doubt: Option<&str>) -> Failure {
-    let (message, next) = match doubt {
-        Some(doubt) => (doubt, "check that the agents and the manager run, and that you can reach /metrics"),
+/// Builds the failure for a rotation whose phase is unknown. `outdated` is the reason why a recent status cannot be
+/// trusted, or `None` if there is no recent status.
+fn undetermined(outdated: Option<&str>) -> Failure {
+    let (message, next) = match outdated {
+        Some(outdated) => {
+            (outdated, "check that the agents and the manager run, and that you can reach /metrics")
+        }
         None => ("no key manager responds", "start one with: coffer keys run"),
     };
     Failure { exit: Exit::Undetermined, ..Failure::problem(message) }.next(next)
@@ -193,6 +204,7 @@ fn is_settling(report: &Report) -> bool {
     report.conditions.iter().any(|condition| reasons.contains(&condition.reason.as_str()))
 }
 
+/// Whether the manager is idle. Fails if rotation is paused, or if the `request` with that ID was rejected or replaced.
 fn is_finished(report: &Report, request: Option<&str>) -> Result<bool, Failure> {
     let request = request.map(|id| report.successor(id));
     let taken_up = request == Some(report.last_request.as_str());
@@ -221,7 +233,7 @@ struct Narrator {
 impl Narrator {
     fn show(&mut self, report: &Report) {
         let line = print::phase(report);
-        // A phase that has only stopped waiting is no news.
+        // A phase that has only lost its message is not printed again.
         if !self.line.starts_with(&line) {
             self.bar = None;
             say(&line);
@@ -243,9 +255,10 @@ mod tests {
 
     #[test]
     fn a_manager_that_reports_is_not_called_absent() {
-        let (doubted, absent) = (undetermined(Some("cannot read /metrics")), undetermined(None));
-        assert_eq!((doubted.exit, absent.exit), (Exit::Undetermined, Exit::Undetermined));
-        assert_eq!(doubted.message, "cannot read /metrics");
+        let outdated = undetermined(Some("cannot read /metrics"));
+        let absent = undetermined(None);
+        assert_eq!((outdated.exit, absent.exit), (Exit::Undetermined, Exit::Undetermined));
+        assert_eq!(outdated.message, "cannot read /metrics");
         assert_eq!(absent.message, "no key manager responds");
     }
 }

@@ -8,13 +8,13 @@ use crate::cli::{Derive, Global, Output};
 use crate::exit::{Exit, Failure};
 use crate::{print, put};
 
-/// What `-o json` shows.
+/// The output of `coffer keys derive -o json`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Derived<'a> {
     group: &'a str,
     dimension: &'a str,
-    /// As text: a JSON number above 2^53 is not the same everywhere.
+    /// The revision as a string, because not every JSON parser preserves a number above 2^53.
     revision: String,
     algorithm: &'static str,
     profile: String,
@@ -24,7 +24,7 @@ struct Derived<'a> {
     key: Option<&'a str>,
 }
 
-/// Prints the key, or its check value.
+/// Derives a key from the root and a seed, and prints it, or only its check value with `--check-only`.
 pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     let wrong_flag = |flag: &str, error: &DeriveError| Failure::usage(format!("{flag}: {error}"));
     let algorithm: Algorithm = flags.algorithm.parse().map_err(|error| {
@@ -35,6 +35,7 @@ pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
         let names: Vec<String> = Profile::all().map(|profile| profile.to_string()).collect();
         wrong_flag("--profile", &error).next(format!("use one of {}", names.join(", ")))
     })?;
+
     let root = super::root::read_file(&flags.root_file)?;
     let identity = KeyIdentity { group: &flags.group, dimension: &flags.dimension, revision: flags.revision };
     let bundle = Bundle { identity, seed: &flags.seed, algorithm };
@@ -46,6 +47,7 @@ pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     let check = key_check_value(key.expose(), identity).ok_or_else(|| Failure::problem("no check value"))?;
     let encoded = to_base64(&key);
     let encoded = std::str::from_utf8(encoded.expose()).map_err(Failure::problem)?;
+
     match global.output {
         Output::Table => put(&format!("{}\n", if flags.check_only { &check } else { encoded }))?,
         Output::Name => put(&format!("key_{}\n", flags.revision))?,

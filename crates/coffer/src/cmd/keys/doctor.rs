@@ -8,6 +8,7 @@ use crate::cli::rotation::Doctor;
 use crate::exit::{Exit, Failure};
 use crate::print;
 
+/// Diagnoses the key rotation of one site, or of the pair if the flags select a Standby.
 pub(super) async fn run(cluster: &Cluster<'_>, flags: &Doctor) -> Result<Exit, Failure> {
     let site = Site::read(&cluster.api, &cluster.clock);
     let diagnosis = if flags.standby_kubeconfig.is_some() || flags.standby_context.is_some() {

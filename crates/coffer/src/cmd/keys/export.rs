@@ -16,7 +16,7 @@ use crate::exit::{Exit, Failure};
 use crate::print::export::{self as print, Exported};
 
 const DEFAULT_CONFIG: &str = "/etc/kubernetes/encryption-provider.conf";
-/// A server without its etcd accepts requests and never responds.
+/// The time limit for the requests to the cluster. A server without its etcd accepts requests and never responds.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_RESPONSE: &str = "the API server did not respond in 30 seconds";
 
@@ -25,11 +25,13 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
     let protection = protection(flags)?;
+
     let mut collection = read_files(flags)?;
     let (api, coverage) = match flags.offline {
         true => (None, Coverage::default()),
         false => read_cluster(global, &mut collection).await,
     };
+
     let (allowed_missing, missing) =
         coverage.missing.into_iter().partition(|key| flags.allow_missing.contains(&key.name));
     let mut exported = Exported {
@@ -43,6 +45,7 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
         unknown: [collection.damage(), &coverage.unknown].concat(),
         recorded: false,
     };
+
     if let Some(out) = out {
         let now = SystemClock::new().now();
         let written = match is_stdout(out) {
@@ -58,6 +61,7 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
             record_in_cluster(api, &written, &mut exported).await;
         }
     }
+
     print::exported(global, &exported)?;
     Ok(match (exported.missing.is_empty(), exported.unknown.is_empty()) {
         (false, _) => Exit::Problem,
@@ -88,6 +92,7 @@ fn read_files(flags: &Export) -> Result<Collection, Failure> {
     files.read()
 }
 
+/// Awaits `request`, or returns `None` after [`CLUSTER_TIMEOUT`].
 async fn in_time<T>(request: impl Future<Output = T>) -> Option<T> {
     let clock = SystemClock::new();
     tokio::select! {
@@ -96,6 +101,8 @@ async fn in_time<T>(request: impl Future<Output = T>) -> Option<T> {
     }
 }
 
+/// Adds the cluster's keys to `collection`, and returns which keys it still lacks. The client is `None` if the cluster
+/// could not be reached.
 async fn read_cluster(global: &Global, collection: &mut Collection) -> (Option<Api>, Coverage) {
     let api = match client::connect(global).await {
         Ok(server) => Api::new(server.client),

@@ -15,12 +15,13 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
     if let Some(resources) = &flags.resources {
         check_resources(cluster, resources).await?;
     }
-    // Detection cannot tell which file the agents were given, so it never refuses.
+    // Detecting the distribution cannot show which file the agents were given, so this is only a warning.
     if !flags.follow_kms
         && let Some(warning) = doctor::distribution_warning(&cluster.api, &cluster.clock).await
     {
         say(&format!("coffer: warning: {warning}"));
     }
+
     let file = flags.config.as_deref().map(NodeFile::read).transpose().map_err(Failure::unreachable)?;
     let config = match control::preview(&cluster.api, &changes(flags)).await {
         Err(Error::Rejected(rule)) => return Err(Failure::usage(rule)),
@@ -28,6 +29,7 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
     };
     let rules = file.as_ref().map(|file| &file.keys.rules[..]);
     let effects = print::keys::effects(&cluster.check(control::effects(&cluster.api, &config, rules).await)?);
+
     if flags.dry_run && matches!(cluster.global.output, Output::Table | Output::Yaml) {
         put(&format!("{CRDS}---\n{}", print::document(&config, Output::Yaml)?))?;
         say(&effects);
@@ -38,11 +40,12 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         cluster.check(control::configure(&cluster.api, &cluster.clock, &changes(flags)).await)?;
     }
     let text = "Configured key rotation. Follow it with: coffer keys status --wait\n";
-    print::keys::either(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
+    print::keys::by_output(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
     Ok(Exit::Done)
 }
 
-/// A misspelt resource would stay in plaintext. A Standby may receive the CRD later.
+/// Rejects a resource that the server does not have, because a misspelt one would stay in plaintext. On a Standby this
+/// is only a warning, as it may receive the CRD later.
 async fn check_resources(cluster: &Cluster<'_>, resources: &[String]) -> Result<(), Failure> {
     let unserved = cluster.check(control::unserved(&cluster.api, resources).await)?;
     if unserved.is_empty() {
@@ -56,7 +59,7 @@ async fn check_resources(cluster: &Cluster<'_>, resources: &[String]) -> Result<
     Err(Failure::usage(message).next("use the plural and its group, such as configmaps or deployments.apps"))
 }
 
-/// A merge patch of the spec with the flags that were given.
+/// Builds a merge patch for the spec of the EtcdEncryptionConfig from the flags that were given.
 fn changes(flags: &Init) -> Json {
     let policy = flags
         .approval
@@ -81,6 +84,7 @@ fn changes(flags: &Init) -> Json {
         ("deterministic.activationPolicy", json!(policy)),
         ("deterministic.approvalDelay", json!(flags.approval_delay)),
     ];
+
     let mut spec = json!({});
     for (path, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
         *path.split('.').fold(&mut spec, |parent, name| &mut parent[name]) = value;

@@ -11,6 +11,7 @@ use super::root;
 use crate::exit::Failure;
 use crate::print::escaped;
 
+/// The paths of the files to read keys from, by their format.
 pub(super) struct KeyFiles<'a> {
     pub(super) configs: &'a [PathBuf],
     /// Configurations whose histories and backups are read too.
@@ -27,10 +28,10 @@ impl KeyFiles<'_> {
         for file in self.roots {
             collection.add_root(root::read_file(file)?);
         }
-        each(self.configs, |file| collection.add_config(file))?;
-        each(self.nodes, |file| collection.add_node(file))?;
-        each(self.histories, |file| collection.add_history(file))?;
-        each(self.exports, |file| collection.add_export(file, self.identities))?;
+        add_each(self.configs, |file| collection.add_config(file))?;
+        add_each(self.nodes, |file| collection.add_node(file))?;
+        add_each(self.histories, |file| collection.add_history(file))?;
+        add_each(self.exports, |file| collection.add_export(file, self.identities))?;
         Ok(collection)
     }
 }
@@ -43,7 +44,7 @@ pub(in crate::cmd) fn identities(
     let is_stdin = |file: &Path| file.as_os_str() == "-";
     let (piped, named): (Vec<PathBuf>, Vec<PathBuf>) = files.iter().cloned().partition(|file| is_stdin(file));
     let mut identities = Identities::default();
-    each(&named, |file| identities.add_file(file))?;
+    add_each(&named, |file| identities.add_file(file))?;
 
     if !piped.is_empty() {
         if backups.iter().copied().flatten().any(is_stdin) {
@@ -61,7 +62,7 @@ pub(in crate::cmd) fn no_escrow(backup: &Backup, prefix: &str, advice: &str) -> 
     failure.next(other_prefix(backup, prefix).as_deref().unwrap_or(advice))
 }
 
-/// The advice for a backup whose cluster is stored under another prefix than `prefix`.
+/// Returns the advice to change `--etcd-prefix` if the backup's escrows are all under other prefixes than `prefix`.
 pub(super) fn other_prefix(backup: &Backup, prefix: &str) -> Option<String> {
     let escrows = Escrows::read(backup).ok()?;
     let found = escrows.prefixes();
@@ -79,7 +80,8 @@ pub(super) fn is_stdout(out: &Path) -> bool {
     out.as_os_str() == "-"
 }
 
-fn each(files: &[PathBuf], mut add: impl FnMut(&Path) -> Result<(), Error>) -> Result<(), Failure> {
+/// Calls `add` for each file. An error gets exit code 3 if the file is unreadable, and otherwise 1.
+fn add_each(files: &[PathBuf], mut add: impl FnMut(&Path) -> Result<(), Error>) -> Result<(), Failure> {
     files.iter().try_for_each(|file| {
         add(file).map_err(|error| match file.is_file() && std::fs::File::open(file).is_ok() {
             true => Failure::problem(error),

@@ -20,16 +20,17 @@ use crate::{client, put, say};
 const PERMISSIONS: &str =
     "migration needs list and patch on each resource in all namespaces; select another user with --context";
 
-/// Rewrites, and prints what became of it; 1 when an object could not be rewritten.
+/// Rewrites the stored objects under the write key, and prints the counts. Exits with 1 if one could not be rewritten.
 pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
-    // A user of kube-apiserver is usually forbidden to request this.
+    // kube-apiserver usually denies this request, so a failure only means that the keys are unknown.
     let drift = stored::drift(&server).await.ok().flatten();
-    let loaded = || stored::require_loaded(drift.as_ref(), &[]);
+    let require_loaded = || stored::require_loaded(drift.as_ref(), &[]);
     if drift.as_ref().is_some_and(|drift| !drift.only_in_memory(&[]).is_empty()) {
         // Migrating would put more objects under a key that a restart loses.
-        loaded()?;
+        require_loaded()?;
     }
+
     let mut configured: Vec<String> =
         drift.iter().flat_map(|drift| drift.resources()).map(str::to_owned).collect();
     if flags.resources.is_empty()
@@ -38,33 +39,36 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
         configured.extend(rotation.resources);
     }
     let objects = resources(&server, &flags.resources, configured).await?;
+
     let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
     if let Some(file) = &flags.checkpoint {
-        progress = resumed(file, progress)?;
-        // Before anything is done that could not be kept.
+        progress = load_checkpoint(file, progress)?;
+        // An unwritable checkpoint must fail before any work is done.
         save(file, &progress).map_err(|error| unusable("write", file, &error))?;
     }
-    // Until here there is nothing to tell, and a signal just ends it.
+
+    // Up to here there is no progress to report, so a signal simply ends the process.
     let mut signals = Signals::listen()?;
     let options = Options { rate: flags.rate, clock: Arc::new(SystemClock::new()) };
     let mut bar = Bar::items("rewriting");
-    let mut keep = |progress: &Progress| {
+    let mut on_progress = |progress: &Progress| {
         bar.show(progress.done(), progress.done() + progress.remaining());
         flags.checkpoint.as_deref().map_or(Ok(()), |file| save(file, progress))
     };
     let ended = tokio::select! {
-        ended = migrate(&objects, &mut progress, &options, &mut keep) => Some(ended),
-        () = signals.asked_to_end() => None,
+        ended = migrate(&objects, &mut progress, &options, &mut on_progress) => Some(ended),
+        () = signals.shutdown_requested() => None,
     };
     drop(bar);
-    put(&shown(&progress, global)?)?;
+    put(&format_progress(&progress, global)?)?;
+
     let next = match &ended {
         Some(Err(Stopped::List { error, .. } | Stopped::Forbidden { error, .. })) => match error.error.code {
             401 => client::CHECK_CREDENTIALS.to_owned(),
             403 => PERMISSIONS.to_owned(),
-            _ => go_on(flags),
+            _ => resume_advice(flags),
         },
-        _ => go_on(flags),
+        _ => resume_advice(flags),
     };
     match ended {
         None => Err(Failure::problem("interrupted before completion").next(next)),
@@ -76,17 +80,17 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
             if let Some(file) = flags.checkpoint.as_deref() {
                 remove(file)?;
             }
-            loaded()?;
+            require_loaded()?;
             if drift.is_none() && !flags.dry_run {
-                say(&unverified(flags, &progress));
+                say(&unverified_notice(flags, &progress));
             }
             Ok(if progress.failed() == 0 { Exit::Done } else { Exit::Problem })
         }
     }
 }
 
-/// What a finished run does not prove if the server does not report its encryption configuration.
-fn unverified(flags: &Migrate, progress: &Progress) -> String {
+/// Returns the warning for a finished run on a server that does not report which keys it has loaded.
+fn unverified_notice(flags: &Migrate, progress: &Progress) -> String {
     let scope = if flags.resources.is_empty() && progress.resources.len() == 1 {
         ", and only Secrets were processed"
     } else {
@@ -98,7 +102,7 @@ fn unverified(flags: &Migrate, progress: &Progress) -> String {
     )
 }
 
-fn go_on(flags: &Migrate) -> String {
+fn resume_advice(flags: &Migrate) -> String {
     match &flags.checkpoint {
         Some(_) => "run the same command to resume".to_owned(),
         None => "run the same command again; each migrated object costs one request. With --checkpoint FILE it resumes where it stopped"
@@ -106,7 +110,8 @@ fn go_on(flags: &Migrate) -> String {
     }
 }
 
-/// Those that are named; else Secrets and whatever else is known to be encrypted, if the server serves that.
+/// Returns a client for the resources to migrate: the `named` ones, or else Secrets and those of the `configured` ones
+/// that the server has.
 async fn resources(
     server: &client::Server,
     named: &[String],
@@ -132,26 +137,27 @@ fn unusable(verb: &str, file: &Path, error: &io::Error) -> Failure {
         .next("specify a writable file in an existing directory with --checkpoint")
 }
 
-/// What an earlier run left, or the `new` beginning.
-fn resumed(file: &Path, new: Progress) -> Result<Progress, Failure> {
+/// Loads the progress of an earlier run from the checkpoint `file`, or returns `new` if that does not exist.
+fn load_checkpoint(file: &Path, new: Progress) -> Result<Progress, Failure> {
     let text = match std::fs::read(file) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(new),
         Err(error) => return Err(unusable("read", file, &error)),
     };
+
     let other = |what: &str| {
         Failure::usage(format!("{} {what}", file.display()))
             .next("specify another file with --checkpoint, or remove this one to start over")
     };
     let progress: Progress = serde_json::from_slice(&text).map_err(|_| other("is not a checkpoint"))?;
-    let resources: Vec<String> = new.resources.into_iter().map(|of| of.resource).collect();
+    let resources: Vec<String> = new.resources.into_iter().map(|counted| counted.resource).collect();
     match progress.belongs_to(&new.server, &resources, new.dry_run) {
         true => Ok(progress),
         false => Err(other("is the checkpoint of another run: other resources, or another server")),
     }
 }
 
-/// Written beside its place and renamed: a crash leaves the old one or the new one.
+/// Writes the checkpoint to a temporary file and renames that, so a crash leaves either the old or the new one.
 fn save(file: &Path, progress: &Progress) -> io::Result<()> {
     let directory = match file.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -159,6 +165,7 @@ fn save(file: &Path, progress: &Progress) -> io::Result<()> {
     };
     let mut temporary = file.as_os_str().to_owned();
     temporary.push(".new");
+
     let mut new = std::fs::File::create(&temporary)?;
     new.write_all(&serde_json::to_vec_pretty(progress)?)?;
     new.sync_all()?;
@@ -175,14 +182,16 @@ fn remove(file: &Path) -> Result<(), Failure> {
     }
 }
 
-fn shown(progress: &Progress, global: &Global) -> Result<String, Failure> {
+fn format_progress(progress: &Progress, global: &Global) -> Result<String, Failure> {
     match global.output {
         Output::Table => Ok(table(progress)),
         Output::Json | Output::Yaml => print::document(progress, global.output),
         Output::Name => Ok(progress
             .resources
             .iter()
-            .flat_map(|of| of.failed.iter().map(move |failed| format!("{}/{}", of.resource, failed.name)))
+            .flat_map(|counted| {
+                counted.failed.iter().map(move |failed| format!("{}/{}", counted.resource, failed.name))
+            })
             .map(|name| escaped(&name) + "\n")
             .collect()),
     }
@@ -192,18 +201,20 @@ fn table(progress: &Progress) -> String {
     let head = ["RESOURCE", "DONE", "REWRITTEN", "GONE", "FAILED", "STATE"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     let mut failures = Vec::new();
-    for of in &progress.resources {
-        let state = match (of.finished, progress.dry_run) {
+    for counted in &progress.resources {
+        let state = match (counted.finished, progress.dry_run) {
             (true, true) => "nothing was written; coffer audit lists the objects that need migration",
             (true, false) => "finished",
             (false, _) => "not finished",
         };
-        let counts = [of.done, of.rewritten, of.gone, of.failed.len() as u64].map(|count| count.to_string());
-        rows.push([vec![of.resource.clone()], counts.to_vec(), vec![state.to_owned()]].concat());
-        failures.extend(of.failed.iter().map(|failed| {
-            vec![escaped(&format!("{}/{}", of.resource, failed.name)), escaped(&failed.reason)]
+        let counts = [counted.done, counted.rewritten, counted.gone, counted.failed.len() as u64]
+            .map(|count| count.to_string());
+        rows.push([vec![counted.resource.clone()], counts.to_vec(), vec![state.to_owned()]].concat());
+        failures.extend(counted.failed.iter().map(|failed| {
+            vec![escaped(&format!("{}/{}", counted.resource, failed.name)), escaped(&failed.reason)]
         }));
     }
+
     let mut text = columns(&rows, "");
     if !failures.is_empty() {
         text.push_str("\nNot rewritten\n");

@@ -43,7 +43,8 @@ pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exi
     }
 }
 
-/// A crash must not write keys to disk. The limit alone does not stop a dump that is piped to a program.
+/// Disables core dumps, so that a crash writes no key to disk. The size limit alone does not stop a dump that is piped
+/// to a program.
 #[cfg(target_os = "linux")]
 pub(super) fn forbid_core_dumps() -> Result<(), Failure> {
     use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};

@@ -20,10 +20,12 @@ use crate::{print, put_secret, say};
 const OTHER_SOURCES: &str =
     "name a later backup with --escrow-from, or use --config, --export, --history or --root-file";
 
-/// Writes the configuration. Exits with 1 if a key is missing, and with 4 if values need a KMS plugin.
+/// Rebuilds an EncryptionConfiguration that decrypts a backup. Exits with 1 if a key is missing, and with 4 if values
+/// need a KMS plugin.
 pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
+
     let files = KeyFiles {
         configs: &flags.config,
         nodes: &[],
@@ -37,14 +39,17 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     };
     let mut collection = files.read()?;
     warn_of(collection.damage());
+
     let backup = stored::backup(&flags.snapshot)?;
     if !flags.identity.is_empty() {
         let reported = collection.damage().len();
         add_escrows(&mut collection, &backup, files.identities, flags)?;
         warn_of(&collection.damage()[reported..]);
     }
+
     let sources = collection.into_sources(flags.etcd_prefix.clone());
-    let (mut bar, mut total) = (Progress::items("reading"), 0);
+    let mut bar = Progress::items("reading");
+    let mut total = 0;
     let backup = &backup;
     let mut scan = move |visit: &mut dyn FnMut(&[u8], &[u8])| {
         let mut done = 0;
@@ -61,10 +66,12 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let recovered = recovered.map_err(|error| {
         Failure::problem(error).next(other_prefix(backup, &flags.etcd_prefix).unwrap_or_default())
     })?;
+
     if !out.is_some_and(is_stdout) {
         print::keys::recovered(global, &recovered)?;
     }
     explain(&recovered);
+
     let complete = recovered.missing_keys().is_empty();
     match out {
         Some(out) if recovered.decrypted.is_empty() && recovered.plugins.is_empty() => {
@@ -79,6 +86,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
         }
         None => {}
     }
+
     Ok(match (complete, recovered.undecryptable.is_empty()) {
         (false, _) => Exit::Problem,
         (true, false) => Exit::Undetermined,
@@ -90,7 +98,8 @@ fn warn_of(damage: &[String]) {
     damage.iter().for_each(|damage| say(&format!("coffer: warning: {}", escaped(damage))));
 }
 
-/// Fails only if the escrow is the one source of keys.
+/// Adds the keys from the escrow of `--escrow-from`, or else of `backup`. A missing or unreadable escrow is an error
+/// only if no other source has supplied a key.
 fn add_escrows(
     collection: &mut Collection,
     backup: &Backup,

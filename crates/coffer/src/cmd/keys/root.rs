@@ -17,18 +17,21 @@ use super::cluster::Cluster;
 use crate::cli::Global;
 use crate::cli::rotation::{RootCheck, RootCreate};
 use crate::exit::{Exit, Failure};
-use crate::print::keys::either;
+use crate::print::keys::by_output;
 use crate::say;
 
 /// The permission bits of the group and of other users.
 const OTHERS: u32 = 0o077;
 
+/// Installs the root of `--root-file` as a Secret, and first generates that file if it does not exist.
 pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<Exit, Failure> {
-    let (file, secret) = (flags.root_file.display(), format!("kube-system/{}", flags.name));
+    let file = flags.root_file.display();
+    let secret = format!("kube-system/{}", flags.name);
     let installed = cluster.check(control::read_root(&cluster.api, &flags.name).await)?;
     let is_new = !flags.root_file.exists();
     let root =
         if is_new { cluster.check(generate(&SystemRandom::new()))? } else { read_file(&flags.root_file)? };
+
     if installed.as_ref().is_some_and(|installed| *installed != root) {
         return Err(Failure::problem(format!(
             "Secret {secret} exists, and {file} does not contain its root"
@@ -41,11 +44,13 @@ pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<
         ))
         .next("copy the Active's root file here"));
     }
+
     if is_new && !flags.dry_run {
         create_private(&flags.root_file, &root)
             .map_err(|error| Failure::problem(format!("cannot create {file}: {error}")))?;
         say(&format!("coffer: generated {file}; back it up outside the cluster, and use it on both sites"));
     }
+
     let text = match (&installed, flags.dry_run) {
         (Some(_), _) => format!("Secret {secret} already equals {file}.\n"),
         (None, true) => {
@@ -57,9 +62,10 @@ pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<
         }
     };
     let shown = json!({"secret": secret, "newFile": is_new, "newSecret": installed.is_none(), "dryRun": flags.dry_run});
-    either(cluster.global, &shown, &text, &format!("secret/{}\n", flags.name)).map(|()| Exit::Done)
+    by_output(cluster.global, &shown, &text, &format!("secret/{}\n", flags.name)).map(|()| Exit::Done)
 }
 
+/// Prints the root's check value. Exits with 1 if the cluster's root differs from `--root-file`.
 pub(super) async fn check(global: &Global, flags: &RootCheck) -> Result<Exit, Failure> {
     let file = flags.root_file.as_deref().map(read_file).transpose()?;
     let (root, group) = match &file {
@@ -68,6 +74,7 @@ pub(super) async fn check(global: &Global, flags: &RootCheck) -> Result<Exit, Fa
     };
     let value = group.as_ref().and_then(|group| root_check_value(root.expose(), group));
     let matches = file.filter(|_| !flags.offline).map(|file| file == root);
+
     let mut text = match &value {
         Some(value) => format!("Root check value: {value}\n"),
         None => "The root is valid. Add --group to print its check value.\n".to_owned(),
@@ -76,11 +83,11 @@ pub(super) async fn check(global: &Global, flags: &RootCheck) -> Result<Exit, Fa
         if same { "The Secret equals the file.\n" } else { "The Secret differs from the file.\n" }
     });
     let shown = json!({"group": group, "rootCheckValue": value, "matchesFile": matches});
-    either(global, &shown, &text, &value.map(|value| value + "\n").unwrap_or_default())?;
+    by_output(global, &shown, &text, &value.map(|value| value + "\n").unwrap_or_default())?;
     Ok(if matches == Some(false) { Exit::Problem } else { Exit::Done })
 }
 
-/// The cluster's root and group.
+/// Reads the root from the cluster's Secret, and returns it with the group from `--group` or from the cluster.
 async fn installed(
     cluster: &Cluster<'_>,
     flags: &RootCheck,
@@ -104,8 +111,9 @@ pub(in crate::cmd) fn read_file(file: &Path) -> Result<SecretBytes, Failure> {
     })?;
     if root.len() != SECRET_LEN {
         return Err(Failure::problem(format!("{shown}: {}", DeriveError::Root(root.len())))
-            .next(repair(root.expose())));
+            .next(repair_advice(root.expose())));
     }
+
     #[cfg(unix)]
     let mode =
         file.metadata().ok().filter(|found| found.is_file()).map(|found| found.permissions().mode() & 0o777);
@@ -118,8 +126,8 @@ pub(in crate::cmd) fn read_file(file: &Path) -> Result<SecretBytes, Failure> {
     Ok(root)
 }
 
-/// The file may be the only copy of the root, so no advice overwrites it.
-fn repair(content: &[u8]) -> &'static str {
+/// Returns advice for a root file of the wrong length. The file may be the only copy, so no advice overwrites it.
+fn repair_advice(content: &[u8]) -> &'static str {
     let text: Vec<u8> = content.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let text = SecretBytes::from(text);
     match (text.len(), content.get(SECRET_LEN..)) {

@@ -32,9 +32,10 @@ use crate::signals::{self, Signals};
 
 /// The metric by which a server announces that it contains a manager and an agent.
 const EMBEDDED: &str = "coffer_keys_embedded";
-/// Coffer's server reloads at once, unless it rejects the file.
+/// How long the agent of `coffer up` waits for a reload. Coffer's server reloads at once, unless it rejects the file.
 const EMBEDDED_RELOAD_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Runs the key manager until a signal arrives or the site's role changes.
 pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<Exit, Failure> {
     let mut manager = new_manager(cluster.api, flags.timing, Arc::default())?;
     if flags.etcd.etcd_servers.is_empty() {
@@ -43,12 +44,14 @@ pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<
         let kv = store::open(&(&flags.etcd).into(), Path::new(""), &manager.clock).await?;
         manager.store = Some((kv, flags.etcd.etcd_prefix.clone()));
     }
+
     let (health, stop) = start("manager", flags.listen, &manager.metrics).await?;
     if let Some((kv, prefix)) = manager.store.clone() {
         let copier = Copier::new(manager.api.clone(), kv, prefix);
         let interval = manager.poll_interval;
         tokio::spawn(async move { copier.run(&SystemClock::new(), interval).await });
     }
+
     if let Some((old, new)) = manager.run(&health, &stop).await {
         return Err(Failure::unreachable(format!("the role changed from {old:?} to {new:?}"))
             .next("restart the manager to take the new role"));
@@ -57,6 +60,7 @@ pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<
     Ok(Exit::Done)
 }
 
+/// Runs the agent that maintains one node's encryption file, until a signal arrives.
 pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<Exit, Failure> {
     let recipients = recipients(&flags.escrow)?;
     NodeFile::read(&flags.config).map_err(|error| {
@@ -75,6 +79,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
     };
     let recipients =
         recipients.persist(&flags.config).map_err(|error| Failure::problem(error).next(advice))?;
+
     let server = match &flags.apiserver_url {
         Some(url) => {
             let config = client::configuration(cluster.global)?.with_server(url);
@@ -92,6 +97,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
         reload_timeout: flags.reload_timeout,
         clock: Arc::new(cluster.clock),
     };
+
     let metrics = Arc::default();
     let (health, stop) = start("agent", flags.listen, &metrics).await?;
     if !recipients.is_unset() {
@@ -104,7 +110,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
     Ok(Exit::Done)
 }
 
-/// An agent that writes nothing on its node, and takes no part in rotations.
+/// Runs an agent that only keeps the escrow up to date. It writes nothing on its node, and takes no part in rotations.
 async fn escrow_only(
     api: Api,
     node: String,
@@ -128,7 +134,8 @@ async fn escrow_only(
     Ok(Exit::Done)
 }
 
-/// There is no gauge once escrow has ended, because 1 would say that backups have one.
+/// Returns a function that sets the gauge `coffer_keys_escrow_current`. If the recipients turn escrow off, the gauge is
+/// not registered, because 1 would claim that backups have an escrow.
 fn escrow_gauge(metrics: &Registry, recipients: &Recipients) -> impl Fn(bool) + Send + Sync + use<> {
     let register =
         || metrics.gauge("coffer_keys_escrow_current", "1 if the escrow matches this node's file.", &[]);
@@ -140,7 +147,7 @@ fn escrow_gauge(metrics: &Registry, recipients: &Recipients) -> impl Fn(bool) + 
     }
 }
 
-/// clap's own error would quote the value, which may be a private key.
+/// Parses `--escrow-recipient`. This is not left to clap, whose error would quote a value that may be a private key.
 pub(crate) fn recipients(flags: &flags::EscrowFlags) -> Result<Recipients, Failure> {
     Recipients::parse(&flags.escrow_recipient)
         .map_err(|error| Failure::usage(format!("--escrow-recipient: {error}")))
@@ -160,12 +167,15 @@ async fn start(
     listen: ListenAddress,
     metrics: &Arc<Registry>,
 ) -> Result<(Arc<Health>, CancellationToken), Failure> {
-    let (health, stop) = (Arc::<Health>::default(), CancellationToken::new());
-    let (mut signals, signalled) = (Signals::listen()?, stop.clone());
+    let health = Arc::<Health>::default();
+    let stop = CancellationToken::new();
+    let mut signals = Signals::listen()?;
+    let signalled = stop.clone();
     tokio::spawn(async move {
-        signals.asked_to_end().await;
+        signals.shutdown_requested().await;
         signalled.cancel();
     });
+
     let mut line = format!("coffer: the key {name} is running");
     if let Some(address) = listen.0 {
         let (listener, address) = bind(address, "--listen").await?;
@@ -205,6 +215,7 @@ impl Embedded {
         let mut keeper =
             Keeper::new(api.clone(), self.node(), self.file.clone(), self.recipients.clone(), clock.clone());
         let mut copier = Copier::new(api, self.store.0.clone(), self.store.1.clone());
+
         let is_current = keeper.check().await;
         copier.check().await;
         report(is_current && !copier.has_failed());
@@ -231,12 +242,14 @@ impl Embedded {
         self.member.clone().unwrap_or_else(|| "local".to_owned())
     }
 
-    /// Does nothing until rotation is set up. A change of role restarts only the manager.
+    /// Waits until rotation is set up, and then runs the manager and the agent until `stop`. A change of role restarts
+    /// only the manager.
     pub(crate) async fn run(self, stop: CancellationToken) -> Result<(), Failure> {
         let node = self.node();
         let mut manager = new_manager(Api::new(self.client.clone()), self.timing, self.metrics)?;
         manager.store = Some(self.store);
         manager.identity.take_if(|_| self.member.is_none());
+
         let agent = Agent {
             api: manager.api.clone(),
             server: self.client,
@@ -246,6 +259,7 @@ impl Embedded {
             reload_timeout: EMBEDDED_RELOAD_TIMEOUT,
             clock: manager.clock.clone(),
         };
+
         let manage = async {
             while let Some((old, new)) = manager.run(&Health::default(), &stop).await {
                 tracing::info!(?old, ?new, "the role changed; restarting the key manager");

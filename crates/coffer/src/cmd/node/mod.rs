@@ -24,20 +24,22 @@ use crate::listen::bind;
 use crate::signals::{self, Signals};
 use crate::{client, say};
 
-/// Runs until it is asked to end.
+/// Runs the node agent until a signal arrives.
 pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let file = flags.config.as_deref().map(settings::read).transpose()?.unwrap_or_default();
     let Server { client, url } = client::connect(global).await?;
-    // Absolute, as the pods' reports tell it and as mount points are named.
+    // The path is absolute, because that is how it appears in pod reports and in the mount table.
     let root = std::path::absolute(&flags.root_dir).map_err(Failure::problem)?;
     let name = flags.hostname_override.clone().unwrap_or_else(host_name);
     let stop = CancellationToken::new();
-    let (started, place) = oneshot::channel();
+
+    let (started, location) = oneshot::channel();
     let mut config = config(client, name.clone(), root.clone(), Arc::default());
     config.started = Some(started);
     let settings = settings::standalone(flags, file, &config).await?;
     let runtime = settings.runtime.as_ref().map(coffer_node::Runtime::version);
+
     if let Some(address) = flags.metrics_addr {
         let listener = bind(address, "--metrics-addr").await?;
         tokio::spawn(coffer_runtime::health::serve(
@@ -47,23 +49,26 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
             stop.clone(),
         ));
     }
+
     let node = coffer_node::run_with(config, settings, stop.clone());
     tokio::pin!(node);
-    let told = async {
-        if let Ok(place) = place.await {
-            let (root, place) = (root.display(), place.describe());
+    let announce = async {
+        if let Ok(location) = location.await {
+            let root = root.display();
+            let location = location.describe();
             say(&format!("coffer: node {name} works for {url} until Ctrl-C; use -v for details"));
             say(&match &runtime {
                 Some(runtime) => format!("  its root directory is {root}; containers run on {runtime}"),
-                None => format!("  its root directory is {root}; Secret volumes are {place}"),
+                None => format!("  its root directory is {root}; Secret volumes are {location}"),
             });
         }
         std::future::pending::<()>().await;
     };
+
     tokio::select! {
         ended = &mut node => ended.map_err(|error| failure(&url, &error))?,
-        () = told => {}
-        () = signals.asked_to_end() => {
+        () = announce => {}
+        () = signals.shutdown_requested() => {
             stop.cancel();
             node.await.map_err(|error| failure(&url, &error))?;
             if runtime.is_none() {
@@ -76,7 +81,7 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
     Ok(Exit::Done)
 }
 
-/// A node on this machine.
+/// Builds the configuration of a node that uses this machine's clock, file system and mounts.
 pub(crate) fn config(
     client: kube::Client,
     node_name: String,
@@ -110,7 +115,7 @@ pub(crate) fn check_unused(root: &Path) -> Result<(), Failure> {
     })
 }
 
-/// Wipes and unmounts what a node left in memory, and says who would not let it go.
+/// Wipes and unmounts the Secret volumes that a node has left in memory, and reports a mount that was still busy.
 pub(crate) async fn clear(node_name: &str, root: &Path) -> Result<(), Failure> {
     let clock = SystemClock::new();
     let instance = instance(node_name, root);
@@ -125,17 +130,19 @@ pub(crate) async fn clear(node_name: &str, root: &Path) -> Result<(), Failure> {
     }
 }
 
+/// Returns the directories in which the node may keep Secret volumes in memory, in the order of preference.
 pub(super) fn memory_candidates() -> Vec<PathBuf> {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     runtime.into_iter().chain([PathBuf::from("/dev/shm")]).collect()
 }
 
-/// Two nodes of one name in two directories on one machine do not share a directory in memory.
+/// Returns the name of a node's directory in memory. It includes a hash of `root`, so that two nodes of the
+/// same name on one machine do not share it.
 fn instance(node_name: &str, root: &Path) -> String {
     format!("{node_name}-{:016x}", fingerprint(root))
 }
 
-/// FNV-1a of a path: the same at every start, and no secret.
+/// Hashes a path with FNV-1a, which gives the same result at every start. The path is not secret.
 fn fingerprint(path: &Path) -> u64 {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     absolute
@@ -145,19 +152,19 @@ fn fingerprint(path: &Path) -> u64 {
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
-/// What the user reads when the node cannot go on.
+/// Converts the error that stopped the node to a failure, with advice if the server rejected its registration.
 pub(crate) fn failure(url: &str, error: &NodeError) -> Failure {
     let NodeError::Register { node, error } = error else { return Failure::problem(error) };
     let kube::Error::Api(status) = &**error else { return client::unreachable(url, error) };
-    let refused = Failure::problem(format!("cannot register node {node} at {url}: {}", status.message));
+    let rejected = Failure::problem(format!("cannot register node {node} at {url}: {}", status.message));
     match status.code {
-        401 => refused.next(
+        401 => rejected.next(
             "the server does not accept the kubeconfig's credentials: specify another with --kubeconfig",
         ),
-        403 => refused.next(format!(
+        403 => rejected.next(format!(
             "act as this node (user system:node:{node} in the group system:nodes), \
              or set this user's node name with --hostname-override"
         )),
-        _ => refused,
+        _ => rejected,
     }
 }

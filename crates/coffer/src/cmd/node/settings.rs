@@ -15,10 +15,11 @@ use crate::say;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const KUBELET_PORT: u16 = 10250;
-/// Every kubelet creates it in its root directory, where its pods' persistent volumes are mounted too.
+/// A subdirectory that only a kubelet's root has. Such a root is rejected, because persistent volumes are
+/// mounted in it.
 const KUBELET_DIRECTORY: &str = "plugins_registry";
 
-/// Reads `--config`.
+/// Reads the KubeletConfiguration of `--config`, and warns about the fields that have no effect.
 pub(super) fn read(path: &Path) -> Result<KubeletConfiguration, Failure> {
     let unreadable = |error| Failure::unreachable(format!("cannot read {}: {error}", path.display()));
     let directory = std::path::absolute(path).map_err(unreadable)?.with_file_name("");
@@ -58,7 +59,8 @@ pub(super) async fn standalone(
     Ok(settings)
 }
 
-/// The server of the node in `coffer up` and the API server's client of it; neither without a runtime.
+/// Starts the kubelet endpoint of the node in `coffer up`, and returns it with the API server's client for it.
+/// Both are `None` without a container runtime.
 pub(crate) async fn private_server(
     flags: &RuntimeFlags,
 ) -> Result<(Option<Server>, Option<Kubelets>), Failure> {
@@ -88,6 +90,7 @@ pub(crate) async fn embedded(
     Ok(settings)
 }
 
+/// Connects to the container runtime at `endpoint`, and checks that it can see the node's mounts.
 async fn connect(
     flags: &RuntimeFlags,
     endpoint: &str,

@@ -21,6 +21,7 @@ pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit,
     let election = election(&flags.election, &configuration.namespace)?;
     let clock = Arc::new(SystemClock::new());
     let api = Api::new(super::start::connect(&configuration, &*clock).await?.client);
+
     let secret = ObjectKey::new(&flags.secret_namespace, &flags.secret_name);
     let settings = Settings {
         service: ObjectKey::new(&flags.service_namespace, &flags.service_name),
@@ -32,11 +33,13 @@ pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit,
     controller.export(&process.metrics);
     let probed = controller.clone();
     process.health.add("validation-webhook-inject", move || probed.is_ready());
+
     let election = election.map(|config| Election::new(config, api, clock));
     if let Some(election) = &election {
         process.health.add("lease", election.readiness());
         election.export(&process.metrics);
     }
+
     let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the certcontroller maintains Secret {secret}; {endpoints}"));
     let stop = process.stop.clone();

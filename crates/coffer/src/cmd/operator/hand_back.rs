@@ -17,11 +17,13 @@ pub(super) async fn run(global: &Global, flags: &Operator, dry_run: bool) -> Res
             .next("check your access with: kubectl get externalsecrets,pushsecrets --all-namespaces")
     })?;
     let at_risk = Vec::from_iter(report.items.iter().filter(|it| it.result == Outcome::AtRisk));
+
     put(&match global.output {
         Output::Table => table(&report),
         Output::Json | Output::Yaml => document(&report, global.output)?,
         Output::Name => at_risk.iter().map(|it| format!("{}:{}\n", it.namespace, it.object)).collect(),
     })?;
+
     if !namespace.is_empty() {
         say(&format!(
             "Warning: only the namespace {namespace:?} was examined; leave out --namespace for all."

@@ -12,7 +12,7 @@ use kube::Client;
 use crate::cli::RestartFlags;
 use crate::cli::rotate::RetireFlags;
 
-/// `None` unless the flags name or select a namespace.
+/// Builds the settings of rotations, or returns `None` if the flags enable them in no namespace.
 pub(super) fn rotations(
     client: &Client,
     clock: &Arc<dyn Clock>,
@@ -21,9 +21,10 @@ pub(super) fn rotations(
     trusted: &TrustedNamespaces,
 ) -> Option<Rotations> {
     let mut tracer = Tracer::new(client.clone(), clock.clone());
-    let request = &mut tracer.request;
-    (request.evict, request.max_parallel) = (restarts.restart_evict, restarts.restart_max_parallel);
-    request.probation = restarts.restart_probation;
+    tracer.request.evict = restarts.restart_evict;
+    tracer.request.max_parallel = restarts.restart_max_parallel;
+    tracer.request.probation = restarts.restart_probation;
+
     tracer.trusted_namespaces = trusted.clone();
     tracer.kubelet_sync_period = flags.rotation_kubelet_sync_period;
     tracer.acknowledged.clone_from(&flags.rotation_acknowledged_holders);
@@ -33,6 +34,7 @@ pub(super) fn rotations(
     if flags.rotation_limit_search && flags.rotation_namespaces.iter().all(|it| it != "*") {
         tracer.searched_namespaces.clone_from(&flags.rotation_namespaces);
     }
+
     let mut rotations = Rotations::new(Arc::new(tracer));
     rotations.namespaces.clone_from(&flags.rotation_namespaces);
     rotations.namespace_selector.clone_from(&flags.rotation_namespace_selector);
@@ -40,7 +42,7 @@ pub(super) fn rotations(
     Some(rotations).filter(|it| !it.namespaces.is_empty() || it.namespace_selector.is_some())
 }
 
-/// For the demo, whose node reports what it has delivered, so that a short settling time is enough.
+/// Builds the demo's settings of rotations. Its node reports what it has delivered, so a short settling time is enough.
 pub(crate) fn of_demo(client: Client, clock: Arc<dyn Clock>) -> Rotations {
     let mut rotations = Rotations::new(Arc::new(Tracer::new(client, clock)));
     rotations.settling_time = Duration::from_secs(1);

@@ -18,17 +18,22 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a CRD is read and written before a conflict is an error.
 const ATTEMPTS: usize = 5;
 
-/// The treatment of v1beta1.
+/// Whether the installed CRDs serve the deprecated version v1beta1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Old {
-    /// Objects stored as v1beta1 can be read as v1. A CRD that serves v1beta1 goes on serving it.
+pub(crate) enum V1beta1 {
+    /// Objects stored as v1beta1 can be read as v1. A CRD that already serves v1beta1 continues to.
     Stored,
     /// Clients may also use v1beta1.
     Served,
 }
 
 /// Creates the missing CRDs, updates those that differ without dropping a field, and waits until all are served.
-pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: Old) -> Result<(), Failure> {
+pub(crate) async fn install(
+    client: &Client,
+    url: &str,
+    clock: &dyn Clock,
+    v1beta1: V1beta1,
+) -> Result<(), Failure> {
     let failed = |name: &str, error| match error {
         Error::Api(status) => {
             let failure = Failure::problem(format!("cannot install the CRD {name}: {}", status.message));
@@ -36,9 +41,10 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
         }
         other => client::unreachable(url, &other),
     };
-    // One at a time: a CRD is large when decoded, and in `coffer up` the server's copies are in this process too.
+
+    // The CRDs are written one at a time: each is large when decoded, and `coffer up` also holds the server's copies.
     let mut written = Vec::new();
-    for crd in crd::each(old == Old::Served) {
+    for crd in crd::each(v1beta1 == V1beta1::Served) {
         let names = Names::of(&crd);
         match write(client, &crd).await {
             Ok(()) => written.push(names),
@@ -49,6 +55,7 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
             Err(error) => return Err(failed(&names.crd, error)),
         }
     }
+
     let deadline = clock.monotonic() + SERVING_TIMEOUT;
     // Polling for all at once would slow the server that is preparing them.
     for names in &written {
@@ -64,6 +71,7 @@ pub(crate) async fn install(client: &Client, url: &str, clock: &dyn Clock, old: 
     Ok(())
 }
 
+/// Whether `crd` is one that Coffer adds to those of ESO.
 fn is_own(crd: &serde_json::Value) -> bool {
     [OWN_GROUP, coffer_model::rotation_status::GROUP].iter().any(|group| crd["spec"]["group"] == *group)
 }
@@ -85,7 +93,7 @@ impl Names {
     }
 }
 
-/// Starts again if the CRD changes meanwhile, as it does while another replica installs it.
+/// Creates or updates `crd`, and retries after a conflict, which happens while another replica installs it.
 async fn write(client: &Client, crd: &Json) -> Result<(), Error> {
     for _ in 1..ATTEMPTS {
         match try_write(client, crd).await {
@@ -96,6 +104,7 @@ async fn write(client: &Client, crd: &Json) -> Result<(), Error> {
     try_write(client, crd).await
 }
 
+/// Creates `crd`, or patches the installed one if it differs. Installed fields and a served v1beta1 are kept.
 async fn try_write(client: &Client, crd: &Json) -> Result<(), Error> {
     let path = format!("{CRDS}/{}?fieldManager=coffer", field(crd, "/metadata/name"));
     let installed = match send::<Json>(client, "GET", &path, None).await {
@@ -103,6 +112,7 @@ async fn try_write(client: &Client, crd: &Json) -> Result<(), Error> {
         Err(Error::Api(status)) if status.code == 403 => send(client, "PATCH", &path, Some(&json!({}))).await,
         read => read,
     };
+
     let installed = match installed {
         Err(Error::Api(status)) if matches!(status.code, 403 | 404) => {
             let path = format!("{CRDS}?fieldManager=coffer");
@@ -115,8 +125,9 @@ async fn try_write(client: &Client, crd: &Json) -> Result<(), Error> {
         }
         read => read?,
     };
+
     let mut wanted = crd.clone();
-    // Clients may still use it, and Helm cannot upgrade a release that has a version which is not served.
+    // A served v1beta1 stays: clients may use it, and Helm cannot upgrade a release whose version is not served.
     let mut versions = installed["spec"]["versions"].as_array().into_iter().flatten();
     if versions.any(|it| it["name"] == "v1beta1" && it["served"] == true)
         && let Some(serving) = crd::each(true).find(|it| it["metadata"]["name"] == crd["metadata"]["name"])
@@ -127,12 +138,14 @@ async fn try_write(client: &Client, crd: &Json) -> Result<(), Error> {
     if ["versions", "names"].iter().all(|part| installed["spec"][part] == wanted["spec"][part]) {
         return Ok(());
     }
+
     let metadata = json!({"resourceVersion": installed["metadata"]["resourceVersion"]});
     let patch = json!({"metadata": metadata, "spec": wanted["spec"].take()});
     send::<IgnoredAny>(client, "PATCH", &path, Some(&patch)).await.map(drop)
 }
 
-/// Uses discovery, because listing would make the API server start a cache for every kind.
+/// Whether the server already serves a CRD's resource. This uses discovery, because a list would make the API server
+/// start a cache for every kind.
 async fn is_served(client: &Client, names: &Names) -> Result<bool, Error> {
     let path = format!("/apis/{}", names.group_version);
     match send::<Json>(client, "GET", &path, None).await {

@@ -24,7 +24,7 @@ use coffer_types::time::Clock;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::install::{Old, install};
+pub(crate) use self::install::{V1beta1, install};
 use self::process::{Process, done, election};
 use super::restarter::Restarts;
 use crate::cli::operator::{Operator, OperatorCommand};
@@ -34,10 +34,10 @@ use crate::client::Server;
 use crate::environment;
 use crate::exit::{Exit, Failure};
 
-/// How many ExternalSecrets of one store are worked on at once, inside `coffer up`.
+/// How many ExternalSecrets of one store the operator of `coffer up` reconciles at once.
 const CONCURRENT: usize = 16;
 
-/// Runs until it is asked to end.
+/// Runs the subcommand if there is one, and otherwise the operator until a signal arrives.
 pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failure> {
     match flags.command {
         Some(OperatorCommand::Plan { ambient_credentials }) => {
@@ -46,21 +46,25 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         Some(OperatorCommand::HandBack { dry_run }) => return hand_back::run(global, flags, dry_run).await,
         None => {}
     }
+
     if global.namespace.is_some() && flags.rotations.rotation_namespace_selector.is_some() {
         let conflict =
             "--rotation-namespace-selector cannot be used with --namespace, which hides the labels";
         return Err(Failure::usage(conflict).next("name that namespace in --rotation-namespaces"));
     }
+
     let process = Process::new(global, &flags.process)?;
     let restarts = flags.enable_restarts.then(|| Restarts::new(global, &flags.restarts)).transpose()?;
     let configuration = process::configuration(global)?.with_metrics(&process.metrics);
     let election = election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
+
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
     config.metrics = process.metrics.clone();
-    options.leader_task = restarts
-        .map(|it| it.trusting(&options.trusted_namespaces).task(client.clone(), config.metrics.clone()));
+    options.leader_task = restarts.map(|restarts| {
+        restarts.trusting(&options.trusted_namespaces).task(client.clone(), config.metrics.clone())
+    });
     options.rotations = holders::rotations(
         &client,
         &config.clock,
@@ -78,7 +82,9 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         &configuration.namespace,
         Some(flags.trusted_namespaces.clone()),
     );
-    let (clock, synced) = (config.clock.clone(), config.synced.clone());
+
+    let clock = config.clock.clone();
+    let synced = config.synced.clone();
     process.health.add("caches", move || synced.is_cancelled());
     let mut endpoints = process.listen(flags.live_addr, "--live-addr").await?;
     if let Some((endpoint, url)) = notify::listen(&flags.notifications, &config, process.stop.clone()).await?
@@ -86,11 +92,13 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         options.notifications = Some(endpoint);
         endpoints += &format!(", notifications {url}");
     }
+
     if flags.install_crds {
-        let served = if flags.unsafe_serve_v1beta1 { Old::Served } else { Old::Stored };
+        let served = if flags.unsafe_serve_v1beta1 { V1beta1::Served } else { V1beta1::Stored };
         install(&client, &url, &*clock, served).await?;
     }
-    let serves = start::Serves {
+
+    let banner = start::Banner {
         server: url,
         namespace: config.namespace.clone(),
         endpoints,
@@ -102,7 +110,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let work = async {
         tokio::select! {
             ended = operator => done(ended),
-            () = start::tell(client, &*clock, serves, synced) => Ok(()),
+            () = start::report_startup(client, &*clock, banner, synced) => Ok(()),
         }
     };
     process.run(work).await
@@ -120,6 +128,7 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
     config.enable_secret_store_reconciler = flags.enable_secret_store_reconciler;
     config.refuse_foreign_keys = flags.refuse_foreign_keys;
     config.record_source_versions = flags.record_source_versions;
+
     let mut options = default_options(&config);
     options.concurrent_total = usize::from(flags.concurrent_total);
     options.rate_limit = flags.process.rate_limit();
@@ -148,24 +157,25 @@ fn default_options(config: &OperatorConfig) -> Options {
     options
 }
 
-/// What an operator works with.
+/// The dependencies of the operator that runs inside `coffer up`.
 pub(crate) struct Parts {
     pub(crate) client: Client,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
-    /// For rotations, which search every kind and restart workloads.
+    /// A client with all permissions, for rotations, which search every kind and restart workloads.
     pub(crate) admin: Client,
-    /// `None` selects the quick rotations of the demo.
+    /// The flags of rotations. `None` selects the demo's settings, with which a rotation finishes quickly.
     pub(crate) retire: Option<RetireFlags>,
-    /// Cancelled once the caches are filled.
+    /// A token that the operator cancels once its caches are filled.
     pub(crate) synced: CancellationToken,
 }
 
-/// Runs an operator until `stop`.
+/// Runs the operator of `coffer up` until `stop` is cancelled.
 pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), Failure> {
     let mut config = OperatorConfig::new(parts.client, parts.clock, parts.random);
     config.concurrent = CONCURRENT;
     config.synced = parts.synced;
+
     let mut options = default_options(&config);
     options.rotations = match &parts.retire {
         Some(flags) => {
@@ -179,6 +189,7 @@ pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), F
     done(coffer_operator::run_with(config, options, stop).await)
 }
 
+/// Returns the default values of the restart flags, by parsing an empty command line.
 fn default_restarts() -> Result<RestartFlags, clap::Error> {
     let parser = RestartFlags::augment_args(clap::Command::new("coffer"));
     RestartFlags::from_arg_matches(&parser.try_get_matches_from(["coffer"])?)

@@ -24,6 +24,7 @@ pub(super) async fn listen(
     let Some((address, token_file)) = address.zip(flags.notification_token_file.clone()) else {
         return Ok(None);
     };
+
     let settings = Settings {
         token_file,
         environment: Arc::new(ProcessEnvironment { variables: BTreeMap::new() }),
@@ -34,6 +35,7 @@ pub(super) async fn listen(
         Failure::unreachable(format!("--notification-token-file: {why}"))
             .next("create a token with: openssl rand -hex 32")
     })?;
+
     let tls =
         tls(flags).map_err(|why| Failure::unreachable(format!("--notification-tls-cert-file: {why}")))?;
     let (listener, address) = bind(address, "--notification-addr").await?;
@@ -42,6 +44,7 @@ pub(super) async fn listen(
             "coffer: notification tokens are not encrypted; set --notification-tls-cert-file, or use a TLS proxy",
         );
     }
+
     let url = format!("{}://{address}{PATH}", if tls.is_some() { "https" } else { "http" });
     let endpoint = Arc::new(endpoint);
     tokio::spawn(serve(listener, tls, endpoint.clone(), stop));

@@ -17,7 +17,7 @@ use crate::exit::{Exit, Failure};
 use crate::print::{columns, document};
 use crate::{put, say};
 
-/// The report, and what the cluster has beyond the operator's kinds.
+/// The output of `coffer operator plan`: the operator's report, and the kinds in use that Coffer does not support.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Plan {
@@ -25,12 +25,13 @@ struct Plan {
     report: Report,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unsupported_kinds: Vec<String>,
-    /// Why those are unknown.
+    /// The error that kept `unsupported_kinds` from being determined.
     #[serde(skip_serializing_if = "Option::is_none")]
     kinds_unknown: Option<String>,
 }
 
-/// Whether `--namespace` is one of the operator's flags. The parser does not keep the position of a global flag.
+/// Whether `--namespace` stands before `plan`, where it is a flag of the planned operator and not a filter of the plan.
+/// This reads the raw arguments, because clap does not keep the position of a global flag.
 fn is_operator_limited() -> bool {
     let arguments = Vec::from_iter(std::env::args_os().take_while(|argument| argument != "plan"));
     let flags = arguments.iter().skip(arguments.iter().position(|it| it == "operator").unwrap_or_default());
@@ -39,6 +40,7 @@ fn is_operator_limited() -> bool {
         .any(|flag| flag.starts_with("--namespace") || flag.starts_with("-n"))
 }
 
+/// Prints what this operator would change in the cluster. Exits with 1 unless the switch is known to change nothing.
 pub(super) async fn run(
     global: &Global,
     flags: &Operator,
@@ -49,6 +51,7 @@ pub(super) async fn run(
     let (mut config, options) = super::settings(global, flags, server.client);
     config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
+
     let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
     let report = plan::run_with_consent(config, options, consent).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
@@ -59,6 +62,7 @@ pub(super) async fn run(
             _ => "check the connection with: kubectl get externalsecrets --all-namespaces",
         })
     })?;
+
     // An empty report reads as "nothing changes". A user who may not read namespaces gets no warning.
     if report.items.is_empty()
         && !namespace.name.is_empty()
@@ -71,12 +75,14 @@ pub(super) async fn run(
             say(&format!("Warning: the trusted namespace {name:?} does not exist."));
         }
     }
+
     let (unsupported_kinds, kinds_unknown) = match unsupported_kinds(api.client(), &namespace.name).await {
         Ok(kinds) => (kinds, None),
         Err(why) => (Vec::new(), Some(why)),
     };
     let is_safe = report.is_unchanged() && unsupported_kinds.is_empty() && kinds_unknown.is_none();
     let plan = Plan { report, unsupported_kinds, kinds_unknown };
+
     let report = &plan.report;
     put(&match global.output {
         Output::Table => [
@@ -100,19 +106,22 @@ pub(super) async fn run(
     Ok(if is_safe { Exit::Done } else { Exit::Problem })
 }
 
-/// Whether SecretStores may log in as the caller. Released pipelines depend on that, so only a terminal is asked.
+/// Decides whether SecretStores may log in with the caller's cloud identity. Without `--ambient-credentials`, it warns
+/// and prompts on a terminal. Elsewhere it allows the login, because existing pipelines depend on that.
 async fn lends_identity(ambient: Option<AmbientStores>, borrowers: Vec<Borrower>) -> bool {
     match ambient {
         Some(AmbientStores::ClusterStores) => return false,
         None if !borrowers.is_empty() => {}
         _ => return true,
     }
+
     let line = |it: &Borrower| format!("  {}: {}\n", it.store, crate::print::escaped(&it.address));
     say(&format!(
         "Warning: these SecretStores would send a proof of your identity to an address of their own:\n{}\
          --ambient-credentials=cluster-stores prevents that, and =all allows it.",
         String::from_iter(borrowers.iter().map(line))
     ));
+
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return true;
     }
@@ -130,8 +139,10 @@ async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec
         crd::each(false)
             .map(|crd| (text(&crd["metadata"]["name"]), text(&crd["spec"]["versions"][0]["name"]))),
     );
+
     let groups = client.list_api_groups().await.map_err(|error| failed("API groups", error))?.groups;
-    let (mut known, mut others) = (BTreeSet::new(), BTreeMap::new());
+    let mut known = BTreeSet::new();
+    let mut others = BTreeMap::new();
     for group in groups.iter().filter(|it| it.name.trim_start_matches("generators.") == "external-secrets.io")
     {
         for version in &group.versions {
@@ -148,6 +159,7 @@ async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec
             }
         }
     }
+
     let mut used = Vec::new();
     for (name, resource) in others.into_iter().filter(|(name, _)| !known.contains(name)) {
         let objects = match namespace {
@@ -187,7 +199,7 @@ fn table(report: &Report) -> String {
     format!("{}\n{}.\n", columns(&rows, ""), counts.join(", "))
 }
 
-/// Empty if there are no PushSecrets.
+/// Formats what each PushSecret would write and delete, or returns "" if there are no PushSecrets.
 fn push_table(report: &Report) -> String {
     if let Some(why) = &report.push_secrets_unknown {
         return format!("\nPushSecrets are unknown: {}\n", why.replace(char::is_control, " "));
@@ -216,7 +228,8 @@ fn push_table(report: &Report) -> String {
     format!("\n{}", columns(&rows, ""))
 }
 
-/// Empty if every child is as its parent asks.
+/// Formats the pending changes to the children of ClusterExternalSecrets and ClusterPushSecrets, or "" if there
+/// are none.
 fn child_table(report: &Report) -> String {
     if let Some(why) = &report.children_unknown {
         let why = why.replace(char::is_control, " ");
@@ -235,7 +248,7 @@ fn child_table(report: &Report) -> String {
     format!("\n{}\nThe effects of these changes are not in the plan above.\n", columns(&rows, ""))
 }
 
-/// Empty if isolation would stop nothing.
+/// Formats the objects that work only in a trusted namespace, or returns "" if there are none.
 fn trust_table(report: &Report) -> String {
     if report.relies_on_trust.is_empty() {
         return String::new();
@@ -253,7 +266,7 @@ fn trust_table(report: &Report) -> String {
     format!("\n{}\nThese objects work only in the namespaces of --trusted-namespaces.\n", columns(&rows, ""))
 }
 
-/// Empty if every manifest means the same to the External Secrets Operator.
+/// Formats the objects that use a feature that ESO lacks, or returns "" if there are none.
 fn extension_table(report: &Report) -> String {
     if report.extensions.is_empty() {
         return String::new();
@@ -266,7 +279,7 @@ fn extension_table(report: &Report) -> String {
     format!("\n{}", columns(&rows, ""))
 }
 
-/// Empty if every field is known.
+/// Formats the fields that Coffer would ignore, or returns "" if there are none.
 fn field_table(report: &Report) -> String {
     if report.unknown_fields.is_empty() {
         return String::new();
@@ -278,7 +291,7 @@ fn field_table(report: &Report) -> String {
     format!("\n{}\nCoffer would keep these fields, but ignore them.\n", columns(&rows, ""))
 }
 
-/// Empty if every setting has an effect.
+/// Formats the warnings about settings that have no effect, or returns "" if there are none.
 fn warning_table(report: &Report) -> String {
     if report.warnings.is_empty() {
         return String::new();
@@ -290,7 +303,7 @@ fn warning_table(report: &Report) -> String {
     format!("\n{}", columns(&rows, ""))
 }
 
-/// Empty if every object is of a kind that Coffer has.
+/// Formats a line about the kinds in use that Coffer does not support, or returns "" if there are none.
 fn kind_list(plan: &Plan) -> String {
     let line = match (&plan.kinds_unknown, plan.unsupported_kinds.join(", ")) {
         (Some(why), _) => format!("The kinds that Coffer lacks are unknown: {why}"),
@@ -300,7 +313,7 @@ fn kind_list(plan: &Plan) -> String {
     format!("\n{}\n", line.replace(char::is_control, " "))
 }
 
-/// One line without control characters: it contains text from manifests and stores.
+/// Formats an entry's DETAIL cell. Control characters are replaced, because the text comes from manifests and stores.
 fn detail(entry: &Entry) -> String {
     let keys = entry.keys.join(", ");
     let parts: Vec<&str> =

@@ -19,12 +19,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
-/// On a Lease: a label to find it by, and an annotation with its [`Scope`].
+/// The name of both the label by which an operator's Lease is found, and the annotation that holds its [`Scope`].
 const ROTATES: &str = "coffer.dev/rotates";
 const REVIEWS: Resource =
     Resource::cluster("authorization.k8s.io", "v1", "selfsubjectaccessreviews", "SelfSubjectAccessReview");
 const MANAGER: &str = "coffer";
-const RENEWAL: Duration = Duration::from_secs(10);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 const DURATION_SECONDS: i64 = 15;
 /// How long a Lease still counts after its end, because the reader has another clock.
 const SKEW_SECONDS: i64 = 30;
@@ -34,20 +34,20 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 /// What an operator announces about itself.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Scope {
-    /// A later leader, which may have other flags, inherits the annotation but not this identity.
+    /// The identity of the operator that wrote this. A later leader inherits the annotation, but may have other flags.
     holder: String,
     /// The namespaces that rotate. `*` stands for all.
     pub(crate) namespaces: Vec<String>,
     /// A label selector for more namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) selector: Option<String>,
-    /// `--trusted-namespaces`. An operator without that flag trusts all.
+    /// The value of `--trusted-namespaces`, or `None` if the operator trusts all namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     trusted: Option<Vec<String>>,
     /// The version of the operator. An older one does not announce it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<String>,
-    /// `--namespace`, if the operator serves only that one.
+    /// The value of `--namespace`, if the operator serves only that namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) only_namespace: Option<String>,
 }
@@ -73,9 +73,9 @@ impl Scope {
 /// A Lease on which an operator has announced itself, now or earlier.
 pub(crate) struct OperatorLease {
     pub(crate) key: ObjectKey,
-    /// Whether a process renews it.
+    /// Whether a running operator holds and renews the Lease.
     pub(crate) is_held: bool,
-    /// `None` unless that process has written the announcement itself.
+    /// What the present holder has announced. It is `None` if there is no holder, or the annotation is another's.
     pub(crate) scope: Option<Scope>,
 }
 
@@ -94,14 +94,14 @@ impl OperatorLease {
     }
 }
 
-/// The identity that holds a Lease, unless it was released or has expired.
+/// Returns the identity that holds a Lease, or `None` if the Lease was released or has expired.
 fn holder(spec: &Json, now: Timestamp) -> Option<&str> {
     let age = now.as_second() - spec["renewTime"].as_str()?.parse::<Timestamp>().ok()?.as_second();
     let is_live = age - SKEW_SECONDS <= spec["leaseDurationSeconds"].as_i64()?;
     spec["holderIdentity"].as_str().filter(|identity| is_live && !identity.is_empty())
 }
 
-/// The Leases of operators in all namespaces.
+/// Lists the Leases of operators in all namespaces.
 pub(crate) async fn leases(api: &Api, clock: &dyn Clock) -> Result<Vec<OperatorLease>, ApiError> {
     let request = http::Request::get(format!("{}?labelSelector={ROTATES}", LEASES.path("", "", "")));
     let request = request.body(Vec::new()).map_err(|error| ApiError::unreachable(error.to_string()))?;
@@ -140,8 +140,8 @@ pub(crate) async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> 
     Ok(scopes.iter().any(|scope| scope.selects(&labels)))
 }
 
-/// Has an operator announce itself while it leads. It uses the Lease of its election, which it may write already,
-/// or else one of its own in the namespace `home`.
+/// Adds a leader task to `options` that announces the operator's [`Scope`] on a Lease. It uses the Lease of the
+/// leader election, which the operator may already write, or else creates one in the namespace `home`.
 pub(super) fn announce(
     config: &OperatorConfig,
     options: &mut Options,
@@ -154,7 +154,7 @@ pub(super) fn announce(
     let mut namespaces = rotations.map(|it| it.namespaces.clone()).unwrap_or_default();
     if let Some(only) = &only_namespace {
         let is_listed = namespaces.iter().any(|it| it == "*" || it == only);
-        namespaces = Vec::from_iter(is_listed.then(|| only.clone()));
+        namespaces = if is_listed { vec![only.clone()] } else { Vec::new() };
     }
     let selector = rotations.and_then(|it| it.namespace_selector.as_ref()).map(ToString::to_string);
 
@@ -171,6 +171,7 @@ pub(super) fn announce(
             (ObjectKey::new(home, name), crate::environment::host_name())
         }
     };
+
     let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     let announcer = Arc::new(Announcer {
         api: Api::new(client),
@@ -180,6 +181,7 @@ pub(super) fn announce(
         is_optional: rotations.is_none(),
         scope: Scope { holder, namespaces, selector, trusted, version, only_namespace },
     });
+
     let other = options.leader_task.take();
     let task: LeaderTask = Arc::new(move |stop: CancellationToken| {
         // The liveness probe has to notice if the other task ends early.
@@ -193,13 +195,14 @@ pub(super) fn announce(
     options.leader_task = Some(task);
 }
 
+/// Keeps an operator's [`Scope`] on a Lease while that operator leads.
 struct Announcer {
     api: Api,
     clock: Arc<dyn Clock>,
     lease: ObjectKey,
-    /// Otherwise the election creates, renews and releases it.
+    /// Whether this task creates, renews and deletes the Lease. Otherwise the leader election does.
     owns_lease: bool,
-    /// An operator without rotations may have a role without Leases, and then announces nothing.
+    /// Whether to announce nothing if the operator may not write Leases, which it needs only for rotations.
     is_optional: bool,
     scope: Scope,
 }
@@ -220,7 +223,8 @@ impl Announcer {
         }
     }
 
-    /// Queries the authorizer, because a denied write would look like an attack in the cluster's audit log.
+    /// Whether the operator may write the Lease. This queries the authorizer, because a denied write would look like
+    /// an attack in the cluster's audit log.
     async fn may_write(&self) -> bool {
         let verbs: &[&str] = if self.owns_lease { &["create", "patch", "delete"] } else { &["patch"] };
         for verb in verbs {
@@ -234,7 +238,9 @@ impl Announcer {
             }});
             let result = loop {
                 match self.api.create::<Json>(&REVIEWS, &ObjectKey::new("", ""), "", &review, MANAGER).await {
-                    Err(error) if matches!(error.code, 0 | 429 | 500..) => self.clock.sleep(RENEWAL).await,
+                    Err(error) if matches!(error.code, 0 | 429 | 500..) => {
+                        self.clock.sleep(RENEWAL_INTERVAL).await
+                    }
                     result => break result,
                 }
             };
@@ -253,7 +259,7 @@ impl Announcer {
                 tracing::warn!(lease = %self.lease, %error, "cannot write the Lease, so coffer check and coffer rotate will not see this operator");
             }
             has_failed = result.is_err();
-            self.clock.sleep(RENEWAL).await;
+            self.clock.sleep(RENEWAL_INTERVAL).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! What the operator, the webhook, the certcontroller, the restarter and the monitor share: probes, metrics, elections and shutdown.
+//! Probes, metrics, leader election and shutdown, as the operator and the other controllers share them.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::listen;
 use crate::signals::{self, Signals};
 use crate::{client, say};
 
-/// A long-running command.
+/// The signal handling, probes and metrics of a long-running controller command.
 pub(crate) struct Process<'a> {
     global: &'a Global,
     flags: &'a ProcessFlags,
@@ -47,15 +47,19 @@ impl<'a> Process<'a> {
         for message in &flags.ignored.0 {
             say(&format!("coffer: {message}"));
         }
-        let (health, stop) = (Arc::<Health>::default(), CancellationToken::new());
+
+        let health = Arc::<Health>::default();
+        let stop = CancellationToken::new();
         let stopping = stop.clone();
         health.add("shutdown", move || !stopping.is_cancelled());
-        let (metrics, ended) = (Arc::<Registry>::default(), CancellationToken::new());
+
+        let metrics = Arc::<Registry>::default();
+        let ended = CancellationToken::new();
         super::usage::export(&metrics);
         Ok(Self { global, flags, signals: Signals::listen()?, health, metrics, stop, ended })
     }
 
-    /// Reports the flags that only the operator uses.
+    /// Warns that `--client-qps` and `--client-burst` have no effect, in a command other than the operator.
     pub(crate) fn ignore_rate_limit(&self) {
         let flags = self.flags;
         for (name, given) in [("qps", flags.client_qps.is_some()), ("burst", flags.client_burst.is_some())] {
@@ -67,9 +71,10 @@ impl<'a> Process<'a> {
         }
     }
 
-    /// Starts the metrics and the probes, whose address came from `flag`. Returns their URLs for the user.
+    /// Starts serving the metrics, and the probes at the address `probes`, which `flag` has set. Returns both URLs as
+    /// a phrase for the startup message.
     pub(crate) async fn listen(&self, probes: ListenAddress, flag: &str) -> Result<String, Failure> {
-        let (mut metrics, mut health) = ("no metrics".to_owned(), "no health probes".to_owned());
+        let mut metrics = "no metrics".to_owned();
         if let Some(address) = self.flags.metrics_addr.0 {
             let tls = self
                 .flags
@@ -91,6 +96,8 @@ impl<'a> Process<'a> {
                 self.ended.clone(),
             ));
         }
+
+        let mut health = "no health probes".to_owned();
         if let Some(address) = probes.0 {
             let (listener, address) = bind(address, flag).await?;
             health = format!("health http://{address}/readyz");
@@ -123,7 +130,7 @@ impl<'a> Process<'a> {
         tokio::pin!(work);
         let result = tokio::select! {
             result = &mut work => result,
-            () = self.signals.asked_to_end() => {
+            () = self.signals.shutdown_requested() => {
                 self.stop.cancel();
                 work.await.inspect(|()| signals::ended())
             }
@@ -146,14 +153,15 @@ pub(crate) async fn bind(address: SocketAddr, flag: &str) -> Result<(TcpListener
     Ok((listener, address))
 }
 
-/// The connection, whose namespace is that of the Lease. In a pod, --namespace limits only what is reconciled: the
-/// charts grant the Lease beside the pod.
+/// Loads the client configuration, whose namespace is that of the Lease. In a pod, `--namespace` limits only what is
+/// reconciled, because the charts grant access to the Lease in the pod's own namespace.
 pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
     let in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let namespace = global.namespace.clone().filter(|_| !in_pod);
     client::configuration(&Global { namespace, ..global.clone() })
 }
 
+/// Builds the settings of the leader election for a Lease in `namespace`, or returns `None` if it is not enabled.
 pub(crate) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<ElectionConfig>, Failure> {
     if !flags.enable_leader_election {
         return Ok(None);
@@ -172,6 +180,7 @@ pub(crate) fn election(flags: &ElectionFlags, namespace: &str) -> Result<Option<
     Ok(Some(config))
 }
 
+/// Converts the way in which a controller has ended to the command's result. A lost leadership is a failure.
 pub(crate) fn done(ended: Ended) -> Result<(), Failure> {
     match ended {
         Ended::Shutdown => Ok(()),

@@ -1,4 +1,4 @@
-//! What an operator tells of its start: what stands in its way, and then what it serves.
+//! Reports the operator's startup: what blocks it, and then what it serves.
 
 use std::time::Duration;
 
@@ -12,13 +12,14 @@ use crate::client::{CHECK_CREDENTIALS, CHECK_SERVER, Server, unreachable};
 use crate::exit::Failure;
 use crate::say;
 
-/// How often what stands in the way is looked for until everything is there, and from then on.
-const LOOK_AT_START: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_secs(60);
-/// What has been told is told again after this time, if it is still so.
-const AGAIN: Duration = Duration::from_secs(600);
-/// How long the first answer of the API server may take. A busy kube-apiserver ends a request after the same time.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time between two checks for obstacles, until the operator's caches are filled.
+const STARTUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two checks for obstacles, once the operator serves.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The time after which an obstacle that persists is reported again.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
+/// The time limit for the API server's first response. A busy kube-apiserver ends a request after the same time.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The operator starts once these are installed. Its other controllers wait for their own CRDs.
 const REQUIRED: [Resource; 3] = [
@@ -27,17 +28,19 @@ const REQUIRED: [Resource; 3] = [
     Resource::cluster("external-secrets.io", "v1", "clustersecretstores", "ClusterSecretStore"),
 ];
 
-/// Fails unless the API server responds and accepts the credentials: waiting cures no wrong configuration.
+/// Connects, and fails unless the API server responds and accepts the credentials. It does not retry, because waiting
+/// does not fix a wrong configuration.
 pub(crate) async fn connect(config: &Config, clock: &dyn Clock) -> Result<Server, Failure> {
     let server = Server::of(config.clone()).await?;
     let url = &server.url;
     let response = tokio::select! {
         response = server.client.apiserver_version() => response,
-        () = clock.sleep(PATIENCE) => {
-            let message = format!("{url} did not respond within {} s", PATIENCE.as_secs());
+        () = clock.sleep(CONNECT_TIMEOUT) => {
+            let message = format!("{url} did not respond within {} s", CONNECT_TIMEOUT.as_secs());
             return Err(Failure::unreachable(message).next(CHECK_SERVER));
         }
     };
+
     let Err(error) = response else { return Ok(server) };
     match &error {
         // A user who may not see the version may still do the rest.
@@ -55,10 +58,10 @@ async fn public_version(config: &Config) -> Option<String> {
     Some(server.client.apiserver_version().await.ok()?.git_version)
 }
 
-/// What an operator serves, and where.
-pub(super) struct Serves {
+/// The contents of the line that the operator prints once it serves.
+pub(super) struct Banner {
     pub(super) server: String,
-    /// "" for all.
+    /// The namespace that the operator serves, or "" for all.
     pub(super) namespace: String,
     /// The URLs of the metrics and probes.
     pub(super) endpoints: String,
@@ -66,43 +69,50 @@ pub(super) struct Serves {
     pub(super) cluster_stores: bool,
 }
 
-impl Serves {
+impl Banner {
     fn text(&self) -> String {
         let scope = if self.namespace.is_empty() {
             "all namespaces".to_owned()
         } else {
             format!("namespace {}", self.namespace)
         };
-        let does = if self.standby { "stands by to serve" } else { "serves" };
-        format!("coffer: the operator {does} {scope} of {} until Ctrl-C; {}", self.server, self.endpoints)
+        let verb = if self.standby { "stands by to serve" } else { "serves" };
+        format!("coffer: the operator {verb} {scope} of {} until Ctrl-C; {}", self.server, self.endpoints)
     }
 }
 
-/// Tells what stands in the way until `synced`, then what is served, and goes on looking.
-pub(super) async fn tell(client: Client, clock: &dyn Clock, serves: Serves, synced: CancellationToken) {
-    let mut teller = Teller::default();
+/// Reports what blocks the operator until `synced` is cancelled, and then prints the banner. It never returns, and
+/// keeps checking for obstacles.
+pub(super) async fn report_startup(
+    client: Client,
+    clock: &dyn Clock,
+    banner: Banner,
+    synced: CancellationToken,
+) {
+    let mut filter = RepeatFilter::default();
     let mut serving = false;
     loop {
-        let trouble = tokio::select! {
+        let obstacle = tokio::select! {
             biased;
-            // The caches have listed everything that a look would ask for.
+            // The caches have just listed everything that a check would request, so there is no obstacle.
             () = synced.cancelled(), if !serving => {
                 serving = true;
-                say(&serves.text());
+                say(&banner.text());
                 String::new()
             }
-            () = clock.sleep(if serving { LOOK } else { LOOK_AT_START }) => {
-                trouble(&client, &serves.namespace, serves.cluster_stores).await
+            () = clock.sleep(if serving { CHECK_INTERVAL } else { STARTUP_CHECK_INTERVAL }) => {
+                find_obstacle(&client, &banner.namespace, banner.cluster_stores).await
             }
         };
-        if let Some(text) = teller.next(trouble, clock.monotonic()) {
+        if let Some(text) = filter.next(obstacle, clock.monotonic()) {
             say(&text);
         }
     }
 }
 
-/// What is in the way now, with what to do, or "".
-async fn trouble(client: &Client, namespace: &str, cluster_stores: bool) -> String {
+/// Checks that the required CRDs are installed and readable, and that Secrets can be listed. Returns a message with
+/// advice for the first obstacle, or "" if there is none.
+async fn find_obstacle(client: &Client, namespace: &str, cluster_stores: bool) -> String {
     let mut missing = Vec::new();
     for resource in REQUIRED.iter().filter(|resource| resource.namespaced || cluster_stores) {
         let path = resource.path(namespace, "", "") + "?limit=1";
@@ -111,23 +121,25 @@ async fn trouble(client: &Client, namespace: &str, cluster_stores: bool) -> Stri
             Err(Error::Api(status)) if status.code == 404 => {
                 missing.push(format!("{}.{}", resource.plural, resource.group))
             }
-            Err(error) => return refused(&error.into()),
+            Err(error) => return describe_error(&error.into()),
         }
     }
+
     if !missing.is_empty() {
         return format!(
             "coffer: the operator waits for CRDs that are not installed: {}\n  install them with: coffer operator --install-crds, or kubectl apply --server-side -f deploy/crds",
             missing.join(", ")
         );
     }
+
     let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
     match get(client, &format!("/api/v1{within}/secrets?limit=1")).await {
         Ok(()) => String::new(),
-        Err(error) => refused(&error.into()),
+        Err(error) => describe_error(&error.into()),
     }
 }
 
-/// Asks for one object, of which nothing is kept; of a Secret only its metadata comes.
+/// Requests the list at `path` and discards it. Only metadata is requested, so no Secret's value is transferred.
 async fn get(client: &Client, path: &str) -> Result<(), Error> {
     let request = http::Request::get(path)
         .header(http::header::ACCEPT, "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1")
@@ -136,7 +148,7 @@ async fn get(client: &Client, path: &str) -> Result<(), Error> {
     client.request::<serde::de::IgnoredAny>(request).await.map(|_| ())
 }
 
-fn refused(error: &ApiError) -> String {
+fn describe_error(error: &ApiError) -> String {
     match error.code {
         401 | 403 => format!(
             "coffer: the operator waits for permission: {error}\n  bind its user to a role that may get, list, watch and write these kinds"
@@ -145,25 +157,25 @@ fn refused(error: &ApiError) -> String {
     }
 }
 
-/// Says a thing once, and again after a long time if it is still so.
+/// Suppresses a repeated message for [`REPEAT_INTERVAL`]. It holds the last message and the time of its report.
 #[derive(Debug, Default)]
-struct Teller(Option<(String, Duration)>);
+struct RepeatFilter(Option<(String, Duration)>);
 
-impl Teller {
-    /// What is said at `now`, when `trouble` ("" for none) is in the way.
-    fn next(&mut self, trouble: String, now: Duration) -> Option<String> {
-        if trouble.is_empty() {
+impl RepeatFilter {
+    /// Returns `obstacle` if it should be reported at `now`. An empty one means that nothing blocks the operator.
+    fn next(&mut self, obstacle: String, now: Duration) -> Option<String> {
+        if obstacle.is_empty() {
             self.0 = None;
             return None;
         }
         if let Some((last, at)) = &self.0
-            && *last == trouble
-            && now.saturating_sub(*at) < AGAIN
+            && *last == obstacle
+            && now.saturating_sub(*at) < REPEAT_INTERVAL
         {
             return None;
         }
-        self.0 = Some((trouble.clone(), now));
-        Some(trouble)
+        self.0 = Some((obstacle.clone(), now));
+        Some(obstacle)
     }
 }
 
@@ -172,8 +184,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trouble_is_told_once_and_then_quietly() {
-        let mut teller = Teller::default();
+    fn an_obstacle_is_reported_once_and_repeated_after_ten_minutes() {
+        let mut filter = RepeatFilter::default();
         let script = [
             (0, "a", true),
             (5, "a", false),
@@ -183,15 +195,15 @@ mod tests {
             (602, "", false),
             (603, "b", true),
         ];
-        for (second, trouble, told) in script {
-            let said = teller.next(trouble.to_owned(), Duration::from_secs(second));
-            assert_eq!(said.as_deref(), told.then_some(trouble), "at {second}");
+        for (second, obstacle, is_reported) in script {
+            let reported = filter.next(obstacle.to_owned(), Duration::from_secs(second));
+            assert_eq!(reported.as_deref(), is_reported.then_some(obstacle), "at {second}");
         }
     }
 
     #[test]
     fn one_line_says_what_is_served() {
-        let serves = Serves {
+        let banner = Banner {
             server: "https://127.0.0.1:6443".to_owned(),
             namespace: "team".to_owned(),
             endpoints: "no metrics, no health probes".to_owned(),
@@ -199,7 +211,7 @@ mod tests {
             cluster_stores: false,
         };
         assert_eq!(
-            serves.text(),
+            banner.text(),
             "coffer: the operator stands by to serve namespace team of https://127.0.0.1:6443 until Ctrl-C; no metrics, no health probes"
         );
     }

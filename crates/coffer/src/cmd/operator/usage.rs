@@ -8,7 +8,7 @@ use coffer_runtime::metrics::{Family, Registry};
 /// Linux reports times in hundredths of a second on every supported processor.
 const TICKS: f64 = 100.0;
 
-/// A metric that this system does not provide is left out.
+/// Registers the metrics of this process's CPU time, memory and files. One that this system lacks is left out.
 pub(super) fn export(registry: &Registry) {
     let gauge = |name, help| move |registry: &Registry| registry.gauge(name, help, &[]);
     let cpu =
@@ -19,6 +19,7 @@ pub(super) fn export(registry: &Registry) {
             registry.on_render(move || read().into_iter().for_each(|value| family.set(&[], value)));
         }
     };
+
     collect(|| Some((stat(14)? + stat(15)?) / TICKS), &cpu);
     collect(
         || Some(number("/proc/stat", "btime")? + stat(22)? / TICKS),
@@ -30,7 +31,7 @@ pub(super) fn export(registry: &Registry) {
     );
     collect(|| stat(23), &gauge("process_virtual_memory_bytes", "Virtual memory."));
     collect(
-        // The listing itself has one open.
+        // The listing itself holds one descriptor open.
         || Some(read_dir("/proc/self/fd").ok()?.count().saturating_sub(1) as f64),
         &gauge("process_open_fds", "Open file descriptors."),
     );
@@ -40,13 +41,14 @@ pub(super) fn export(registry: &Registry) {
     );
 }
 
-/// A field of `/proc/self/stat`, numbered as in proc(5). The second is a name that may contain spaces.
+/// Reads a field of `/proc/self/stat`, numbered as in proc(5). Counting starts after the second, which is a name that
+/// may contain spaces.
 fn stat(field: usize) -> Option<f64> {
     let line = read_to_string("/proc/self/stat").ok()?;
     line.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?.parse().ok()
 }
 
-/// The first number on the line that starts with `label`.
+/// Reads the first number on the line of the file `path` that starts with `label`.
 fn number(path: &str, label: &str) -> Option<f64> {
     let lines = read_to_string(path).ok()?;
     lines.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()

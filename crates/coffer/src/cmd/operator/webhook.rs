@@ -14,18 +14,20 @@ use crate::cli::operator::Webhook;
 use crate::exit::{Exit, Failure};
 use crate::say;
 
-/// The kubelet needs a minute or more to mount the certcontroller's first certificate.
+/// How long the webhook waits for its first certificate. The kubelet needs a minute or more to mount it.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until a signal arrives.
 pub(crate) async fn run(global: &Global, flags: &Webhook) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();
+
     let tls = tls(flags)?;
     let probed = flags.clone();
     process.health.add("certs", move || check(&probed, Duration::ZERO).is_ok());
     let handler = Arc::new(webhook::Webhook::new(&process.metrics).with_clock(Arc::new(SystemClock::new())));
+
     let (listener, address) = bind((flags.bind_address, flags.port).into(), "--port").await?;
     let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
     say(&format!("coffer: the webhook listens on https://{address}; {endpoints}"));
@@ -54,9 +56,11 @@ fn check(flags: &Webhook, ahead: Duration) -> Result<(), certs::Error> {
     certs::check_directory(&flags.cert_dir, &flags.dns_name, SystemClock::new().now(), ahead)
 }
 
-/// Returns only if no valid certificate arrives after the start. Later problems are warnings.
+/// Watches the webhook's certificate, and returns only if no valid one arrives after the start. Later problems are
+/// logged as warnings.
 async fn monitor(flags: &Webhook) -> Failure {
-    let (clock, directory) = (SystemClock::new(), flags.cert_dir.display());
+    let clock = SystemClock::new();
+    let directory = flags.cert_dir.display();
     if let Err(error) = check(flags, Duration::ZERO) {
         say(&format!("coffer: waiting for a valid certificate in {directory}: {error}"));
     }
@@ -65,12 +69,13 @@ async fn monitor(flags: &Webhook) -> Failure {
             return Failure::problem(format!("unable to validate certificates in {directory}: {error}"))
                 .next("check --dns-name, and that coffer certcontroller or cert-manager fills the mounted Secret");
         }
-        clock.sleep(POLL).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
+
     loop {
         if let Err(error) = check(flags, flags.lookahead_interval) {
             tracing::warn!(%error, "the certificate is invalid or expires within --lookahead-interval");
         }
-        clock.sleep(flags.check_interval.max(POLL)).await;
+        clock.sleep(flags.check_interval.max(POLL_INTERVAL)).await;
     }
 }

@@ -20,15 +20,15 @@ use crate::cli::AlertFormat;
 use crate::exit::Failure;
 use crate::{config_files, environment};
 
-/// The alerts that wait for the receiver.
-const QUEUE: usize = 256;
-/// The time limit of one attempt.
+/// How many alerts can wait for the receiver.
+const QUEUE_CAPACITY: usize = 256;
+/// The time limit of one attempt to deliver an alert.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before each further attempt.
-const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-/// The time that the remaining alerts get at a shutdown.
-const DRAIN: Duration = Duration::from_secs(2);
-/// The characters of a chat message. Google Chat takes about 4,000.
+/// The pause before each retry of a delivery.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// How long the alerts that are still queued may take at a shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of characters at which a chat message is cut. Google Chat accepts about 4,000.
 const MAX_TEXT: usize = 1000;
 
 pub(super) struct Webhook {
@@ -38,7 +38,7 @@ pub(super) struct Webhook {
     clock: Arc<dyn Clock>,
 }
 
-/// Why an attempt failed.
+/// Why an attempt to deliver an alert failed. If `is_final`, a retry would fail too.
 struct Undelivered {
     why: String,
     is_final: bool,
@@ -58,12 +58,15 @@ impl Webhook {
         Ok(Self { url_file, format, transport: network.transport(options).map_err(Failure::problem)?, clock })
     }
 
-    /// A listener that queues each notice, and the end of the queue that sends them.
+    /// Creates the queue of alerts. Returns the listener that fills it, and the sender that delivers them.
     pub(super) fn channel(self: Arc<Self>, registry: &Registry) -> (Listener, Sender) {
         let help = "Alerts of automatic restarts that were sent, failed, or were dropped from a full queue.";
         let total = registry.counter("coffer_restart_alerts_total", help, &["result"]);
         ["sent", "failed", "dropped"].iter().for_each(|result| total.add(&[result], 0.0));
-        let ((queue, bodies), format, dropped) = (mpsc::channel(QUEUE), self.format, total.clone());
+
+        let (queue, bodies) = mpsc::channel(QUEUE_CAPACITY);
+        let format = self.format;
+        let dropped = total.clone();
         let listener = move |notice: &Notice| {
             if queue.try_send(body(notice, format).to_string()).is_err() {
                 dropped.increment(&["dropped"]);
@@ -73,7 +76,7 @@ impl Webhook {
     }
 
     async fn deliver(&self, body: &str) -> Result<(), Undelivered> {
-        for pause in PAUSES {
+        for pause in RETRY_PAUSES {
             match self.attempt(body).await {
                 Err(Undelivered { is_final: false, .. }) => self.clock.sleep(pause).await,
                 result => return result,
@@ -83,14 +86,15 @@ impl Webhook {
     }
 
     async fn attempt(&self, body: &str) -> Result<(), Undelivered> {
-        let passing = |why: String| Undelivered { why, is_final: false };
+        let retryable = |why: String| Undelivered { why, is_final: false };
         let file = self.url_file.clone();
         let url = tokio::task::spawn_blocking(move || read_url(&file)).await;
-        let url = url.map_err(|error| passing(error.to_string()))?.map_err(passing)?;
+        let url = url.map_err(|error| retryable(error.to_string()))?.map_err(retryable)?;
         let request = Request::post(url).header(http::header::CONTENT_TYPE, "application/json");
-        let request = request.body(body.into()).map_err(|error| passing(error.to_string()))?;
+        let request = request.body(body.into()).map_err(|error| retryable(error.to_string()))?;
+
         let response = self.transport.exchange(request).await;
-        match response.map_err(|error| passing(format!("the request failed: {:?}", error.kind())))?.status {
+        match response.map_err(|error| retryable(format!("the request failed: {:?}", error.kind())))?.status {
             200..300 => Ok(()),
             status => Err(Undelivered {
                 why: format!("the receiver responded with status {status}"),
@@ -108,7 +112,7 @@ pub(super) struct Sender {
 
 impl Sender {
     /// Sends the alerts in their order until `controller`, which owns the listener, has ended.
-    pub(super) async fn run_beside(mut self, controller: impl Future<Output = ()>) {
+    pub(super) async fn run_alongside(mut self, controller: impl Future<Output = ()>) {
         let send = async {
             while let Some(body) = self.bodies.recv().await {
                 let result = self.webhook.deliver(&body).await;
@@ -120,7 +124,7 @@ impl Sender {
         };
         let control = async {
             controller.await;
-            self.webhook.clock.sleep(DRAIN).await;
+            self.webhook.clock.sleep(DRAIN_TIMEOUT).await;
         };
         tokio::select! {
             () = send => {}
@@ -129,7 +133,8 @@ impl Sender {
     }
 }
 
-/// The error does not name the file, because a common mistake is to give the URL instead.
+/// Reads the webhook's URL from `file`. The error does not name the file, because a common mistake is to pass the URL
+/// itself, which is a credential.
 fn read_url(file: &Path) -> Result<Uri, String> {
     let bytes = config_files::read(file).map_err(|error| format!("--restart-alert-url-file: {error}"))?;
     let text = str::from_utf8(&bytes).ok().map(str::trim).filter(|it| coffer_http::request_url(it).is_ok());
@@ -142,14 +147,14 @@ fn body(notice: &Notice, format: AlertFormat) -> Value {
     match format {
         AlertFormat::Json => json!(notice),
         AlertFormat::Chat => {
-            json!({"text": inert(&format!("{reason:?}: {workload} in namespace {namespace}: {message}"))})
+            json!({"text": without_markup(&format!("{reason:?}: {workload} in namespace {namespace}: {message}"))})
         }
     }
 }
 
-/// One line in which no chat service finds a mention, a link or markup. They have no escape in common, so each
-/// character that could start one becomes a similar one.
-fn inert(text: &str) -> String {
+/// Converts `text` to one line in which no chat service finds a mention, a link or markup. The services have no escape
+/// in common, so each character that could start one is replaced with a similar-looking one.
+fn without_markup(text: &str) -> String {
     let text = Vec::from_iter(printable(text).chars().take(MAX_TEXT));
     let similar = |(at, character): (usize, &char)| {
         let joins = text.get(at + 1).is_some_and(|next| !next.is_whitespace());
@@ -184,7 +189,7 @@ mod tests {
             ("`a`\n*b*\u{202e}", "'a' ∗b∗ "),
             (&"a".repeat(MAX_TEXT + 1), &"a".repeat(MAX_TEXT)),
         ] {
-            assert_eq!(inert(text), expected);
+            assert_eq!(without_markup(text), expected);
         }
     }
 }

@@ -31,6 +31,7 @@ pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Fail
     process.ignore_rate_limit();
     let trusted = flags.trusted_namespaces.iter().cloned().collect();
     let restarts = Restarts::new(global, &flags.restarts)?.trusting(&trusted);
+
     let configuration = process::configuration(global)?.with_metrics(&process.metrics);
     let election = process::election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &*restarts.clock).await?;
@@ -39,20 +40,27 @@ pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Fail
         process.health.add("lease", election.readiness());
         election.export(&process.metrics);
     }
-    let (registry, leads) = (process.metrics.clone(), Arc::new(AtomicBool::new(election.is_none())));
-    let probed = (registry.clone(), leads.clone());
-    process
-        .health
-        .add("watches", move || !probed.1.load(Ordering::Relaxed) || watches_are_current(&probed.0));
+
+    let registry = process.metrics.clone();
+    let leads = Arc::new(AtomicBool::new(election.is_none()));
+    // Only the leader runs watches, so a replica that stands by is ready without them.
+    process.health.add("watches", {
+        let registry = registry.clone();
+        let leads = leads.clone();
+        move || !leads.load(Ordering::Relaxed) || watches_are_current(&registry)
+    });
     process.health.export(&registry);
+
     let endpoints = process.listen(flags.healthz_addr, "--healthz-addr").await?;
-    let does = if election.is_some() { "stands by to watch" } else { "watches" };
+    let verb = if election.is_some() { "stands by to watch" } else { "watches" };
     let scope = match restarts.settings.namespace.as_str() {
         "" => "all namespaces".to_owned(),
         namespace => format!("namespace {}", printable(namespace)),
     };
-    say(&format!("coffer: the restarter {does} {scope} of {url} until Ctrl-C; {endpoints}"));
-    let (task, stop) = (restarts.task(client, registry), process.stop.clone());
+    say(&format!("coffer: the restarter {verb} {scope} of {url} until Ctrl-C; {endpoints}"));
+
+    let task = restarts.task(client, registry);
+    let stop = process.stop.clone();
     let lead = |stop| {
         leads.store(true, Ordering::Relaxed);
         task(stop)
@@ -71,7 +79,7 @@ fn watches_are_current(registry: &Registry) -> bool {
     !watches.is_empty() && watches.iter().all(|current| 0.0 < *current)
 }
 
-/// Automatic restarts, with their flags checked.
+/// The validated settings of automatic restarts.
 pub(super) struct Restarts {
     clock: Arc<dyn Clock>,
     settings: Settings,
@@ -89,14 +97,17 @@ impl Restarts {
             interval: flags.restart_interval,
             cooldown: flags.restart_cooldown,
         };
+
         let mut controls = Controls::default();
-        (controls.config_maps, controls.evict) = (flags.restart_config_maps, flags.restart_evict);
+        controls.config_maps = flags.restart_config_maps;
+        controls.evict = flags.restart_evict;
         controls.csi = flags.restart_csi;
         controls.max_parallel = flags.restart_max_parallel;
         controls.probation = flags.restart_probation;
         controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
         controls.input_selector.clone_from(&flags.restart_resource_selector);
         controls.ignored_namespaces.extend(flags.restart_ignore_namespaces.iter().cloned());
+
         let webhook = flags.restart_alert_url_file.clone();
         let webhook = webhook.map(|file| Webhook::new(file, flags.restart_alert_format, clock.clone()));
         Ok(Self { webhook: webhook.transpose()?.map(Arc::new), clock, settings, controls })
@@ -107,7 +118,7 @@ impl Restarts {
         self
     }
 
-    /// The controller, for the time in which this process leads.
+    /// Returns the task that runs the restart controller and its alerts while this process leads.
     pub(super) fn task(self, client: Client, metrics: Arc<Registry>) -> LeaderTask {
         Arc::new(move |stop| {
             let mut controls = self.controls.clone();
@@ -118,7 +129,7 @@ impl Restarts {
             let controller =
                 automatic::run_with(client.clone(), options, self.settings.clone(), controls, stop);
             match sender {
-                Some(sender) => sender.run_beside(controller).boxed(),
+                Some(sender) => sender.run_alongside(controller).boxed(),
                 None => controller,
             }
         })

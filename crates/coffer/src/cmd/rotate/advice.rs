@@ -13,6 +13,7 @@ use crate::cmd::setup;
 use crate::exit::{Exit, Failure};
 use crate::say;
 
+/// Converts the reason why a request must not be sent to a failure with advice.
 pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
     let failure = Failure::problem(printable(&refusal.to_string()));
     match refusal {
@@ -39,6 +40,7 @@ pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
     }
 }
 
+/// Returns the exit code for the `outcome` of a rotation, as a failure with advice if the report needs one.
 pub(super) fn conclude(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Result<Exit, Failure> {
     let exit = match outcome.completion() {
         Completion::Success => Exit::Done,
@@ -54,8 +56,8 @@ pub(super) fn conclude(subject: &Subject, progress: &Progress, outcome: &Outcome
     }
 }
 
-/// The role of the ExternalSecret's DatabaseLogin, and the statement that ends its own password. `None` without
-/// such a generator, or without the permission to read it.
+/// Returns the role of the ExternalSecret's DatabaseLogin, and the SQL statement that disables the role's own password.
+/// Returns `None` without such a generator, or without the permission to read it.
 pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, String)> {
     let generators = subject.login_generators().await.ok()?;
     let spec = &generators.iter().find(|it| it.kind == "DatabaseLogin")?.spec;
@@ -65,7 +67,7 @@ pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, Str
     Some((role.to_owned(), setup::ending_statement(engine, role)))
 }
 
-/// `None` if the report says everything.
+/// Returns the message and the advice for `outcome`, or `None` if the report already says everything.
 fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<Failure> {
     let rotation = &progress.rotation;
     let secret = quote(&format!("secret/{}", rotation.target));
@@ -124,12 +126,14 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
     })
 }
 
+/// Explains why an emergency has left a leaked credential valid, and how to revoke it by hand.
 fn explain_shortfall(subject: &Subject, progress: &Progress, shortfall: &Shortfall) -> Failure {
     let rotation = &progress.rotation;
     let has_credentials = rotation.generations.iter().any(|it| !it.states.is_empty());
     let close = format!(
         "then remove the annotation {REVOKE} of the ExternalSecret, which keeps its Rotation stalled"
     );
+
     match shortfall {
         Shortfall::Unrecorded(holders) => Failure::problem(format!(
             "{} may have had an older lease, which is not revoked, because it is from before the annotation or from a backup",

@@ -26,7 +26,8 @@ pub(crate) struct Consumers {
 }
 
 impl Consumers {
-    /// A request that fails only makes the result incomplete, because the real command does not need it.
+    /// Finds the workloads that a rotation of `target` would break or interrupt. A request that fails only makes the
+    /// result incomplete, because the rotation itself does not depend on it.
     pub(super) async fn find(subject: &Subject, target: &Secret) -> Self {
         let object = &subject.object;
         let consumers = match coffer_holders::workloads(&subject.server.client, &object.key.namespace).await {
@@ -69,7 +70,7 @@ impl Consumers {
             .next(self.lines().join("\n  ")))
     }
 
-    /// One line for each finding.
+    /// Formats a line for each warning about a consumer, and one for what could not be checked.
     pub(crate) fn lines(&self) -> Vec<String> {
         let warnings = self.password_only.iter().chain(&self.only_pods).map(|it| it.message.clone());
         let gap = self
@@ -80,6 +81,7 @@ impl Consumers {
     }
 }
 
+/// Warns if a rotation would restart `consumer`, and that restart stops its only pod before the next one starts.
 fn only_pod(subject: &Subject, target: &Secret, consumer: &Consumer) -> Option<ConsumerWarning> {
     let secret = subject.object.target().name;
     let keys = Vec::from_iter(target.data.keys().map(String::as_str));

@@ -8,11 +8,12 @@ use coffer_trace::text::{printable, quote};
 use coffer_types::time::Clock as _;
 use serde::de::IgnoredAny;
 
-use super::subject::{MANAGER, POLL, STATES, Subject};
+use super::subject::{MANAGER, POLL_INTERVAL, STATES, Subject};
 use crate::exit::{Exit, Failure};
 use crate::{put, say};
 
-/// Names the leftovers after a report. A caller who may not list GeneratorStates sees none.
+/// Prints each leftover credential with the command that revokes it. A caller who may not list GeneratorStates
+/// sees none.
 pub(super) async fn mention(subject: &Subject) {
     if !subject.object.spec.as_deref().is_ok_and(|spec| spec.has_generators()) {
         return;
@@ -66,12 +67,12 @@ pub(super) async fn revoke(subject: &Subject, name: &str, is_forced: bool) -> Re
         if let Some(failure) = FailedRevocation::of(&state) {
             return Err(not_revoked(&key.name, &failure));
         }
-        subject.clock.sleep(POLL).await;
+        subject.clock.sleep(POLL_INTERVAL).await;
     }
     put(&format!("The leftover {} is revoked.\n", printable(name))).map(|()| Exit::Done)
 }
 
-/// Describes a failure of the GeneratorState `name`.
+/// Builds the failure for the GeneratorState `name`, whose credential the operator could not revoke.
 pub(super) fn not_revoked(name: &str, failure: &FailedRevocation) -> Failure {
     Failure::problem(printable(&format!("GeneratorState {name} cannot be revoked: {}", failure.message)))
         .next("the operator keeps trying")

@@ -23,19 +23,20 @@ use crate::exit::{Exit, Failure};
 use crate::print::{self, document};
 use crate::put;
 
-/// The seconds after which a running operator has begun a rotation that is due.
-const GRACE: i64 = 300;
+/// How many seconds a due rotation may take to begin before it counts as overdue.
+const GRACE_SECONDS: i64 = 300;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct List<T> {
     pub(crate) items: Vec<T>,
 }
 
+/// One ExternalSecret's row in the list of rotations.
 #[derive(Serialize)]
 pub(crate) struct Item {
     pub(crate) metadata: Name,
     pub(crate) status: Status,
-    /// An operator that has stopped leaves the status as it was.
+    /// Whether the next rotation is late although the status is Ready, as happens if the operator has stopped.
     overdue: bool,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct Name {
 
 impl Item {
     fn new(ObjectKey { namespace, name }: ObjectKey, status: Status, now: Timestamp) -> Self {
-        let is_late = status.next.is_some_and(|next| next.as_second() + GRACE < now.as_second());
+        let is_late = status.next.is_some_and(|next| next.as_second() + GRACE_SECONDS < now.as_second());
         Self {
             metadata: Name { namespace, name },
             overdue: is_late && status.holding("Ready").is_some(),
@@ -55,7 +56,7 @@ impl Item {
         }
     }
 
-    /// Why it needs a person.
+    /// Returns why the rotation needs someone's attention, or `None` if it does not.
     pub(crate) fn trouble(&self) -> Option<&str> {
         match self.status.holding(STALLED) {
             Some(stalled) => Some(&stalled.message),
@@ -71,6 +72,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         return Err(Failure::usage("only --status works without an ExternalSecret")
             .next("name one as es/NAME, or wait with: kubectl wait --for=condition=Ready rotations --all"));
     }
+
     let server = client::connect(global).await?;
     let list =
         read(&server, if flags.all_namespaces { "" } else { server.client.default_namespace() }).await?;
@@ -85,7 +87,8 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     Ok(if list.items.iter().all(is_ready) { Exit::Done } else { Exit::Problem })
 }
 
-/// The rotations of `namespace`, or of all if that is empty. The companion stands in for a missing Rotation object.
+/// Lists the rotations of `namespace`, or of all namespaces if that is empty. Where a Rotation object is missing, the
+/// status is derived from the ExternalSecret's companion Secret.
 pub(crate) async fn read(server: &Server, namespace: &str) -> Result<List<Item>, Failure> {
     let mirrored = objects(server, ROTATIONS.path(namespace, "", "")).await;
     let owners = objects(server, EXTERNAL_SECRETS.path(namespace, "", "")).await;
@@ -100,14 +103,15 @@ pub(crate) async fn read(server: &Server, namespace: &str) -> Result<List<Item>,
     let now = SystemClock::new().now();
     let owners = owners.into_iter().filter_map(|it| ExternalSecret::new(it, None, None));
     for owner in owners.filter(|it| it.annotations.contains_key(RETIRE) && !it.deleting) {
-        if let Entry::Vacant(place) = found.entry(owner.key.clone()) {
-            place.insert(from_companion(server, &owner, now).await?);
+        if let Entry::Vacant(entry) = found.entry(owner.key.clone()) {
+            entry.insert(from_companion(server, &owner, now).await?);
         }
     }
     Ok(List { items: found.into_iter().map(|(key, status)| Item::new(key, status, now)).collect() })
 }
 
-/// It has no conditions if the caller may not read Secrets.
+/// Derives a rotation's status from the record in the companion Secret of `owner`. The status has no conditions if the
+/// caller may not read Secrets.
 async fn from_companion(server: &Server, owner: &ExternalSecret, now: Timestamp) -> Result<Status, Failure> {
     let path = SECRETS.path(&owner.key.namespace, &rotation::companion(&owner.key.name), "");
     let record = match get::<Object>(server, path).await {
@@ -117,7 +121,7 @@ async fn from_companion(server: &Server, owner: &ExternalSecret, now: Timestamp)
     Ok(rotation_status::of(owner, &record.unwrap_or_default(), now))
 }
 
-/// A kind that is not installed has none.
+/// Lists the objects at `path`. A kind that is not installed gives an empty list.
 async fn objects(server: &Server, path: String) -> Result<Vec<Object>, Failure> {
     Ok(get::<List<Object>>(server, path).await?.map(|it| it.items).unwrap_or_default())
 }

@@ -46,11 +46,12 @@ struct Report<'a> {
     state: Json,
     #[serde(flatten)]
     remainder: &'a Remainder,
-    /// Present if the new values have passed no login check.
+    /// The tests that are missing, if the new values have passed no login check.
     untested: Option<&'a Untested>,
 }
 
-/// The record as JSON. Its `stage`, `obstacle` and `stuck` are those of the request, which the record can lag behind.
+/// Converts the record to JSON. `stage`, `obstacle` and `stuck` come from `position`, because the record can
+/// lag behind.
 fn state(record: &Rotation, position: &Position) -> Json {
     let mut state = json!(record);
     state["stage"] = json!(position.stage);
@@ -67,6 +68,7 @@ fn state(record: &Rotation, position: &Position) -> Json {
     state
 }
 
+/// Requests a rotation, an undo or a status, follows it until it has an outcome or times out, and prints the report.
 pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
     if global.output == Output::Name {
         return Err(Failure::usage("rotate prints a table, JSON or YAML"));
@@ -150,16 +152,16 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     }
 }
 
-/// Whether the operator has yet to act on a first request, or on a manifest that was applied just before a wait, or
-/// holds the first delivery, or fails at it.
+/// Whether `--status` should follow an ExternalSecret that has no record yet. It should if the first delivery is
+/// withheld, requested or failing, or if `--wait` may have started just after the manifest was applied.
 fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
     let annotations = &subject.object.annotations;
     let ready = Condition::ready(&subject.object.status.conditions);
     let is_held = ready.is_some_and(|it| it.reason == CONSUMER_WOULD_FAIL);
     let is_failing = ready.is_some_and(|it| !it.holds());
-    is_held
-        || annotations.contains_key(ROTATE)
-        || (flags.wait || is_failing) && annotations.contains_key(RETIRE)
+    let is_requested = annotations.contains_key(ROTATE);
+    let expects_record = (flags.wait || is_failing) && annotations.contains_key(RETIRE);
+    is_held || is_requested || expects_record
 }
 
 /// Works out what the request will do, and fails if it must not be sent.
@@ -179,6 +181,7 @@ async fn prepare(
         }
         _ => Plan::for_rotation(subject, record, flags.emergency).await?,
     };
+
     if let Some(generation) = plan.coverage.restores {
         subject.require_not_leaked(generation)?;
     }
@@ -187,7 +190,7 @@ async fn prepare(
     }
     subject.require_active().await?;
 
-    // The cause may have gone since the survey, so only a dry run ends here.
+    // The obstacle may have gone since the operator recorded it, so it stops only a dry run.
     match record.filter(|_| flags.emergency).and_then(|it| impossible_emergency(subject, it)) {
         Some(failure) if flags.dry_run => return Err(failure),
         Some(failure) => say(&format!("coffer: {}", failure.message)),
@@ -196,7 +199,8 @@ async fn prepare(
     Ok(plan)
 }
 
-/// Returns false if the companion has changed since it was read. In a dry run, the API server stores nothing.
+/// Sends the request for the rotation or the undo. Returns false if an undo finds that the companion Secret has changed
+/// since it was read. In a dry run, the API server stores nothing.
 async fn send(subject: &Subject, plan: &Plan, companion: Option<&Companion>) -> Result<bool, Failure> {
     match plan.coverage.restores.zip(companion) {
         Some((number, companion)) => subject.request_undo(companion, number).await,
@@ -267,6 +271,7 @@ async fn report(
     Ok(())
 }
 
+/// Returns a failure if the operator has recorded an obstacle that would stop an emergency rotation.
 fn impossible_emergency(subject: &Subject, record: &Rotation) -> Option<Failure> {
     let status = rotation_status::of(&subject.object, record, subject.clock.now());
     let obstacle = record

@@ -23,19 +23,19 @@ use crate::exit::Failure;
 pub(crate) struct Plan {
     #[serde(flatten)]
     pub(crate) coverage: Coverage,
-    /// Whoever has a present value. It is filled only for a dry run or an emergency.
+    /// The objects that hold a present value. They are searched only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
     pub(crate) not_checked: Vec<String>,
-    /// Why a kind cannot be searched, by the acknowledgement that waives it.
+    /// Why a kind cannot be searched for holders, keyed by the acknowledgement that would let a rotation ignore it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unsearched: BTreeMap<String, String>,
-    /// In a dry run, those of the holders that isolation hides from the operator.
+    /// The holders that the operator cannot see because the namespace is isolated. They are found only in a dry run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) not_awaited: Vec<String>,
-    /// It is filled only for the dry run of a rotation.
+    /// The warnings about consumers, which are collected only in the dry run of a rotation.
     #[serde(flatten)]
     pub(crate) consumers: Consumers,
-    /// Present if no login check covers the new values.
+    /// The tests that are missing, if no login check covers the new values.
     pub(crate) untested: Option<Untested>,
 }
 
@@ -81,10 +81,12 @@ impl Plan {
         Ok(Self { coverage, ..Self::default() })
     }
 
+    /// Searches the cluster for the holders of the present values, as the operator will, and adds them to the plan.
     pub(super) async fn find_holders(&mut self, global: &Global, subject: &Subject) -> Result<(), Failure> {
         if let Some(untested) = self.untested.as_mut().filter(|_| subject.is_dry_run) {
             *untested = Untested::find(global, subject).await;
         }
+
         let rereads_files = rotation::rereads_files(&subject.object.annotations);
         let options =
             coffer_holders::searching(trace::defaults(global), &self.coverage.target, rereads_files);
@@ -98,20 +100,22 @@ impl Plan {
             let behind = coffer_holders::holders(&trace, |verdict| verdict != Verdict::Current);
             self.coverage.add_stale_holders(behind.into_iter().filter(|it| !unchecked.contains(it)));
 
-            // A user who may list little says nothing about the operator's search.
+            // A list that this user may not read says nothing about what the operator can search.
             let unsearched =
                 coffer_holders::failed_lists(&trace).filter(|(it, _)| it.subject != Waived::ForbiddenLists);
             self.unsearched.extend(unsearched.map(|(waiver, cause)| (waiver.name.clone(), cause.to_owned())));
             let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }
+
         if subject.is_dry_run {
             self.find_hidden_holders(global, subject, rereads_files).await?;
         }
         Ok(())
     }
 
-    /// Repeats the search as the operator would make it, if that isolates the namespace.
+    /// If the operator isolates the namespace, repeats the search under that isolation to find the holders that
+    /// it misses.
     async fn find_hidden_holders(
         &mut self,
         global: &Global,
@@ -127,6 +131,7 @@ impl Plan {
                 return Ok(());
             }
         }
+
         let mut options =
             coffer_holders::searching(trace::defaults(global), &self.coverage.target, rereads_files);
         options.isolation = Some(coffer_trace::Isolation::new(namespace));

@@ -16,7 +16,7 @@ use crate::say;
 /// How a command line names an ExternalSecret.
 #[derive(Debug)]
 pub(super) enum Reference {
-    /// `es/NAME`.
+    /// The name of the ExternalSecret itself, given as `es/NAME`.
     ExternalSecret(String),
     /// `secret/NAME`, for the ExternalSecret that writes this Secret.
     Secret(String),
@@ -25,7 +25,8 @@ pub(super) enum Reference {
 }
 
 impl Reference {
-    /// `targets` are the parsed `arguments`. `None` unless they name one ExternalSecret or one Secret.
+    /// Builds the reference from `arguments` and their parsed `targets`. Returns `None` unless they name exactly one
+    /// ExternalSecret or one Secret.
     pub(super) fn of(targets: &[Target], arguments: &[String]) -> Option<Self> {
         let [target] = targets else { return None };
         if let Some(name) = target.external_secret() {
@@ -37,7 +38,8 @@ impl Reference {
         Some(if is_bare { Self::Bare(name) } else { Self::Secret(name) })
     }
 
-    /// The ExternalSecret in the client's namespace.
+    /// Finds the ExternalSecret that the reference means in the client's namespace, and fails if there are none
+    /// or several.
     pub(super) async fn resolve(&self, server: &Server) -> Result<ObjectKey, Failure> {
         let namespace = server.client.default_namespace();
         let name = match self {

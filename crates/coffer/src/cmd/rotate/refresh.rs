@@ -6,32 +6,35 @@ use coffer_operator::rotation_requests::request::Pending;
 use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
 
-use super::subject::{POLL, Subject};
+use super::subject::{POLL_INTERVAL, Subject};
 use crate::cli::Global;
 use crate::cli::rotate::Refresh;
 use crate::exit::{Exit, Failure};
 use crate::{put, say};
 
+/// Requests a refresh of an ExternalSecret, and waits until the operator has synced it.
 pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failure> {
     let subject = Subject::find(global, &flags.target, "refresh").await?;
     subject.refreshable()?;
     subject.require_active().await?;
     subject.request_refresh().await?;
-    let (key, mut obstacle) = (&subject.object.key, Pending::Sync);
+
+    let key = &subject.object.key;
+    let mut obstacle = Pending::Sync;
     let wait = async {
         loop {
-            subject.clock.sleep(POLL).await;
-            let now = subject.current().await?;
-            // Its removal asks for nothing, so a sync after that may have kept the generated values.
-            if !now.annotations.contains_key(FORCE_SYNC) {
+            subject.clock.sleep(POLL_INTERVAL).await;
+            let current = subject.current().await?;
+            // Removing the annotation requests nothing, so a sync after that may have kept the generated values.
+            if !current.annotations.contains_key(FORCE_SYNC) {
                 return Err(Failure::problem(format!(
                     "somebody has removed the annotation {FORCE_SYNC} of ExternalSecret {key}, so it may not have been refreshed"
                 )));
             }
             // A tool that puts an earlier value back would make the old status look current.
-            let is_undone = now.status.synced == subject.object.status.synced;
-            let why = Pending::of_sync(&now).or(is_undone.then_some(Pending::Sync));
-            let Some(why) = why else { return Ok::<_, Failure>(now) };
+            let is_undone = current.status.synced == subject.object.status.synced;
+            let why = Pending::of_sync(&current).or(is_undone.then_some(Pending::Sync));
+            let Some(why) = why else { return Ok::<_, Failure>(current) };
             if std::mem::replace(&mut obstacle, why) != obstacle && !obstacle.is_routine() {
                 say(&printable(&format!("coffer: waiting: {obstacle}")));
             }
@@ -47,7 +50,8 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
                 )));
         }
     };
-    // Upstream is also Ready if it has deleted the target, or has none to merge into.
+
+    // ESO also reports Ready if it has deleted the target, or has none to merge into.
     if let Some(ready) =
         Condition::ready(&synced.status.conditions).filter(|it| !it.reason.ends_with("Synced"))
     {

@@ -30,8 +30,8 @@ use crate::cmd::{restart, trace};
 use crate::exit::Failure;
 use crate::say;
 
-/// The time between two looks at the cluster.
-pub(super) const POLL: Duration = Duration::from_millis(500);
+/// The time between two polls of the cluster.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
@@ -44,25 +44,27 @@ pub(super) const MANAGER: &str = "coffer";
 
 /// A generator of the ExternalSecret, or the one inside its ClusterGenerator.
 pub(super) struct Generator {
-    /// Its position in `dataFrom`.
+    /// The generator's index in the ExternalSecret's `dataFrom`.
     pub(super) index: usize,
     pub(super) kind: String,
     pub(super) spec: Json,
 }
 
+/// The ExternalSecret that a command acts on, with the connection to its cluster.
 pub(super) struct Subject {
     pub(super) server: Server,
     pub(super) api: Api,
     pub(super) clock: SystemClock,
-    /// As it was when the command began.
+    /// The ExternalSecret as it was when the command began.
     pub(super) object: ExternalSecret,
-    /// The flags that lead a printed command to the same cluster and namespace.
+    /// The flags that make a suggested command select the same cluster and namespace.
     scope: String,
     /// Whether the API server only checks the requests, and stores none.
     pub(super) is_dry_run: bool,
 }
 
 impl Subject {
+    /// Connects, and reads the ExternalSecret that `arguments` name. `command` is the subcommand, for usage errors.
     pub(super) async fn find(global: &Global, arguments: &[String], command: &str) -> Result<Self, Failure> {
         let usage = |why: &str| {
             Failure::usage(why).next(format!("write it as: coffer {command} es/NAME [-n NAMESPACE]"))
@@ -87,17 +89,17 @@ impl Subject {
         })
     }
 
-    /// `coffer VERB`, for this namespace, and `rest`.
+    /// Formats the command line `coffer VERB REST` for this cluster and namespace.
     pub(super) fn command(&self, verb: &str, rest: &str) -> String {
         format!("coffer {verb}{} {rest}", self.scope)
     }
 
-    /// `kubectl`, for this namespace, and `arguments`.
+    /// Formats a kubectl command line with `arguments` for this cluster and namespace.
     pub(super) fn kubectl(&self, arguments: &str) -> String {
         format!("kubectl{} {arguments}", self.scope)
     }
 
-    /// `coffer rotate` for this ExternalSecret with `flags`.
+    /// Formats the command line of `coffer rotate` with `flags` for this ExternalSecret.
     pub(super) fn rotate(&self, flags: &str) -> String {
         self.command("rotate", &format!("{} {flags}", quote(&format!("es/{}", self.object.key.name))))
     }
@@ -106,7 +108,7 @@ impl Subject {
         failed(&self.server, error)
     }
 
-    /// Its present state.
+    /// Reads the ExternalSecret again, and fails if it was deleted or replaced since the command began.
     pub(super) async fn current(&self) -> Result<ExternalSecret, Failure> {
         let now = read(&self.server, &self.api, &self.object.key).await?;
         match now.uid == self.object.uid && !now.deleting {
@@ -119,7 +121,7 @@ impl Subject {
         self.api.get(&SECRETS, key).await.map_err(|error| self.failed(&error))
     }
 
-    /// The GeneratorStates of its namespace.
+    /// Lists the GeneratorStates in the ExternalSecret's namespace.
     pub(super) async fn states(&self) -> Result<Vec<Object>, Failure> {
         self.list(&STATES).await
     }
@@ -131,7 +133,7 @@ impl Subject {
         }
     }
 
-    /// Its generators that may issue logins or access keys. One that does not exist is left out.
+    /// Reads the ExternalSecret's generators that may issue logins or access keys. One that does not exist is left out.
     pub(super) async fn login_generators(&self) -> Result<Vec<Generator>, ApiError> {
         let mut found = Vec::new();
         for (index, reference) in self.object.spec.iter().flat_map(|spec| spec.generators()) {
@@ -159,11 +161,12 @@ impl Subject {
         ObjectKey::new(&self.object.key.namespace, rotation::companion(&self.object.key.name))
     }
 
+    /// Reads the companion Secret, in which the operator keeps the record of this ExternalSecret's rotations.
     pub(super) async fn companion(&self) -> Result<Option<Companion>, Failure> {
         Ok(self.secret(&self.companion_key()).await?.as_ref().and_then(Companion::of))
     }
 
-    /// The spec, if an edit of an annotation causes a refresh.
+    /// Returns the spec, or fails if the ExternalSecret would not refresh when an annotation changes.
     pub(super) fn refreshable(&self) -> Result<&Spec, Failure> {
         request::refreshable(&self.object).map_err(|refusal| advice::refusal(self, &refusal))
     }
@@ -180,7 +183,7 @@ impl Subject {
         restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
     }
 
-    /// Describes the lack of an operator that would carry out a rotation.
+    /// Returns a failure that says so if no running operator rotates in this namespace.
     pub(super) async fn missing_operator(&self) -> Result<Option<Failure>, ApiError> {
         let namespace = &self.object.key.namespace;
         let is_served = presence::is_served(&self.api, namespace, &self.clock).await?;
@@ -191,9 +194,11 @@ impl Subject {
         }))
     }
 
-    /// Describes an emergency that has a credential left to revoke, and that another request must not remove or inherit.
+    /// Returns a failure that says so if an emergency is pending, or still has a credential to revoke. Another request
+    /// must neither remove nor inherit such an emergency.
     pub(super) async fn open_emergency(&self) -> Result<Option<Failure>, Failure> {
         let Some(emergency) = Emergency::of(&self.object.annotations) else { return Ok(None) };
+
         // A lease from before the annotation may have no GeneratorState yet.
         let target = self.secret(&self.object.target()).await?;
         let present =
@@ -202,6 +207,7 @@ impl Subject {
         let mut valid = present.states().chain(recorded.iter().filter_map(|it| it.metadata.name.as_deref()));
         let is_open = self.object.annotations.get(ROTATE).is_some_and(|it| !it.is_empty())
             || valid.any(|name| emergency.states.iter().any(|it| it == name));
+
         let name = quote(&format!("externalsecret/{}", self.object.key.name));
         let open = Failure::problem(
             "an emergency is unfinished, and revokes its credentials as soon as they are replaced",
@@ -261,7 +267,8 @@ impl Subject {
         self.api.request::<IgnoredAny>(request).await.map(drop)
     }
 
-    /// Returns false if the companion has changed since it was read.
+    /// Requests that generation `number` is restored. Returns false if the companion Secret has changed since
+    /// it was read.
     pub(super) async fn request_undo(&self, companion: &Companion, number: u64) -> Result<bool, Failure> {
         let annotations = json!({rotation::UNDO: number.to_string()});
         let patch =

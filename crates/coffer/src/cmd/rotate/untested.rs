@@ -1,4 +1,4 @@
-//! What a person has to know about a credential that no login check covers.
+//! Finds out what else could test a new credential that no login check covers.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,11 @@ use super::subject::Subject;
 use crate::cli::Global;
 use crate::cmd::trace;
 
+/// The warning that no login check tests a new credential.
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Untested {
-    /// The workloads that count as ready with any value. `None` if their pods cannot be read.
+    /// The workloads without a readiness probe, which count as ready with any value. `None` if the pods cannot be read.
     pub(crate) without_probe: Option<Vec<String>>,
 }
 
@@ -28,7 +29,8 @@ impl Untested {
     }
 }
 
-/// Whether the next values have to log in. Only its last result shows that for a ClusterGenerator.
+/// Whether the operator will test the next values with a login. For a ClusterGenerator, that shows only in the result
+/// of the last check, which is recorded on `target`.
 pub(super) fn has_check(object: &ExternalSecret, spec: &Spec, target: &Secret) -> bool {
     let checks = |kind: &str| {
         group_of(kind) == OWN_GROUP || kind == "ClusterGenerator" && Checked::of(&target.metadata).is_some()
@@ -41,7 +43,9 @@ async fn without_probe(global: &Global, subject: &Subject) -> Option<Vec<String>
         pod.spec["containers"].as_array().into_iter().flatten().all(|it| it["readinessProbe"].is_null())
     };
     let pods = subject.list(&PODS).await.ok()?.into_iter().filter(lacks_probe);
-    let (pods, key) = (BTreeSet::from_iter(pods.filter_map(|it| it.metadata.name)), subject.object.target());
+    let pods = BTreeSet::from_iter(pods.filter_map(|pod| pod.metadata.name));
+
+    let key = subject.object.target();
     let traces =
         gather::report(&subject.server.client, &key.namespace, &[key.name], &trace::defaults(global)).await;
     let workloads = traces.ok()?.items.into_iter().flat_map(|it| it.life.workloads);

@@ -9,14 +9,15 @@ use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
 
 use super::leftovers;
-use super::subject::{POLL, Subject};
+use super::subject::{POLL_INTERVAL, Subject};
 use crate::exit::{Exit, Failure};
 use crate::print::rotate::Display;
 use crate::say;
 
 /// How long a running operator may need to react, and the time between two checks that there is one.
-const REACTION: Duration = Duration::from_secs(3);
+const REACTION_TIME: Duration = Duration::from_secs(3);
 
+/// Polls one rotation, and prints its progress.
 pub(super) struct Watch<'a> {
     subject: &'a Subject,
     follower: Follower,
@@ -32,7 +33,7 @@ pub(super) struct Watch<'a> {
     /// The monotonic time of the last check for an operator.
     checked: Duration,
     missing_operator: Option<Failure>,
-    /// What the last read has shown. It outlasts a timeout.
+    /// The progress at the last read. It is kept here so that the report can be printed after a timeout.
     pub(super) last: Option<Progress>,
 }
 
@@ -57,7 +58,7 @@ impl<'a> Watch<'a> {
         self.follower.replaced_generation()
     }
 
-    /// Outlasts an API server that cannot be reached.
+    /// Polls until the request has an outcome. While it prints the steps, it retries an API server that is unreachable.
     pub(super) async fn run(&mut self) -> Result<Outcome, Failure> {
         loop {
             match self.read().await {
@@ -71,7 +72,7 @@ impl<'a> Watch<'a> {
                 }
                 Err(failure) => return Err(failure),
             }
-            self.subject.clock.sleep(POLL).await;
+            self.subject.clock.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -102,7 +103,7 @@ impl<'a> Watch<'a> {
         if self.last.as_ref().is_some_and(|last| last.position.stage != progress.position.stage) {
             self.entered = now;
         }
-        let lines = self.display.update(&progress, now < self.entered + REACTION);
+        let lines = self.display.update(&progress, now < self.entered + REACTION_TIME);
         if self.shows_steps && !progress.outcome.as_ref().is_some_and(Outcome::is_without_rotation) {
             lines.iter().for_each(|line| say(line));
         }
@@ -119,7 +120,7 @@ impl<'a> Watch<'a> {
         }
 
         match progress.outcome {
-            None if self.checked + REACTION <= now => self.check_operator(now, true).await,
+            None if self.checked + REACTION_TIME <= now => self.check_operator(now, true).await,
             Some(Outcome::Unfinished) => self.check_operator(now, false).await,
             _ => {}
         }

@@ -16,25 +16,24 @@ use rustix::process::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The signals that ask a command to end.
+/// The signals that request the end of the command. They go to its whole process group, if it leads one.
 pub(super) const ENDING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
-const OTHERS: [Signal; 5] = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::ALARM, Signal::WINCH];
-/// A terminal sends these to its whole foreground group.
+/// The other signals that are forwarded. They go only to the command itself.
+const NOTIFYING: [Signal; 5] = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::ALARM, Signal::WINCH];
+/// The signals that a terminal sends to its whole foreground process group.
 const FROM_TERMINAL: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
 /// How often a process group is checked for remaining members.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Catches the signals to forward. Those that are ignored, as under `nohup`, stay ignored for the command too.
 pub(super) fn signals() -> io::Result<BoxStream<'static, Signal>> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let is_ignored = |number: &Signal| mask.unwrap_or(0) & (1 << (number.as_raw() - 1)) != 0;
+
     let mut streams = Vec::new();
-    for number in ENDING
-        .into_iter()
-        .chain(OTHERS)
-        .filter(|number| mask.unwrap_or(0) & (1 << (number.as_raw() - 1)) == 0)
-    {
+    for number in ENDING.into_iter().chain(NOTIFYING).filter(|number| !is_ignored(number)) {
         let mut caught = signal(SignalKind::from_raw(number.as_raw()))?;
         streams.push(poll_fn(move |context| caught.poll_recv(context)).map(move |()| number).boxed());
     }
@@ -58,8 +57,8 @@ impl Child {
         Ok(Self { group: pid(&process).filter(|_| terminal.is_none()), process, terminal })
     }
 
-    /// The exit code, or 128 plus the number of the fatal signal. With `whole_group`, it also waits for the
-    /// rest of the command's group. It is safe to cancel.
+    /// Waits for the exit code, which is 128 plus the signal's number if a signal ended the command. With
+    /// `whole_group`, it also waits for the rest of the command's process group. It is safe to cancel.
     pub(super) async fn wait(&mut self, whole_group: bool, clock: &dyn Clock) -> io::Result<i32> {
         let status = self.process.wait().await?;
         while let Some(group) =
@@ -67,7 +66,7 @@ impl Child {
         {
             // As a container's first process, Coffer inherits the orphans and must reap them.
             let _ = waitpgid(group, WaitOptions::NOHANG);
-            clock.sleep(POLL).await;
+            clock.sleep(POLL_INTERVAL).await;
         }
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
     }
@@ -84,7 +83,7 @@ impl Child {
     }
 
     pub(super) fn send(&self, signal: Signal) {
-        let sent = match self.group.filter(|_| !OTHERS.contains(&signal)) {
+        let sent = match self.group.filter(|_| !NOTIFYING.contains(&signal)) {
             Some(group) => kill_process_group(group, signal),
             None => pid(&self.process).map_or(Ok(()), |pid| kill_process(pid, signal)),
         };
@@ -94,7 +93,7 @@ impl Child {
     }
 }
 
-/// `None` once the process has been reaped.
+/// Returns the ID of `process`, or `None` once it has been reaped.
 fn pid(process: &tokio::process::Child) -> Option<Pid> {
     Pid::from_raw(process.id()?.cast_signed())
 }

@@ -1,4 +1,4 @@
-//! The last choice of `coffer run`: the server that `coffer up` has started in the current directory.
+//! The fallback cluster of `coffer run`: the server that `coffer up` has started in the current directory.
 //!
 //! That directory may come from somebody else's repository or archive, and nobody has named its kubeconfig.
 //! So the file may hold credentials, but may not say to run a program or to send the content of another file.

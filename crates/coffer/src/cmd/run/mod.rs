@@ -28,7 +28,7 @@ use crate::exit::{Exit, Failure};
 use crate::say;
 use child::Child;
 
-/// Names the directory of the mounted files.
+/// The environment variable through which the command gets the directory of the mounted files.
 const DIRECTORY_VARIABLE: &str = "COFFER_SECRETS_DIR";
 
 /// Runs the command, and exits with its code.
@@ -38,6 +38,7 @@ pub(crate) async fn run(global: &Global, flags: &Run) -> Result<Exit, Failure> {
     std::process::exit(code)
 }
 
+/// Runs the user's command, and keeps its variables and files up to date.
 struct Runner<'a> {
     flags: &'a Run,
     clock: Arc<SystemClock>,
@@ -50,9 +51,11 @@ struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
+    /// Reads the Secrets and ConfigMaps, and writes the mounted files. The command is not started yet.
     async fn start(global: &Global, flags: &'a Run) -> Result<Self, Failure> {
         check_names(flags)?;
         let Server { client, url } = Server::of(local_server::configuration(global)?).await?;
+
         let key = |object: &Input| Key {
             kind: if object.kind == InputKind::Secret { Kind::Secret } else { Kind::ConfigMap },
             namespace: client.default_namespace().to_owned(),
@@ -64,6 +67,7 @@ impl<'a> Runner<'a> {
             flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect();
         request.mounts = flags.mount.iter().map(key).collect();
         request.watch = flags.restart_on_change || !flags.mount.is_empty();
+
         let clock = Arc::new(SystemClock::new());
         let mut subscription =
             Subscription::start(client, clock.clone(), request).await.map_err(|error| {
@@ -81,6 +85,7 @@ impl<'a> Runner<'a> {
             return Err(Failure::unreachable(missing.join("; "))
                 .next("check the name and the key, or select another namespace with -n"));
         }
+
         // From here on, no signal ends the process before its files are removed.
         let signals = child::signals().map_err(Failure::problem)?;
         let mut directory = (!flags.mount.is_empty()).then(create_directory).transpose()?;
@@ -90,11 +95,13 @@ impl<'a> Runner<'a> {
         Ok(Self { flags, clock, subscription, values, problems: missing, directory, signals })
     }
 
+    /// Runs the command, and again after each restart for a changed value. Returns its final exit code.
     async fn supervise(mut self) -> Result<i32, Failure> {
         let mut announced = BTreeSet::new();
         loop {
             let mut command = tokio::process::Command::new(&self.flags.command[0]);
             command.args(&self.flags.command[1..]);
+
             let variables = self.values.variables().map_err(Failure::problem)?;
             let sets_path = variables.iter().any(|(name, _)| name == "PATH");
             for (name, value) in variables {
@@ -107,13 +114,14 @@ impl<'a> Runner<'a> {
                 command.env(name, std::ffi::OsStr::from_bytes(value.expose()));
             }
             command.envs(self.directory.as_ref().map(|directory| (DIRECTORY_VARIABLE, directory.path())));
+
             let child = match Child::spawn(command) {
                 Ok(child) => child,
                 Err(error) => {
                     let program = Path::new(&self.flags.command[0]);
                     let hint = hint(program, &error, sets_path);
                     say(&format!("coffer: cannot run {}: {error}{hint}", program.display()));
-                    // A shell's codes.
+                    // These are the codes with which a shell reports a missing and an unexecutable program.
                     return Ok(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 });
                 }
             };
@@ -123,38 +131,46 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Waits for the command's exit code; `None` if it was stopped for a restart.
+    /// Forwards signals and applies changed values until the command ends. Returns its exit code, or `None` if it was
+    /// stopped for a restart.
     async fn wait(&mut self, mut child: Child) -> Result<Option<i32>, Failure> {
         let never = || -> Sleep { Box::pin(std::future::pending()) };
-        let (mut kill, mut restart, mut terminating, mut killed) = (never(), false, false, false);
+        let mut kill_timer = never();
+        let mut restarting = false;
+        let mut terminating = false;
+        let mut killed = false;
+
         loop {
             tokio::select! {
                 biased;
                 Some(signal) = self.signals.next() => {
                     terminating |= signal == Signal::TERM;
-                    restart &= !child::ENDING.contains(&signal);
+                    restarting &= !child::ENDING.contains(&signal);
                     child.forward(signal);
                 }
                 // The next command must not overlap with children of this one, which may still hold its port.
-                code = child.wait(restart && !killed, &*self.clock) => {
-                    return Ok(Some(code.map_err(Failure::problem)?).filter(|_| !restart));
+                code = child.wait(restarting && !killed, &*self.clock) => {
+                    return Ok(Some(code.map_err(Failure::problem)?).filter(|_| !restarting));
                 }
-                () = &mut kill => {
-                    (kill, killed) = (never(), true);
+                () = &mut kill_timer => {
+                    kill_timer = never();
+                    killed = true;
                     child.send(Signal::KILL);
                 }
                 () = self.subscription.changed() => {
-                    if self.update() && self.flags.restart_on_change && !restart && !terminating {
+                    let needs_restart = self.update() && self.flags.restart_on_change;
+                    if needs_restart && !restarting && !terminating {
                         say("coffer: a value changed; restarting the command");
                         child.send(Signal::TERM);
-                        (kill, restart) = (self.clock.sleep(self.flags.grace_period), true);
+                        kill_timer = self.clock.sleep(self.flags.grace_period);
+                        restarting = true;
                     }
                 }
             }
         }
     }
 
-    /// Takes the newest values if they are usable. Returns whether they differ.
+    /// Applies the newest values if they are usable, and reports each new problem. Returns whether the values changed.
     fn update(&mut self) -> bool {
         let (values, mut problems) = self.subscription.values();
         let changed = self.deliver(values).unwrap_or_else(|error| {
@@ -168,6 +184,7 @@ impl<'a> Runner<'a> {
         changed
     }
 
+    /// Validates `values`, writes the mounted files and stores the values. Returns whether they differ from the last.
     fn deliver(&mut self, values: Values) -> Result<bool, String> {
         if self.flags.restart_on_change {
             values.variables()?;
@@ -187,6 +204,7 @@ fn check_names(flags: &Run) -> Result<(), Failure> {
             "--mount: secret/{name} and configmap/{name} would share a directory"
         )));
     }
+
     let mut sources = BTreeMap::new();
     if !flags.mount.is_empty() {
         sources.insert(DIRECTORY_VARIABLE, "--mount".to_owned());

@@ -18,11 +18,11 @@ const ADMINISTRATOR: &str = "coffer";
 /// How many other holders the advice names.
 const MAX_HOLDERS: usize = 10;
 
-/// What was read in the cluster after the proposal was made.
+/// The facts about the cluster that only the advice needs. They are read after the proposal has been built.
 #[derive(Default)]
 pub(super) struct Surroundings {
     pub(super) has_admin_secret: bool,
-    /// The user name in that Secret.
+    /// The user name in the administrator's Secret, if that exists.
     pub(super) administrator: Option<String>,
     /// Whether it is certain that no running operator rotates in the namespace.
     pub(super) lacks_operator: bool,
@@ -30,7 +30,7 @@ pub(super) struct Surroundings {
     pub(super) other_holders: Vec<String>,
     /// What could not be checked, each with its cause.
     pub(super) not_checked: Vec<String>,
-    /// The flags that lead a printed command to the same cluster and namespace, each after a blank.
+    /// The flags that make a suggested command select the same cluster and namespace, each preceded by a space.
     pub(super) scope: String,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Advice<'a> {
     pub(super) surroundings: &'a Surroundings,
 }
 
-/// A sentence, and the indented lines below it.
+/// One bullet of the advice: a sentence, and the indented lines below it.
 type Item = Vec<String>;
 
 impl Advice<'_> {
@@ -131,6 +131,7 @@ impl Advice<'_> {
         vec![format!("{problem}:"), self.kubectl(&annotate)]
     }
 
+    /// Lists what the user has to do before applying the manifests.
     fn preparations(&self) -> Vec<Item> {
         let mut items = vec![self.administrator_statements()];
 
@@ -176,6 +177,7 @@ impl Advice<'_> {
         items
     }
 
+    /// Lists the SQL statements that create the account with which Coffer manages the logins.
     fn administrator_statements(&self) -> Item {
         let login = &self.proposal.login;
         let name = self.surroundings.administrator.as_deref().unwrap_or(ADMINISTRATOR);
@@ -319,7 +321,8 @@ impl Advice<'_> {
         ["postgres", "root"].contains(&self.proposal.login.user.as_str())
     }
 
-    /// Whether the generator finds the account's password in the target, and a search for its holders can too.
+    /// Whether the generator can find the account's present password in the Secret, and whether that password is
+    /// distinctive enough for a search for its holders.
     fn has_recognizable_password(&self) -> bool {
         let password = &self.proposal.login.password;
         let is_word = password.bytes().all(|it| it.is_ascii_lowercase())
@@ -349,7 +352,7 @@ impl Advice<'_> {
     }
 }
 
-/// The statement that ends the hand-made password of `user`, and leaves its role and its objects as they are.
+/// Returns the SQL statement that disables the password that `user` had before Coffer, but keeps its role and objects.
 pub(crate) fn ending_statement(engine: Engine, user: &str) -> String {
     let user = identifier(engine, user);
     match engine {
@@ -360,7 +363,7 @@ pub(crate) fn ending_statement(engine: Engine, user: &str) -> String {
     }
 }
 
-/// The arguments of kubectl that add `secret` to those which `workload` has `ignored` so far.
+/// Returns the kubectl arguments that annotate `workload` to ignore `secret`, in addition to the `ignored` Secrets.
 pub(crate) fn ignoring_arguments(workload: &str, ignored: Option<&[String]>, secret: &str) -> String {
     let others = ignored.into_iter().flatten().map(String::as_str).filter(|name| *name != secret);
     let names = Vec::from_iter(others.chain([secret])).join(",");
@@ -388,7 +391,7 @@ fn edit_remarks(edit: &Edit) -> Vec<String> {
     remarks
 }
 
-/// Nothing if there are no `items`.
+/// Formats `items` as a bulleted list under `heading`, or returns no lines if there are none.
 fn section(heading: &str, items: Vec<Item>) -> Vec<String> {
     if items.is_empty() {
         return Vec::new();
@@ -406,7 +409,7 @@ fn grant_pattern(name: &str) -> String {
     name.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
 }
 
-/// `name` as it is written in a statement. It is always quoted, because it may be a keyword.
+/// Quotes `name` as an SQL identifier. It is always quoted, because it may be a keyword.
 fn identifier(engine: Engine, name: &str) -> String {
     let mark = match engine {
         Engine::Postgresql => "\"",

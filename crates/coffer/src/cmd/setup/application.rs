@@ -17,6 +17,7 @@ use crate::exit::Failure;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 
+/// A Secret, and the objects in its namespace that write or read it.
 pub(super) struct Application {
     pub(super) secret: Secret,
     /// The manifest of the ExternalSecret that writes the Secret.
@@ -25,7 +26,7 @@ pub(super) struct Application {
     pub(super) taken_names: BTreeSet<String>,
     /// The workloads and pods that read the Secret.
     pub(super) consumers: Vec<Consumer>,
-    /// Why the consumers are unknown.
+    /// The error message, if the workloads could not be listed and so the consumers are unknown.
     pub(super) unlisted: Option<String>,
     /// The data of the ConfigMaps from which the consumers take variables.
     pub(super) config_maps: BTreeMap<String, Labels>,
@@ -74,7 +75,7 @@ impl Application {
         Ok(application)
     }
 
-    /// A Secret with nothing around it.
+    /// Creates an application that consists only of `secret`, without an ExternalSecret or consumers.
     pub(super) fn of(secret: Secret) -> Self {
         Self {
             secret,
@@ -110,7 +111,7 @@ impl Application {
         format!("its keys are: {}", self.keys().join(", "))
     }
 
-    /// The values that are text, without the line break that `echo` adds.
+    /// Returns the Secret's non-empty UTF-8 values by key, without the line break that `echo` adds.
     pub(super) fn texts(&self) -> BTreeMap<&str, &str> {
         let texts = self.secret.data.iter().filter_map(|(key, value)| {
             Some((key.as_str(), str::from_utf8(value.expose()).ok()?.trim_end_matches(['\r', '\n'])))
@@ -118,7 +119,7 @@ impl Application {
         texts.filter(|(_, text)| !text.is_empty()).collect()
     }
 
-    /// `key`, and the names of the variables that get its value.
+    /// Returns all names under which the value of `key` appears: the key itself, and the variables that get it.
     pub(super) fn names_of(&self, key: &str) -> BTreeSet<String> {
         let variables = self.containers().flat_map(Container::variables);
         let gets_key = |it: &Variable<'_>| matches!(*it, Variable::Secret(name, own) if name == self.name() && own == key);
@@ -132,7 +133,7 @@ impl Application {
         self.containers().filter(|it| it.keys_read(self.name(), &keys).contains(key)).collect()
     }
 
-    /// `host` as a pod of any namespace can resolve it, because the operator runs in another one.
+    /// Qualifies `host` with the namespace if it is the name of a Service, because the operator runs in another one.
     pub(super) fn qualified(&self, host: String) -> String {
         if self.services.contains(&host) { format!("{host}.{}.svc", self.namespace()) } else { host }
     }
@@ -155,7 +156,7 @@ impl Application {
     }
 }
 
-/// The name of the Secret that `target` stands for, and the one of `all` ExternalSecrets that writes it.
+/// Returns the name of the Secret that `target` means, and the ExternalSecret among `all` that writes it, if any.
 fn select<'a>(
     all: &'a [Json],
     target: &Target,

@@ -9,11 +9,11 @@ use percent_encoding::percent_decode_str;
 use super::names::{self, Part};
 use crate::cli::setup::Engine;
 
-/// A string that tells a driver how to connect.
+/// A parsed connection string of a database driver.
 pub(super) struct ConnectionString<'a> {
-    /// A list of `name=value` does not show it.
+    /// The kind of server, or `None` for a list of `name=value`, which does not show it.
     pub(super) engine: Option<Engine>,
-    /// In the order of the text.
+    /// The fields in the order in which they appear in the string.
     pub(super) fields: Vec<Field<'a>>,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Escaping {
 }
 
 impl Field<'_> {
-    /// Its value without the escaping.
+    /// Returns the field's value with its escaping decoded.
     pub(super) fn value(&self) -> String {
         match self.escaping {
             Escaping::None => self.text.to_owned(),
@@ -50,7 +50,7 @@ impl Field<'_> {
         }
     }
 
-    /// Whether any driver would read it as `value`. Some decode nothing, and some take a plus sign for a blank.
+    /// Whether any driver would read the field as `value`. Some decode nothing, and some decode a plus sign as a space.
     pub(super) fn is(&self, value: &str) -> bool {
         let with_blanks = self.text.replace('+', " ");
         self.text == value
@@ -60,7 +60,7 @@ impl Field<'_> {
 }
 
 impl<'a> ConnectionString<'a> {
-    /// `None` if `text` is no connection string of PostgreSQL or MySQL, or a part of it is not understood.
+    /// Parses `text`. Returns `None` if it is not a connection string of PostgreSQL or MySQL, or not fully understood.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let line = text.trim();
         if line.contains('\n') {
@@ -84,7 +84,7 @@ impl<'a> ConnectionString<'a> {
         found.field(Part::Host).is_some().then_some(found)
     }
 
-    /// The first field for `part`.
+    /// Returns the first non-empty field that holds `part`.
     pub(super) fn field(&self, part: Part) -> Option<&Field<'a>> {
         self.fields.iter().find(|it| it.part == Some(part) && !it.text.is_empty())
     }
@@ -97,7 +97,8 @@ pub(super) fn resembles_connection_string(text: &str) -> bool {
         || ConnectionString::parse(text).is_some()
 }
 
-/// A scheme can name a driver or a mode, as in `postgresql+asyncpg` and `jdbc:mysql:replication`.
+/// Returns the kind of server that a URL's scheme names. A scheme can also name a driver or a mode, as in
+/// `postgresql+asyncpg` and `jdbc:mysql:replication`.
 fn engine_of(scheme: &str) -> Option<Engine> {
     match scheme.strip_prefix("jdbc:").unwrap_or(scheme).split(['+', ':']).next()? {
         "postgres" | "postgresql" | "postgis" | "pgsql" => Some(Engine::Postgresql),
@@ -112,7 +113,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    /// `text` has to be a slice of the whole string.
+    /// Adds a field. `text` must be a slice of the whole string, because its address gives the field's span.
     fn push(&mut self, name: &'a str, part: Option<Part>, text: &'a str, escaping: Escaping) {
         let start = text.as_ptr().addr() - self.whole.as_ptr().addr();
         self.fields.push(Field { name, part, text, span: start..start + text.len(), escaping });
@@ -206,7 +207,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The value at the start of `text` without its quotes, and what follows the value.
+/// Splits the value at the start of `text`, without its quotes, from what follows. Returns `None` for invalid quoting.
 fn split_value(text: &str, separator: char) -> Option<(&str, &str)> {
     let Some(quote) = text.chars().next().filter(|it| ['\'', '"'].contains(it)) else {
         return Some(text.split_at(text.find(separator).unwrap_or(text.len())));
@@ -225,7 +226,7 @@ fn split_value(text: &str, separator: char) -> Option<(&str, &str)> {
     None
 }
 
-/// The host in `text`, and its port if it has one.
+/// Splits `HOST:PORT` into the host and the port, if there is one.
 pub(super) fn split_port(text: &str) -> (&str, Option<&str>) {
     match text.rsplit_once(':') {
         Some((host, port)) if port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']')) => {

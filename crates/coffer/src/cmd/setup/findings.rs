@@ -7,20 +7,21 @@ use super::application::Application;
 use super::proposal::Proposal;
 
 const SERVER_IMAGES: [&str; 5] = ["postgres", "postgis", "mysql", "mariadb", "percona"];
-/// These words mark a server's companion, whose image can bear the server's name, as `percona-pgbouncer` does.
+/// Words in the image of a pooler, proxy or client, which can also have the server's name, as `percona-pgbouncer` does.
 const CLIENT_IMAGES: [&str; 9] =
     ["bouncer", "pool", "pgcat", "odyssey", "proxy", "router", "maxscale", "exporter", "client"];
 
 /// A workload that runs the database and reads the application's login.
 pub(super) struct DatabaseServer {
-    /// As `KIND/NAME`.
+    /// The workload, as `KIND/NAME`.
     pub(super) workload: String,
-    /// Its other containers that read the login. They may log in with it, so the workload must not ignore the Secret.
+    /// The workload's other containers that read the login. They may log in, so it must not ignore the Secret.
     pub(super) clients: Vec<String>,
-    /// The names in its annotation `coffer.dev/ignored-secrets`, if it has that.
+    /// The Secrets in the workload's annotation `coffer.dev/ignored-secrets`, if it has one.
     pub(super) ignored_secrets: Option<Vec<String>>,
 }
 
+/// The consumers of the Secret, grouped by what a rotation would do to them.
 #[derive(Default)]
 pub(super) struct Findings {
     /// The consumers that would fail to log in.
@@ -31,7 +32,7 @@ pub(super) struct Findings {
     pub(super) servers: Vec<DatabaseServer>,
     /// The other consumers that get the new login.
     pub(super) following: Vec<String>,
-    /// The following workloads whose restart takes their only pod down.
+    /// The workloads among `following` whose restart stops their only pod.
     pub(super) interrupted: Vec<String>,
 }
 
@@ -83,7 +84,7 @@ impl Findings {
     }
 }
 
-/// `None` if the user name never changes.
+/// Returns the keys that would hold the user name and the password, or `None` if the user name never changes.
 fn login_keys(
     application: &Application,
     proposal: &Proposal,
@@ -101,7 +102,8 @@ fn login_keys(
     Some(keys.in_existing_secret(|key| application.secret.data.contains_key(key)))
 }
 
-/// Whether it runs the database itself. Clients use such images too, and poolers listen on that port.
+/// Whether `container` runs the database itself. Both its image and its port must say so, because clients use such
+/// images too, and poolers listen on that port.
 fn is_server(container: Container<'_>, proposal: &Proposal) -> bool {
     let image = container.image().rsplit('/').next().unwrap_or_default();
     container.has_port(proposal.login.engine.default_port())

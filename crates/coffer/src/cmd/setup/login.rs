@@ -22,14 +22,14 @@ pub(super) struct Login {
     pub(super) port: u16,
     pub(super) database: String,
     pub(super) user: String,
-    /// `None` if nothing shows how the application connects.
+    /// The application's TLS mode, or `None` if nothing shows it.
     pub(super) tls: Option<TlsMode>,
     pub(super) password: String,
     /// The key from which the password was taken.
     pub(super) password_key: String,
 }
 
-/// From the weakest.
+/// How reliably a [`Clue`] belongs to the application's database login, from the weakest to the strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Strength {
     /// The name mentions another account or service, as `root-password` does.
@@ -38,15 +38,16 @@ enum Strength {
     Unspecific,
     /// The name mentions a database, as `DB_PASSWORD` does.
     Named,
-    /// A connection string in the Secret has it.
+    /// The value comes from a connection string in the Secret.
     ConnectionString,
 }
 
+/// A candidate value for one part of the login.
 struct Clue {
     part: Part,
     value: String,
     strength: Strength,
-    /// The name of its key or variable.
+    /// The name of the key or variable that the value came from.
     origin: String,
 }
 
@@ -87,7 +88,7 @@ impl Login {
     }
 }
 
-/// The key with the database's password, and that password.
+/// Finds the database's password in the Secret, and returns its key and the password.
 fn find_password(application: &Application, flags: &Setup) -> Result<(String, String), Failure> {
     let secret = application.name();
     let values = application.texts();
@@ -135,7 +136,7 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
     }
 }
 
-/// Of the keys that have the same password and mention no database, the one that is the database's.
+/// Chooses the database's key among several that have the same password and whose names mention no database.
 ///
 /// A rotation replaces that one, so the order of the keys must not decide between `APP_PASSWORD` and `MAIL_PASSWORD`.
 fn choose_key(application: &Application, clues: &Clues) -> Result<String, Failure> {
@@ -154,7 +155,7 @@ fn choose_key(application: &Application, clues: &Clues) -> Result<String, Failur
     }
 }
 
-/// A mode that only prefers TLS, or that needs a CA, leaves the choice to the user.
+/// Parses a driver's TLS mode. Returns `None` for one that only prefers TLS or needs a CA, so that the user chooses.
 fn tls_mode(text: &str) -> Option<TlsMode> {
     match text.to_ascii_lowercase().as_str() {
         "verify-full" | "verifyfull" | "verify_identity" => Some(TlsMode::VerifyFull),
@@ -172,7 +173,8 @@ struct Clues {
 }
 
 impl Clues {
-    /// All clues but those of the password.
+    /// Collects the clues about the server and the user from the Secret, and from the containers that read the
+    /// password.
     fn gather(application: &Application, password_key: &str, password: &str, flags: &Setup) -> Self {
         let mut clues = Self::default();
         let values = application.texts();
@@ -240,7 +242,7 @@ impl Clues {
         }
     }
 
-    /// Drops a value that cannot be that part, and takes a port out of a host.
+    /// Adds a clue, unless `value` cannot be that `part`. A host with a port gives a clue for each.
     fn add(&mut self, part: Part, mut value: String, strength: Strength, origin: &str) {
         if part == Part::Host
             && let (host, Some(port)) = split_port(&value)
@@ -260,7 +262,7 @@ impl Clues {
         }
     }
 
-    /// One of the strongest clues for `part`. If they disagree, the error names their origins, and never a value.
+    /// Returns one of the strongest clues for `part`, and fails if they disagree. The error names no value.
     fn decide(&self, part: Part, flag: &str) -> Result<Option<&Clue>, Failure> {
         let clues = self.all.iter().filter(|it| it.part == part);
         let greatest = clues.clone().map(|it| it.strength).max();

@@ -94,7 +94,7 @@ fn check_flags(application: &Application, flags: &Setup) -> Result<(), Failure> 
     }
 }
 
-/// An error can quote the names of variables and parameters, which come from the cluster.
+/// Escapes a failure for the terminal, because it can quote names of variables and parameters from the cluster.
 fn escaped(failure: Failure) -> Failure {
     Failure { message: print::escaped(&failure.message), next: print::escaped(&failure.next), ..failure }
 }
@@ -103,7 +103,7 @@ pub(super) fn template_engine() -> coffer_template::Engine {
     coffer_template::Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
 }
 
-/// A request that fails here only makes the advice less complete, which the advice then says.
+/// Reads what the advice needs. A request that fails only makes the advice less complete, which it then says.
 async fn read_surroundings(
     global: &Global,
     server: &Server,
@@ -135,7 +135,7 @@ async fn read_surroundings(
     found
 }
 
-/// What a rotation's search finds besides the consumers, as in `coffer rotate --dry-run`.
+/// Finds the holders of the Secret's values that are not its consumers, as `coffer rotate --dry-run` would.
 async fn other_holders(
     global: &Global,
     server: &Server,

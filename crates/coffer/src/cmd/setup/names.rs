@@ -43,36 +43,36 @@ const OTHER_WORDS: [&str; 14] = [
 /// In Bitnami's charts, this key has the superuser's password, and `password` the application's.
 const SUPERUSER_KEY: &str = "postgres-password";
 const SECRET_WORDS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "credential", "signature"];
-/// The other forms that those words take at the end of a word.
+/// The longer and shorter spellings of [`SECRET_WORDS`] with which a word can end.
 const SECRET_FORMS: [&str; 5] = ["password", "passwd", "passphrase", "pw", "credentials"];
 
-/// The part that `name` ends with, as `DB_USER` does.
+/// Returns the part of a login whose word `name` ends with, such as `User` for `DB_USER`.
 pub(super) fn part(name: &str) -> Option<Part> {
-    let name = squashed(name);
+    let name = normalized(name);
     ENDINGS.iter().find(|(_, words)| words.iter().any(|word| name.ends_with(word))).map(|(part, _)| *part)
 }
 
-/// The part that `name` stands for without any prefix, as `user` does.
+/// Returns the part of a login that `name` means without any prefix, such as `User` for `user`.
 pub(super) fn exact_part(name: &str) -> Option<Part> {
-    let name = squashed(name);
+    let name = normalized(name);
     ENDINGS.iter().find(|(_, words)| words.contains(&name.as_str())).map(|(part, _)| *part)
 }
 
 /// What precedes the word for `part` in `name`: `db` for both `DB_USER` and `db-password`.
 pub(super) fn stem(name: &str, part: Part) -> Option<String> {
-    let name = squashed(name);
+    let name = normalized(name);
     let (_, words) = ENDINGS.iter().find(|(it, _)| *it == part)?;
     words.iter().find_map(|word| name.strip_suffix(word)).map(str::to_owned)
 }
 
 pub(super) fn mentions_database(name: &str) -> bool {
-    let name = squashed(name);
+    let name = normalized(name);
     name.starts_with("pg") || DATABASE_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// The kind of server that `name` mentions, as `PGHOST` and `MARIADB_HOST` do.
 pub(super) fn engine(name: &str) -> Option<Engine> {
-    let name = squashed(name);
+    let name = normalized(name);
     if name.starts_with("pg") || name.contains("postgres") {
         Some(Engine::Postgresql)
     } else {
@@ -82,12 +82,12 @@ pub(super) fn engine(name: &str) -> Option<Engine> {
 
 /// Whether `name` mentions an account or a service other than the application's database login.
 pub(super) fn mentions_other_login(name: &str) -> bool {
-    let letters = squashed(name);
+    let letters = normalized(name);
     name == SUPERUSER_KEY || OTHER_WORDS.iter().any(|word| letters.contains(word))
 }
 
 pub(super) fn mentions_secret(name: &str) -> bool {
-    let name = squashed(name);
+    let name = normalized(name);
     SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
@@ -107,7 +107,7 @@ pub(super) fn has_secret_word(name: &str) -> bool {
     })
 }
 
-/// Only the letters and digits of `name`, in lower case, so that `DB_USER`, `db-user` and `dbUser` are alike.
-pub(super) fn squashed(name: &str) -> String {
+/// Reduces `name` to its letters and digits in lower case, so that `DB_USER`, `db-user` and `dbUser` are equal.
+pub(super) fn normalized(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_lowercase()).collect()
 }

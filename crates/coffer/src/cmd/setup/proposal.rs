@@ -12,19 +12,20 @@ use serde_json::{Value as Json, json};
 
 use super::application::Application;
 use super::login::Login;
-use super::templates::{Templates, Writer};
+use super::templates::{TemplateBuilder, Templates};
 use crate::cli::setup::{Engine, Setup, TlsMode};
 use crate::exit::Failure;
 
+/// The `refreshInterval` of the proposed ExternalSecret, and so the time between two rotations.
 pub(super) const INTERVAL: &str = "168h";
-/// How long the old password of a MySQL account stays valid, because its sessions cannot be told from the new one's.
+/// How long the old password of a MySQL account stays valid, because the server does not show which one a session used.
 pub(super) const GRACE: &str = "24h";
-/// Keeps the generator's outputs apart from the other values of an existing ExternalSecret.
+/// The prefix that keeps the generator's outputs apart from the other values of an existing ExternalSecret.
 pub(super) const PREFIX: &str = "login_";
 const ESO_VERSION: &str = "external-secrets.io/v1";
 const KIND: &str = "DatabaseLogin";
 
-/// A label or an annotation by which a tool claims an object, and that tool.
+/// The labels and annotations by which a deployment tool marks its objects, each with the tool's name.
 const CLAIMS: [(&str, &str); 8] = [
     ("argocd.argoproj.io/tracking-id", "Argo CD"),
     ("argocd.argoproj.io/instance", "Argo CD"),
@@ -39,6 +40,7 @@ const CLAIMS: [(&str, &str); 8] = [
 const MANAGERS: [(&str, &str); 3] =
     [("argocd-", "Argo CD"), ("Terraform", "Terraform"), ("pulumi-", "Pulumi")];
 
+/// The manifests that `coffer setup` prints, with the decisions behind them.
 pub(super) struct Proposal {
     pub(super) login: Login,
     /// Whether two logins take turns, instead of two passwords of the present account.
@@ -52,9 +54,9 @@ pub(super) struct Proposal {
 
 /// How the login gets into a Secret.
 pub(super) enum Destination {
-    /// A new ExternalSecret merges it into the Secret.
+    /// A new ExternalSecret merges the login into the existing Secret.
     Merged,
-    /// A new ExternalSecret writes it into another Secret, because this one cannot change for this `reason`.
+    /// A new ExternalSecret writes the login to the Secret `name`, because `reason` keeps the old one from changing.
     NewSecret { name: String, reason: String },
     /// The Secret's own ExternalSecret gets the generator.
     Edited(Edit),
@@ -62,9 +64,9 @@ pub(super) enum Destination {
 
 /// What a person should know about the edit of an existing ExternalSecret.
 pub(super) struct Edit {
-    /// The tool that applies it.
+    /// The deployment tool that applies the ExternalSecret, if there is one.
     pub(super) tool: Option<String>,
-    /// Whether its schedule stays, because another one would replace the values of its other generators.
+    /// Whether the refresh schedule stays as it is, because a new one would also replace other generators' values.
     pub(super) keeps_schedule: bool,
     pub(super) has_other_entries: bool,
     /// Whether all outputs of the generator become keys of the Secret.
@@ -79,8 +81,9 @@ impl Proposal {
         let login = Login::find(application, flags)?;
         let changes_name = login.engine == Engine::Postgresql || flags.role;
         let prefix = if existing.is_some() { PREFIX } else { "" };
-        let writer = Writer { application, login: &login, changes_name, prefix, kept_keys: &flags.keep_key };
-        let templates = writer.templates()?;
+        let builder =
+            TemplateBuilder { application, login: &login, changes_name, prefix, kept_keys: &flags.keep_key };
+        let templates = builder.templates()?;
 
         let (mut external_secret, destination) = match existing {
             Some(existing) => edited(existing, &templates),
@@ -91,7 +94,7 @@ impl Proposal {
         if !changes_name && annotations[KEEP_FOR].is_null() {
             annotations[KEEP_FOR] = GRACE.into();
         }
-        if writer.contains_password(&external_secret.to_string()) {
+        if builder.contains_password(&external_secret.to_string()) {
             return Err(Failure::problem("the ExternalSecret's own manifest contains the password")
                 .next("remove the password from it, and run this command again"));
         }
@@ -129,7 +132,7 @@ fn generator_entry(name: &Json) -> Json {
     json!({"sourceRef": {"generatorRef": {"apiVersion": generator_version(), "kind": KIND, "name": name}}})
 }
 
-/// A new ExternalSecret. It merges, so that the other keys stay without appearing in its manifest.
+/// Builds a new ExternalSecret. It merges, so that the other keys stay without appearing in its manifest.
 fn created(application: &Application, templates: &Templates) -> (Json, Destination) {
     let (target, policy, destination) = match why_unwritable(&application.secret) {
         None => (application.name().to_owned(), "Merge", Destination::Merged),
@@ -211,7 +214,7 @@ fn require_editable(manifest: &Json) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The `existing` ExternalSecret with the generator, as a manifest to apply.
+/// Adds the generator and the login's templates to the `existing` ExternalSecret, and returns the manifest to apply.
 fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
     let mut spec = existing["spec"].clone();
     let entries = |spec: &Json, field: &str| spec[field].as_array().cloned().unwrap_or_default();

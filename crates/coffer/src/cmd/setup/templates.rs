@@ -14,20 +14,20 @@ use super::login::Login;
 use super::names::{self, Part};
 use crate::exit::Failure;
 
-/// A shorter value can be inside another one by chance.
+/// The length from which a value is unlikely to occur inside another one by chance.
 const MIN_DISTINCTIVE: usize = 8;
-/// A parameter of this length with letters and digits is taken for a token, whatever its name.
+/// The length from which a parameter with digits is taken for a token, whatever its name.
 const MIN_TOKEN: usize = 20;
-/// The key that gets the user name if the Secret has it in none.
+/// The key that is added for the user name if no key of the Secret has it.
 pub(super) const NAME_KEY: &str = "username";
 
-/// What the templates may assume.
-pub(super) struct Writer<'a> {
+/// Builds the templates for the keys of an application's Secret that contain its login.
+pub(super) struct TemplateBuilder<'a> {
     pub(super) application: &'a Application,
     pub(super) login: &'a Login,
     /// Whether the user name changes with the password.
     pub(super) changes_name: bool,
-    /// What precedes the names of the generator's outputs.
+    /// The prefix of the generator's outputs in a template, or "".
     pub(super) prefix: &'a str,
     /// The keys that the user has excluded.
     pub(super) kept_keys: &'a [String],
@@ -42,8 +42,9 @@ pub(super) struct Templates {
     pub(super) adds_name: bool,
 }
 
-impl Writer<'_> {
-    /// Fails for a key that contains the password, but cannot be written without printing a secret.
+impl TemplateBuilder<'_> {
+    /// Builds a template for each key that a rotation changes. Fails for a key that contains the password, but whose
+    /// template would have to print another secret.
     pub(super) fn templates(&self) -> Result<Templates, Failure> {
         let mut templates = Templates::default();
         let mut has_name = false;
@@ -73,7 +74,7 @@ impl Writer<'_> {
         Ok(templates)
     }
 
-    /// `None` if the value has nothing that a rotation changes.
+    /// Builds the template for one key, or returns `None` if its value has nothing that a rotation changes.
     fn template(&self, key: &str, text: &str) -> Result<Option<String>, Failure> {
         let Login { user, password, password_key, .. } = self.login;
         if let Some(found) = ConnectionString::parse(text) {
@@ -102,7 +103,7 @@ impl Writer<'_> {
         let Login { password_key, user, database, .. } = self.login;
         let own_stems = self.stems(password_key, Part::Password);
         let is_own = |stem: &String| {
-            let is_account = [user, database].iter().any(|name| names::squashed(name) == *stem);
+            let is_account = [user, database].iter().any(|name| names::normalized(name) == *stem);
             stem.is_empty() || names::mentions_database(stem) || is_account || own_stems.contains(stem)
         };
 
@@ -113,7 +114,7 @@ impl Writer<'_> {
             && !self.stems(key, Part::Password).iter().any(is_own)
     }
 
-    /// What precedes the word for `part` in `key`, and in the variables that get its value.
+    /// Returns what precedes the word for `part` in `key` and in the variables that get it, such as `db` for `DB_USER`.
     fn stems(&self, key: &str, part: Part) -> Vec<String> {
         self.application.names_of(key).iter().filter_map(|name| names::stem(name, part)).collect()
     }
@@ -137,6 +138,7 @@ impl Writer<'_> {
         })
     }
 
+    /// Builds the template for a connection string, or returns `None` if it does not have this login.
     fn connection_template(
         &self,
         key: &str,
@@ -237,7 +239,8 @@ fn is_distinctive(value: &str) -> bool {
     MIN_DISTINCTIVE <= value.len()
 }
 
-/// A template whose output is `text`. A brace just before an action would become a part of its delimiter.
+/// Escapes `text` so that a template outputs it unchanged. A final brace is escaped too, because it would join the
+/// delimiter of a following action.
 fn literal(text: &str) -> String {
     match text.strip_suffix('{') {
         Some(start) => literal(start) + r#"{{ "{" }}"#,

@@ -34,7 +34,7 @@ fn workload(kind: &str, name: &str, mut container: Json) -> Json {
     json!({"kind": kind, "metadata": {"name": name}, "spec": {"template": {"spec": {"containers": [container]}}}})
 }
 
-/// A value that starts with `key:` stands for that key of the Secret.
+/// Builds a container with these variables. A value that starts with `key:` refers to that key of the Secret.
 fn env(variables: &[(&str, &str)]) -> Json {
     let variable = |(name, value): &(&str, &str)| match value.strip_prefix("key:") {
         Some(key) => json!({"name": name, "valueFrom": {"secretKeyRef": {"name": "db", "key": key}}}),

@@ -42,10 +42,11 @@ pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, 
 }
 
 async fn run_until_signal(global: &Global, flags: &Run) -> Result<Exit, Failure> {
-    let (mut signals, stop) = (Signals::listen()?, CancellationToken::new());
+    let mut signals = Signals::listen()?;
+    let stop = CancellationToken::new();
     let cancel = stop.clone();
     tokio::spawn(async move {
-        signals.asked_to_end().await;
+        signals.shutdown_requested().await;
         cancel.cancel();
     });
     Box::pin(replicate(global, flags, stop)).await?;
@@ -53,6 +54,7 @@ async fn run_until_signal(global: &Global, flags: &Run) -> Result<Exit, Failure>
     Ok(Exit::Done)
 }
 
+/// Connects to both sites, starts the monitoring endpoint, and replicates until `stop` is cancelled.
 async fn replicate(global: &Global, flags: &Run, stop: CancellationToken) -> Result<(), Failure> {
     let options = options(flags)?;
     let api = setup::api(global, &flags.link.rules).await?;
@@ -61,12 +63,15 @@ async fn replicate(global: &Global, flags: &Run, stop: CancellationToken) -> Res
         let global = Global { kubeconfig: flags.source_kubeconfig.clone(), context: None, ..global.clone() };
         active = Some(Api::new(client::connect(&global).await?.client));
     }
-    let ((link, rules), registry) = (setup::stores(&flags.link).await?, Arc::new(Registry::default()));
+
+    let (link, rules) = setup::stores(&flags.link).await?;
+    let registry = Arc::new(Registry::default());
     say(&format!(
         "coffer: connected to both etcds; these namespaces stay local: {}",
         rules.local_namespaces().join(", ")
     ));
     let replicator = Arc::new(Replicator::new(link, rules, options, &registry));
+
     if let Some(address) = flags.listen.0 {
         let (listener, address) = bind(address, "--listen").await?;
         say(&format!("coffer: serving http://{address}/metrics and /check"));
@@ -77,6 +82,7 @@ async fn replicate(global: &Global, flags: &Run, stop: CancellationToken) -> Res
             stop.clone(),
         ));
     }
+
     match api {
         Some(api) => Ok(Standby { replicator: &replicator, api, active }.run(stop).await?),
         None => stop.run_until_cancelled(replicator.run()).await.map_or(Ok(()), |error| Err(error.into())),
@@ -115,6 +121,7 @@ async fn plan(global: &Global, flags: &Plan) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
+/// Compares both sites, and retries an unreachable one until `--wait` has passed. Exits with 1 if they differ.
 async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     let clock = SystemClock::new();
     let deadline = clock.monotonic().saturating_add(flags.wait);
@@ -126,6 +133,7 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
             None => sync::check(&link, &rules, left()).await?,
         })
     };
+
     let mut reported = String::new();
     let found = loop {
         match compare().await {
@@ -139,6 +147,7 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
             result => break result?,
         }
     };
+
     put(&match global.output {
         Output::Table => found.to_string(),
         Output::Name => lines(found.all_findings().flat_map(|(_, finding)| &finding.keys)),

@@ -14,30 +14,34 @@ use crate::cli::sync::{self as cli, LinkFlags, ProcedureFlags};
 use crate::cli::{Global, Output};
 use crate::cmd::keys::root::read_file;
 use crate::exit::{Exit, Failure};
-use crate::print::keys::either;
+use crate::print::keys::by_output;
 use crate::{client, say};
 
 const IF_LOST: &str = "if the Active is lost, add --active-lost";
 
 pub(super) async fn pair(global: &Global, flags: &cli::Pair) -> Result<Exit, Failure> {
-    let (shared, random) = (&flags.shared, SystemRandom::new());
+    let shared = &flags.shared;
+    let random = SystemRandom::new();
     let mut sites = sites(global, shared).await?;
     for (site, nodes) in sites.iter_mut().zip([&flags.source_nodes, &flags.target_nodes]) {
         site.nodes.clone_from(nodes);
     }
+
     let mut settings = PairSettings::default();
     settings.root_file = flags.root_file.clone().unwrap_or_default();
     settings.root = settings.root_file.exists().then(|| read_file(&settings.root_file)).transpose()?;
     settings.group.clone_from(&flags.group);
     settings.demote.clone_from(&flags.demote);
     settings.replicator_command = format!("coffer sync run {} {}", sites[1].flags, replicator_flags(shared));
+
     let stores = setup::stores(&shared.link).await?;
     let pairing = Pairing::new(sites, stores, settings, &random);
     follow(global, shared, "The sites are paired.\n", async |run| pairing.run(run).await).await
 }
 
 pub(super) async fn failover(global: &Global, flags: &cli::Failover) -> Result<Exit, Failure> {
-    let (shared, sites) = (&flags.shared, sites(global, &flags.shared).await?);
+    let shared = &flags.shared;
+    let sites = sites(global, shared).await?;
     let failover = if flags.active_lost {
         Failover::unplanned(sites, Arc::new(SystemClock::new()), flags.force).await
     } else {
@@ -51,14 +55,15 @@ pub(super) async fn failover(global: &Global, flags: &cli::Failover) -> Result<E
     follow(global, shared, done, async |run| failover.run(run).await).await
 }
 
-/// Prints each step as it begins, and then the result.
+/// Runs `procedure`, and prints each step as it begins, and then the result. `done` is the message for a success.
 async fn follow(
     global: &Global,
     flags: &ProcedureFlags,
     done: &str,
     procedure: impl AsyncFnOnce(Run<'_>) -> Result<(), Stopped>,
 ) -> Result<Exit, Failure> {
-    let (clock, mut steps) = (SystemClock::new(), Vec::<Entry>::new());
+    let clock = SystemClock::new();
+    let mut steps = Vec::<Entry>::new();
     let mut show = |entry: &Entry| {
         if !flags.dry_run {
             say(lines(entry).trim_end());
@@ -71,20 +76,21 @@ async fn follow(
     let mut run = Run::new(&clock, flags.timeout, &mut show);
     run.dry_run = flags.dry_run;
     let result = Box::pin(procedure(run)).await;
-    if result.is_ok()
-        || (flags.dry_run && !steps.is_empty())
-        || matches!(global.output, Output::Json | Output::Yaml)
-    {
+
+    let has_plan = flags.dry_run && !steps.is_empty();
+    let is_document = matches!(global.output, Output::Json | Output::Yaml);
+    if result.is_ok() || has_plan || is_document {
         let text = match flags.dry_run {
             true => String::from_iter(steps.iter().map(lines)) + "This was a dry run; nothing has changed.\n",
             false => done.to_owned(),
         };
-        let (error, established) =
-            (result.as_ref().err().map(ToString::to_string), result.is_ok() && !flags.dry_run);
+        let error = result.as_ref().err().map(ToString::to_string);
+        let established = result.is_ok() && !flags.dry_run;
         let shown =
             json!({"dryRun": flags.dry_run, "established": established, "steps": steps, "error": error});
-        either(global, &shown, &text, "")?;
+        by_output(global, &shown, &text, "")?;
     }
+
     result.map(|()| Exit::Done).map_err(|stopped| match stopped {
         Stopped::Refused { cause, advice } => Failure::problem(cause).next(advice),
         Stopped::Failed(error) => error.into(),
@@ -101,7 +107,7 @@ fn lines(entry: &Entry) -> String {
     format!("{}\n{}", entry.step, String::from_iter(notes.chain(commands)))
 }
 
-/// The Active and the Standby.
+/// Connects to the API servers of both sites, and returns the Active and then the Standby.
 async fn sites(global: &Global, flags: &ProcedureFlags) -> Result<[Site; 2], Failure> {
     if flags.link.rules.no_api_server {
         return Err(Failure::usage("this command needs both API servers; omit --no-api-server"));
@@ -111,8 +117,8 @@ async fn sites(global: &Global, flags: &ProcedureFlags) -> Result<[Site; 2], Fai
     let site = async |global: &Global, etcd: Vec<Flag>| {
         let mut site = Site::new(Api::new(client::connect(global).await?.client));
         site.flags =
-            words("", [("kubeconfig", path(&global.kubeconfig)), ("context", global.context.clone())]);
-        site.etcd_flags = words("", etcd.into_iter().chain([prefix(&flags.link)]));
+            format_flags("", [("kubeconfig", path(&global.kubeconfig)), ("context", global.context.clone())]);
+        site.etcd_flags = format_flags("", etcd.into_iter().chain([prefix(&flags.link)]));
         Ok::<_, Failure>(site)
     };
     let [source_etcd, target_etcd] = etcd_flags(&flags.link);
@@ -122,8 +128,10 @@ async fn sites(global: &Global, flags: &ProcedureFlags) -> Result<[Site; 2], Fai
 /// The name of a flag, and its value if it is set.
 type Flag = (&'static str, Option<String>);
 
+/// Formats the flags with which `coffer sync run` would connect to the same two sites.
 fn replicator_flags(flags: &ProcedureFlags) -> String {
-    let (link, [source, target]) = (&flags.link, etcd_flags(&flags.link));
+    let link = &flags.link;
+    let [source, target] = etcd_flags(link);
     let others = [
         ("source-kubeconfig", Some(flags.source_kubeconfig.display().to_string())),
         ("encryption-provider-config", path(&link.encryption_provider_config)),
@@ -133,7 +141,12 @@ fn replicator_flags(flags: &ProcedureFlags) -> String {
         prefix(link),
     ];
     let assumed = if link.assume_same_keys { " --assume-same-keys" } else { "" };
-    format!("{} {} {}{assumed}", words("source-", source), words("target-", target), words("", others))
+    format!(
+        "{} {} {}{assumed}",
+        format_flags("source-", source),
+        format_flags("target-", target),
+        format_flags("", others)
+    )
 }
 
 fn etcd_flags(link: &LinkFlags) -> [Vec<Flag>; 2] {
@@ -167,7 +180,8 @@ fn path(path: &Option<PathBuf>) -> Option<String> {
     path.as_ref().map(|path| path.display().to_string())
 }
 
-fn words(side: &str, flags: impl IntoIterator<Item = Flag>) -> String {
+/// Formats the flags that are set for a shell, with the prefix `side` before each name.
+fn format_flags(side: &str, flags: impl IntoIterator<Item = Flag>) -> String {
     let set =
         flags.into_iter().filter_map(|(name, value)| Some(format!("--{side}{name} {}", quote(&value?))));
     Vec::from_iter(set).join(" ")

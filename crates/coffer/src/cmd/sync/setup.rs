@@ -29,11 +29,11 @@ impl From<Error> for Failure {
     }
 }
 
-/// Both etcds and all rules, for a command that only reads.
+/// The connections to both sites and all replication rules, for a command that only reads.
 pub(super) struct Sites {
     pub(super) link: Link,
     pub(super) rules: Rules,
-    /// `None` with `--no-api-server`.
+    /// The Standby's API server, or `None` with `--no-api-server`.
     pub(super) standby: Option<Api>,
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<Sites, F
     Ok(Sites { link, rules, standby })
 }
 
-/// Both etcds, and the rules of the flags under the pair's preset.
+/// Connects to both etcds, and builds the rules from the flags and the preset that the pair has recorded.
 pub(super) async fn stores(flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
     // An invalid rule is reported even if a site is down.
     local_rules(&flags.rules, Preset::Legacy)?;
@@ -63,6 +63,7 @@ async fn link(flags: &LinkFlags) -> Result<Link, Failure> {
             coffer_http::redact_url(url)
         )));
     }
+
     let proof = match flags.encryption_provider_config.clone() {
         Some(file) => {
             transformers(&file)?;
@@ -71,6 +72,7 @@ async fn link(flags: &LinkFlags) -> Result<Link, Failure> {
         None if flags.assume_same_keys => KeyProof::Assumed,
         None => KeyProof::Published,
     };
+
     let source = [&flags.source_etcd_cafile, &flags.source_etcd_certfile, &flags.source_etcd_keyfile];
     let target = [&flags.target_etcd_cafile, &flags.target_etcd_certfile, &flags.target_etcd_keyfile];
     Ok(Link {
@@ -116,8 +118,8 @@ fn etcd_config(
 }
 
 fn transformers(file: &Path) -> Result<Transformers, Failure> {
-    let (name, bytes) =
-        (file.to_string_lossy(), SecretBytes::new(read_for("--encryption-provider-config", file)?));
+    let name = file.to_string_lossy();
+    let bytes = SecretBytes::new(read_for("--encryption-provider-config", file)?);
     let config = parse(&name, bytes.expose(), Reload::Never).map_err(Failure::usage)?;
     Transformers::build(&name, &config, Arc::new(SystemRandom::new())).map_err(Failure::usage)
 }
@@ -126,7 +128,7 @@ fn root(flags: &RuleFlags) -> Result<String, Failure> {
     clean_prefix(&flags.etcd_prefix).map_err(|error| Failure::usage(format!("--etcd-prefix: {error}")))
 }
 
-/// The Standby's API server, unless the flags exclude it.
+/// Connects to the Standby's API server, or returns `None` with `--no-api-server`.
 pub(super) async fn api(global: &Global, flags: &RuleFlags) -> Result<Option<Api>, Failure> {
     if !flags.no_api_server {
         let hint = "select the Standby with --kubeconfig, or work without it with --no-api-server";
@@ -140,13 +142,14 @@ pub(super) async fn api(global: &Global, flags: &RuleFlags) -> Result<Option<Api
     Ok(None)
 }
 
-/// The built-in rules and those of `--rules-dir`.
+/// Builds the rules of the preset and of `--rules-dir`. `recorded` is the preset to use unless `--preset` is given.
 fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     let preset = match flags.preset.as_deref() {
         None => recorded,
         Some("legacy") => Preset::Legacy,
         Some(_) => Preset::Standard,
     };
+
     // A legacy pair that has such a list must still start.
     if preset != Preset::Legacy && flags.local_namespaces.as_ref().is_some_and(|list| list.contains('*')) {
         return Err(Failure::usage("--local-namespaces takes no wildcards")
@@ -154,6 +157,7 @@ fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     }
     let mut rules = preset.rules(&root(flags)?, flags.local_namespaces.as_deref());
     let Some(directory) = &flags.rules_dir else { return Ok(rules) };
+
     let names: std::io::Result<Vec<_>> = std::fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
     let mut names = names
@@ -169,7 +173,7 @@ fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     Ok(rules)
 }
 
-/// The local rules and those of the ConfigMaps, for a command without etcd.
+/// Builds the local rules and adds those of the Standby's ConfigMaps, for a command that does not connect to etcd.
 pub(super) async fn all_rules(api: Option<&Api>, flags: &RuleFlags) -> Result<Rules, Failure> {
     match api {
         Some(api) => Ok(load_rules(api, local_rules(flags, Preset::of_standby(api).await?)?).await?),

@@ -25,7 +25,7 @@ use crate::{print, put_secret};
 
 const GIVE_VALUES: &str = "give the fetched values with --data or --source-secret";
 
-/// Prints nothing unless everything renders.
+/// Renders the manifests or the bare template in `--filename`. It prints nothing unless everything renders.
 pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
     let files = [&flags.filename]
         .into_iter()
@@ -38,9 +38,12 @@ pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
     if global.output == Output::Name {
         return Err(Failure::usage("coffer template does not support -o name").next("use -o yaml or -o json"));
     }
+
     let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
         .with_delimiters(&flags.template_left_delimiter, &flags.template_right_delimiter);
-    let (input, data) = (Input::read(&flags.filename)?, data(flags)?);
+    let input = Input::read(&flags.filename)?;
+    let data = data(flags)?;
+
     let rendered = if input.is_manifest() && !flags.raw {
         let objects = manifests(&input, flags, &data, &engine, global.output == Output::Table)?;
         encode(&objects, global.output)?.into()
@@ -57,6 +60,7 @@ pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
             Failure::problem(error).next(if lacks_values { GIVE_VALUES } else { "" })
         })?
     };
+
     put_secret(&rendered)?;
     Ok(Exit::Done)
 }
@@ -72,6 +76,7 @@ fn data(flags: &Template) -> Result<SecretMap, Failure> {
     Ok(data)
 }
 
+/// Renders each ExternalSecret and PushSecret in `input`. If `readable`, UTF-8 values are not encoded in base64.
 fn manifests(
     input: &Input,
     flags: &Template,
@@ -85,6 +90,7 @@ fn manifests(
     for path in &flags.template_from {
         add_sources(&mut sources, &Input::read(path)?)?;
     }
+
     let mut objects = Vec::new();
     for manifest in input.documents()? {
         let [kind, name] = [&manifest["kind"], &manifest["metadata"]["name"]]
@@ -108,6 +114,7 @@ fn manifests(
             })
         })?);
     }
+
     if objects.is_empty() {
         return Err(input
             .invalid("found no ExternalSecret or PushSecret")
@@ -132,7 +139,8 @@ fn add_sources(sources: &mut TemplateSources, input: &Input) -> Result<(), Failu
     usable.try_for_each(|document| sources.add(document)).map_err(|error| input.invalid(error))
 }
 
-/// The key is not named, because a template may have rendered it from a value.
+/// Rejects a rendered Secret with an invalid key. The error does not name it, as it may have been rendered from
+/// a value.
 fn with_valid_keys(object: Json) -> Result<Json, String> {
     let data = object["data"].as_object().filter(|_| object["kind"] == "Secret");
     if data.into_iter().flatten().all(|(key, _)| fields::is_secret_key(key)) {

@@ -12,17 +12,17 @@ use crate::exit::{Exit, Failure};
 use crate::print::{columns, document};
 use crate::put;
 
-/// A record of a deployment, which nobody rotates.
+/// The type of the Secrets in which Helm records its releases. Nobody rotates those, so they are left out.
 const HELM_RELEASE: &str = "helm.sh/release.v1";
 
 #[derive(Serialize)]
 struct Report<'a> {
     summary: String,
-    secrets: Vec<Old<'a>>,
+    secrets: Vec<OldSecret<'a>>,
 }
 
 #[derive(Serialize)]
-struct Old<'a> {
+struct OldSecret<'a> {
     namespace: &'a str,
     name: &'a str,
     created: &'a str,
@@ -31,6 +31,7 @@ struct Old<'a> {
     certain: bool,
 }
 
+/// Prints the Secrets whose values are older than `limit`. Exits with 1 if there is one, and with 4 if there may be.
 pub(super) fn report(
     listing: &Listing,
     limit: Duration,
@@ -39,6 +40,7 @@ pub(super) fn report(
 ) -> Result<Exit, Failure> {
     let is_old = |time: &str| seconds_since(time, now).is_some_and(|age| limit.as_secs().cast_signed() < age);
     let examined = listing.secrets.iter().filter(|it| it.row.exists && it.row.secret_type != HELM_RELEASE);
+
     let mut secrets = Vec::new();
     let mut undated = 0;
     let mut versioned = 0;
@@ -46,7 +48,7 @@ pub(super) fn report(
         let certain = age.as_ref().is_some_and(|it| is_old(&it.since));
         let is_dated = age.as_ref().is_some_and(|it| it.basis != Basis::AtLeast);
         if certain || !is_dated && is_old(created) {
-            secrets.push(Old {
+            secrets.push(OldSecret {
                 namespace: &row.namespace,
                 name: &row.name,
                 created,
@@ -93,7 +95,7 @@ fn seconds_since(time: &str, now: Timestamp) -> Option<i64> {
     Some(now.as_second() - time.parse::<Timestamp>().ok()?.as_second())
 }
 
-fn table(secrets: &[Old<'_>], now: Timestamp) -> String {
+fn table(secrets: &[OldSecret<'_>], now: Timestamp) -> String {
     if secrets.is_empty() {
         return String::new();
     }

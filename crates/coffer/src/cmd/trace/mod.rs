@@ -24,43 +24,22 @@ use crate::exit::{Exit, Failure};
 use crate::print::{Paint, document, trace as print};
 use crate::{config_files, environment, put, say};
 
+/// Runs the mode of `coffer trace` that the flags select: a search for a value, a report on ages, a wait, an
+/// overview, or the reports on the targets.
 pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure> {
     let targets = target::parse(&flags.targets)
         .map_err(|why| Failure::usage(why).next("write it as: coffer trace secret/NAME [-n NAMESPACE]"))?;
-    let is_config_map =
-        |target: &target::Target| target.input().is_some_and(|it| it.kind == InputKind::ConfigMap);
-    if !targets.is_empty() && targets.iter().all(is_config_map) {
-        reject_flags_for_secrets(flags)?;
-    }
-    let names_source = flags.source.skip_source || flags.source.ambient_credentials;
-    if names_source && targets.is_empty() && flags.value_file.is_none() && flags.older_than.is_none() {
-        return Err(Failure::usage("a list of Secrets reads no store, except with --older-than"));
-    }
-    if flags.source.ambient_credentials && flags.all_namespaces && flags.older_than.is_some() {
-        return Err(Failure::usage(
-            "with -A, --ambient-credentials would give your identity to every tenant's store",
-        )
-        .next("list a namespace that you trust with: --all -n NAMESPACE"));
-    }
+    check_flags(flags, &targets)?;
+
     let mut options = with_source(options(global, &flags.consumers), &flags.source);
     if let Some(file) = &flags.value_file {
         return locate(global, &value("--value-file", file)?, &options).await;
     }
-    for file in &flags.reference_table {
-        let invalid = |why: &dyn Display| {
-            Failure::usage(printable(&format!("--reference-table {}: {why}", file.display())))
-        };
-        let bytes = config_files::read(file).map_err(|error| invalid(&error))?;
-        Arc::make_mut(&mut options.reference_table).extend(&bytes).map_err(|error| invalid(&error))?;
-    }
-    let old: Result<Vec<_>, _> =
-        flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
-    options.value_search = Some(Arc::new(ValueSearch::new(old?.concat()))).filter(|_| !flags.skip_copies);
-    options.selector.clone_from(&flags.selector);
-    options.acknowledged.clone_from(&flags.acknowledge);
-    options.ignored_copies.clone_from(&flags.ignore_copy);
+    add_search_flags(&mut options, flags)?;
+
     let server = client::connect(global).await?;
-    let (client, namespace) = (&server.client, server.client.default_namespace());
+    let client = &server.client;
+    let namespace = client.default_namespace();
     let course = match Course::start(client, namespace, &targets).await {
         Ok(course) => course,
         Err(error) => return Err(unreadable_target(&server, &targets, &error).await),
@@ -72,15 +51,18 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
             ));
     }
     if flags.wait {
-        (options.follow_copies, options.probation) = (true, wait::PROBATION);
+        options.follow_copies = true;
+        options.probation = wait::PROBATION;
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
         options.awaited =
             target::secrets(client, namespace, &named).await.map_err(|error| failed(&server, &error))?;
     }
+
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret() || is_config_map(target));
     let classes = csi::classes(client, namespace, &targets).await;
     let classes = classes.map_err(|error| failed(&server, &error))?;
     let request = Request { global, flags, server, classes, course, single, options };
+
     if let Some(limit) = flags.older_than {
         return ages::report(&request.listing().await?, limit, request.options.clock.now(), global.output);
     }
@@ -98,6 +80,49 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let (text, progress) = request.attempt().await?;
     put(&text)?;
     Ok(progress.verdict.into())
+}
+
+fn is_config_map(target: &target::Target) -> bool {
+    target.input().is_some_and(|input| input.kind == InputKind::ConfigMap)
+}
+
+/// Rejects the flags that would have no effect on `targets`, or that would be unsafe together.
+fn check_flags(flags: &Trace, targets: &[target::Target]) -> Result<(), Failure> {
+    if !targets.is_empty() && targets.iter().all(is_config_map) {
+        reject_flags_for_secrets(flags)?;
+    }
+
+    let names_source = flags.source.skip_source || flags.source.ambient_credentials;
+    let is_plain_list = targets.is_empty() && flags.value_file.is_none() && flags.older_than.is_none();
+    if names_source && is_plain_list {
+        return Err(Failure::usage("a list of Secrets reads no store, except with --older-than"));
+    }
+    if flags.source.ambient_credentials && flags.all_namespaces && flags.older_than.is_some() {
+        return Err(Failure::usage(
+            "with -A, --ambient-credentials would give your identity to every tenant's store",
+        )
+        .next("list a namespace that you trust with: --all -n NAMESPACE"));
+    }
+    Ok(())
+}
+
+/// Applies the flags that steer the search for references and copies, and reads the files that they name.
+fn add_search_flags(options: &mut Options, flags: &Trace) -> Result<(), Failure> {
+    for file in &flags.reference_table {
+        let invalid = |why: &dyn Display| {
+            Failure::usage(printable(&format!("--reference-table {}: {why}", file.display())))
+        };
+        let bytes = config_files::read(file).map_err(|error| invalid(&error))?;
+        Arc::make_mut(&mut options.reference_table).extend(&bytes).map_err(|error| invalid(&error))?;
+    }
+
+    let old: Result<Vec<_>, _> =
+        flags.old_value_file.iter().map(|file| value("--old-value-file", file)).collect();
+    options.value_search = Some(Arc::new(ValueSearch::new(old?.concat()))).filter(|_| !flags.skip_copies);
+    options.selector.clone_from(&flags.selector);
+    options.acknowledged.clone_from(&flags.acknowledge);
+    options.ignored_copies.clone_from(&flags.ignore_copy);
+    Ok(())
 }
 
 async fn unreadable_target(server: &Server, targets: &[target::Target], error: &kube::Error) -> Failure {
@@ -129,7 +154,8 @@ fn names_store(store: &StoreFlags) -> bool {
     !store.etcd.etcd_servers.is_empty() || paths.iter().any(|path| path.is_some())
 }
 
-/// The error does not name the file, because a common mistake is to give the value instead.
+/// Reads the values to search for from `file`, or from standard input for `-`. The error does not name the file,
+/// because a common mistake is to pass the value itself.
 fn value(flag: &str, file: &Path) -> Result<Vec<Value>, Failure> {
     let invalid = |why: &dyn Display| Failure::usage(format!("{flag}: {why}"));
     let read = if file == Path::new("-") {
@@ -201,6 +227,7 @@ pub(super) fn failed(server: &Server, error: &kube::Error) -> Failure {
     Failure { message: printable(&failure.message), ..failure }
 }
 
+/// One invocation of `coffer trace`, with its targets resolved in the cluster.
 struct Request<'a> {
     global: &'a Global,
     flags: &'a Trace,
@@ -214,9 +241,12 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Only a failure of the first attempt ends the wait. The last report is printed in any case.
+    /// Traces repeatedly until everything is current or `--timeout` has passed, and prints the last report. An error
+    /// ends the wait only in the first attempt.
     async fn wait(&self) -> Result<Exit, Failure> {
-        let (clock, mut report, mut is_examined) = (&self.options.clock, String::new(), false);
+        let clock = &self.options.clock;
+        let mut report = String::new();
+        let mut is_examined = false;
         let attempt = async || {
             let progress;
             (report, progress) = self.attempt().await?;
@@ -230,6 +260,7 @@ impl Request<'_> {
             }
             () = clock.sleep(self.flags.timeout) => None,
         };
+
         put(&report)?;
         let state = if is_examined { "not everything is current" } else { "the first trace has not ended" };
         let timeout = || {
@@ -239,21 +270,24 @@ impl Request<'_> {
         result.ok_or_else(timeout)?.map(|()| Exit::Done)
     }
 
-    /// The printed form of one report, and its result.
+    /// Traces the targets once, and returns the formatted report and its result.
     async fn attempt(&self) -> Result<(String, Progress), Failure> {
         if self.flags.targets.is_empty() {
             return self.overview().await;
         }
-        let (client, mut options) = (&self.server.client, self.options.clone());
+        let client = &self.server.client;
+        let mut options = self.options.clone();
         if self.flags.wait && !self.single {
             self.course.follow(client, &mut options).await.map_err(|error| failed(&self.server, &error))?;
         }
+
         let inputs = self.course.inputs();
         self.add_stored_copies(&inputs, &mut options).await?;
         let traces = gather::report_on(client, client.default_namespace(), &inputs, &options).await;
         let mut traces = traces.map_err(|error| failed(&self.server, &error))?;
         let mounts = csi::mounts(client, client.default_namespace(), &self.classes, &options).await;
         traces.add_csi_mounts(mounts);
+
         let text = match self.global.output {
             Output::Table if self.flags.wait && traces.items.is_empty() && traces.csi_mounts.is_empty() => {
                 "No Secret is used. Not checked: values in ConfigMaps and pod specs, which --value-file finds.\n"
@@ -272,13 +306,14 @@ impl Request<'_> {
         Ok((text, Progress::from(&traces)))
     }
 
-    /// Looks them up in the store that the flags name, if any.
+    /// Adds to `options` how each Secret among `inputs` is stored, if the flags select a store to read.
     async fn add_stored_copies(&self, inputs: &[Input], options: &mut Options) -> Result<(), Failure> {
         let store = &self.flags.store;
         if !names_store(store) {
             return Ok(());
         }
-        let (namespace, config) = (self.server.client.default_namespace(), self.flags.config.as_deref());
+        let namespace = self.server.client.default_namespace();
+        let config = self.flags.config.as_deref();
         for Input { name, .. } in inputs.iter().filter(|it| it.kind == InputKind::Secret) {
             let copy = stored_copy(self.global, store, config, namespace, name).await?;
             options.at_rest.insert(name.clone(), copy);
@@ -287,7 +322,7 @@ impl Request<'_> {
     }
 }
 
-/// The revision and encryption of a Secret in a store.
+/// Reads the revision and the encryption of a Secret's stored copy, or returns `None` if the store does not have it.
 pub(super) async fn stored_copy(
     global: &Global,
     store: &StoreFlags,

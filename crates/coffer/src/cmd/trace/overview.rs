@@ -46,7 +46,7 @@ impl Request<'_> {
         Ok(wait::Progress::from(&listing).verdict.into())
     }
 
-    /// The printed form of one overview, and its result.
+    /// Lists the Secrets once, and returns the formatted overview and its result.
     pub(super) async fn overview(&self) -> Result<(String, wait::Progress), Failure> {
         let listing = self.listing().await?;
         Ok((self.render(&listing)?, wait::Progress::from(&listing)))

@@ -7,7 +7,7 @@ use coffer_server::health::HealthCheck;
 use coffer_types::time::Clock;
 use tokio_util::sync::CancellationToken;
 
-/// How long the components may delay the kubeconfig, which a person needs to repair what holds them up.
+/// How long the components may delay printing the kubeconfig, which the user needs in order to repair them.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which components are ready. At first, none is.

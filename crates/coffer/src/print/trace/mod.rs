@@ -13,97 +13,104 @@ use jiff::Timestamp;
 
 use crate::print::{Paint, columns};
 
-/// The current copies that a report lists, unless it is verbose.
-const CURRENT_COPIES: usize = 5;
-/// The columns of a last line, unless the report is verbose.
-const LINE: usize = 120;
+/// How many up-to-date copies a report lists, unless it is verbose.
+const MAX_CURRENT_COPIES: usize = 5;
+/// The width to which the summary line is shortened, unless the report is verbose.
+const SUMMARY_WIDTH: usize = 120;
 
-/// The report on one Secret or ConfigMap. A `verbose` one has every copy and every list request.
+/// Formats the report on one Secret or ConfigMap. With `verbose`, it lists every copy and every resource searched.
 pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool) -> String {
-    let (life, mut page) = (&trace.life, Page::new(paint));
+    let life = &trace.life;
+    let mut printer = Printer::new(paint);
     let is_secret = trace.kind == InputKind::Secret;
-    page.subject(trace);
-    page.findings(trace);
+    printer.subject(trace);
+    printer.findings(trace);
+
     if is_secret || !life.owner.is_empty() {
-        page.heading("Source");
-        life.sources().for_each(|source| page.source(source, now));
+        printer.heading("Source");
+        life.sources().for_each(|source| printer.source(source, now));
         match (&life.source, life.owner.as_str()) {
             (Some(_), _) => {}
-            (None, "") => page.line("  no ExternalSecret that writes it was found"),
-            (None, owner) => page.line(&format!("  managed by {owner}")),
+            (None, "") => printer.line("  no ExternalSecret that writes it was found"),
+            (None, owner) => printer.line(&format!("  managed by {owner}")),
         }
-        trace.owner_conditions.iter().for_each(|condition| page.line(&format!("  {condition}")));
+        trace.owner_conditions.iter().for_each(|condition| printer.line(&format!("  {condition}")));
     }
+
     match is_secret {
-        true => page.at_rest(&life.at_rest),
-        false => page.keys(life),
+        true => printer.at_rest(&life.at_rest),
+        false => printer.keys(life),
     }
-    page.consumers(trace);
-    page.elsewhere(trace, verbose);
+    printer.consumers(trace);
+    printer.references_and_copies(trace, verbose);
     if verbose {
-        page.searched(life);
+        printer.searched(life);
     }
-    page.line("");
-    page.summary(trace.standing, &Summary::new(&trace.result, &life.not_checked), verbose);
-    page.text
+
+    printer.line("");
+    printer.summary(trace.standing, &Summary::new(&trace.result, &life.not_checked), verbose);
+    printer.text
 }
 
-/// The reports on several Secrets, a line for each CSI mount, and one that covers all of them.
+/// Formats the reports on several Secrets, a line for each CSI mount, and a summary of all of them.
 pub(crate) fn render_each(traces: &Traces, now: Timestamp, paint: Paint, verbose: bool) -> String {
-    let mut page = Page::new(paint);
-    page.text =
+    let mut printer = Printer::new(paint);
+    printer.text =
         traces.items.iter().map(|trace| render(trace, now, paint, verbose)).collect::<Vec<_>>().join("\n");
-    if 1 < traces.items.len() || !(traces.items.is_empty() || traces.csi_mounts.is_empty()) {
-        page.line("");
+    let has_traces_and_mounts = !traces.items.is_empty() && !traces.csi_mounts.is_empty();
+    if 1 < traces.items.len() || has_traces_and_mounts {
+        printer.line("");
     }
+
     for mount in &traces.csi_mounts {
         match mount.verdict {
-            Verdict::Current => page.line(&mount.to_string()),
-            Verdict::Unknown => page.marked("?", &mount.to_string()),
-            Verdict::Stale => page.marked(&paint.red("✗"), &mount.to_string()),
+            Verdict::Current => printer.line(&mount.to_string()),
+            Verdict::Unknown => printer.marked("?", &mount.to_string()),
+            Verdict::Stale => printer.marked(&paint.red("✗"), &mount.to_string()),
         }
     }
+
     match (traces.items.len(), traces.csi_mounts.len()) {
-        (0, 0) => page.line("No Secret is used."),
+        (0, 0) => printer.line("No Secret is used."),
         (1, 0) => {}
-        _ => page.summary(Standing::Unknown, &traces.summary_in_parts(), verbose),
+        _ => printer.summary(Standing::Unknown, &traces.summary_in_parts(), verbose),
     }
-    page.text
+    printer.text
 }
 
-/// One row for each object that contains a value.
+/// Formats the result of a search for a value, with a row for each object that contains it.
 pub(crate) fn locations(found: &Locations, paint: Paint, verbose: bool) -> String {
-    let mut page = Page::new(paint);
+    let mut printer = Printer::new(paint);
     let rows = found
         .locations
         .iter()
         .map(|it| cells(&[&it.namespace, &it.object, &it.keys.join(","), &it.workloads.join(",")]));
-    page.table("", &["NAMESPACE", "OBJECT", "KEYS", "USED BY"], rows.collect());
+    printer.table("", &["NAMESPACE", "OBJECT", "KEYS", "USED BY"], rows.collect());
     for search in found.searched.iter().filter(|search| search.result == SearchResult::Failed) {
-        page.marked("?", &format!("the list of {} failed: {}", search.resource, search.message));
+        printer.marked("?", &format!("the list of {} failed: {}", search.resource, search.message));
     }
-    if !page.text.is_empty() {
-        page.line("");
+    if !printer.text.is_empty() {
+        printer.line("");
     }
-    page.summary(
+    printer.summary(
         Standing::of(found.verdict, true),
         &Summary::new(&found.result, &found.not_checked),
         verbose,
     );
-    page.text
+    printer.text
 }
 
 fn cells(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|text| printable(text)).collect()
 }
 
-/// Output in which all text from the cluster passes through [`printable`].
-struct Page {
+/// Builds the text of a report. All text from the cluster passes through [`printable`].
+struct Printer {
     text: String,
     paint: Paint,
 }
 
-impl Page {
+impl Printer {
     fn new(paint: Paint) -> Self {
         Self { text: String::new(), paint }
     }
@@ -112,6 +119,7 @@ impl Page {
         self.painted(Verdict::Unknown, line);
     }
 
+    /// Adds a line that is green for `Current`, red for `Stale` and plain for `Unknown`.
     fn painted(&mut self, verdict: Verdict, line: &str) {
         let line = printable(line);
         self.text += &match verdict {
@@ -127,14 +135,17 @@ impl Page {
         self.line(&format!(" {line}"));
     }
 
-    /// Red means that a person has to act.
+    /// Adds the summary line. It is red only if the user has to act.
     fn summary(&mut self, standing: Standing, summary: &Summary, verbose: bool) {
         let colour = match standing {
             Standing::Current => Verdict::Current,
             Standing::Stale => Verdict::Stale,
             _ => Verdict::Unknown,
         };
-        self.painted(colour, &if verbose { summary.to_string() } else { summary.shortened(LINE, "see -v") });
+        self.painted(
+            colour,
+            &if verbose { summary.to_string() } else { summary.shortened(SUMMARY_WIDTH, "see -v") },
+        );
     }
 
     fn finding(&mut self, standing: Standing, line: &str) {
@@ -157,7 +168,7 @@ impl Page {
         self.text += &format!("\n{}\n", self.paint.bold(heading));
     }
 
-    /// `rows` come from [`cells`].
+    /// Adds a table, or nothing if it has no rows. `rows` must have been escaped with [`cells`].
     fn table(&mut self, indent: &str, header: &[&str], mut rows: Vec<Vec<String>>) {
         if !rows.is_empty() && !header.is_empty() {
             rows.insert(0, cells(header));
@@ -165,6 +176,7 @@ impl Page {
         self.text += &columns(&rows, indent);
     }
 
+    /// Adds the title of the report, and the traced object's type, number of keys and expiry.
     fn subject(&mut self, Trace { kind, life, credential_expires, .. }: &Trace) {
         self.marked(&self.paint.bold(&kind.to_string()), &format!("{}/{}", life.namespace, life.name));
         let Some(secret) = &life.secret else {
@@ -175,6 +187,7 @@ impl Page {
                 if absent { "  does not exist" } else { "  is stored but cannot be read" },
             );
         };
+
         let keys = count(secret.keys.len(), "key");
         let secret_type =
             if *kind == InputKind::Secret { format!("{}, ", secret.secret_type) } else { String::new() };
@@ -203,7 +216,7 @@ impl Page {
         }
         trace.under_way.iter().for_each(|change| self.change("", change));
         let all = trace.life.findings.iter().zip(&trace.finding_standings).zip(&trace.details);
-        // A change that needs a person is a finding too.
+        // A stuck change is also among the findings, but it was already printed above.
         let mut findings =
             Vec::from_iter(all.filter(|(_, detail)| detail.kind != FindingKind::StuckChange).map(|it| it.0));
         findings.sort_by_key(|(_, standing)| Reverse(**standing));
@@ -259,15 +272,15 @@ impl Page {
             cells(&[&first.workload, &group.len().to_string(), &usage, &keys, verdict, &first.message])
         });
         self.table("  ", &["WORKLOAD", "PODS", "USE", "KEYS", "VERDICT", "EVIDENCE"], rows.collect());
-        for it in trace.consumers_of(UseKind::File).filter(|it| !it.path.is_empty()) {
-            self.line(&format!("  pod {} has volume {} at {}", it.pod, it.place, it.path));
+        for consumer in trace.consumers_of(UseKind::File).filter(|consumer| !consumer.path.is_empty()) {
+            self.line(&format!("  pod {} has volume {} at {}", consumer.pod, consumer.place, consumer.path));
         }
         if life.consumers.is_empty() {
             self.line("  no pod was found");
         }
     }
 
-    fn elsewhere(&mut self, trace: &Trace, verbose: bool) {
+    fn references_and_copies(&mut self, trace: &Trace, verbose: bool) {
         let life = &trace.life;
         let located =
             |object: &str, namespace: &str| match namespace.is_empty() || namespace == life.namespace {
@@ -276,12 +289,14 @@ impl Page {
             };
         let references =
             life.references.iter().map(|it| cells(&[&located(&it.object, &it.namespace), &it.usage]));
+
         let (current, other): (Vec<_>, Vec<_>) =
             life.copies.iter().partition(|it| it.verdict == Verdict::Current);
-        let hidden = if verbose { 0 } else { current.len().saturating_sub(CURRENT_COPIES) };
+        let hidden = if verbose { 0 } else { current.len().saturating_sub(MAX_CURRENT_COPIES) };
         let copies = other.iter().chain(&current[..current.len() - hidden]);
         let copies = copies
             .map(|it| cells(&[&located(&it.object, &it.namespace), it.verdict.label(true), &it.message]));
+
         for (heading, rows) in [("References", references.collect::<Vec<_>>()), ("Copies", copies.collect())]
         {
             if !rows.is_empty() {
@@ -300,10 +315,10 @@ impl Page {
             let names: Vec<String> = life
                 .searched
                 .iter()
-                .filter(|it| it.result == result)
-                .map(|it| match it.namespace.is_empty() && it.is_incomplete() {
-                    true => format!("{} (cluster-wide)", it.resource),
-                    false => it.resource.to_owned(),
+                .filter(|search| search.result == result)
+                .map(|search| match search.namespace.is_empty() && search.is_incomplete() {
+                    true => format!("{} (cluster-wide)", search.resource),
+                    false => search.resource.to_owned(),
                 })
                 .collect();
             let per_line = if label.is_empty() { 7 } else { 3 };
@@ -315,7 +330,7 @@ impl Page {
     }
 }
 
-/// The version of the last sync, and the store's.
+/// Describes an entry's version at the last sync, and the store's current version if that differs.
 fn versions(entry: &Entry) -> String {
     match (entry.version.as_str(), entry.current.as_str()) {
         _ if entry.gone => "deleted at its source".to_owned(),

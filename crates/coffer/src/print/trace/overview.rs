@@ -7,27 +7,29 @@ use coffer_trace::text::{count, span};
 use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Summary, Verdict};
 use jiff::Timestamp;
 
-use super::{Page, cells};
+use super::{Printer, cells};
 use crate::print::Paint;
 
-/// Without `--verify`, the possibly stale Secrets that get a line. Most have only had a harmless write.
+/// How many possibly stale Secrets get a row without `--verify`. Most have only had a harmless write.
 const MAX_POSSIBLE: usize = 10;
 
+/// The sections and the style of an overview.
 pub(crate) struct Layout {
-    /// Whether it leads with what needs a person.
+    /// Whether the overview starts with a table of the problems.
     pub(crate) has_problems: bool,
-    /// Whether each Secret has a row.
+    /// Whether the overview has a table with a row for every Secret.
     pub(crate) has_rows: bool,
     pub(crate) is_verbose: bool,
     pub(crate) paint: Paint,
 }
 
+/// Formats the overview of many Secrets, with the worst first.
 pub(crate) fn render(listing: &Listing, layout: &Layout, options: &Options) -> String {
-    let mut page = Page::new(layout.paint);
+    let mut printer = Printer::new(layout.paint);
     let mut secrets = Vec::from_iter(&listing.secrets);
     secrets.sort_by_key(|it| Reverse(it.standing()));
     if layout.has_problems {
-        page.problems(&secrets, options);
+        printer.problems(&secrets, options);
     }
 
     for listed in &secrets {
@@ -35,34 +37,36 @@ pub(crate) fn render(listing: &Listing, layout: &Layout, options: &Options) -> S
         for change in
             listed.under_way.iter().filter(|it| !layout.has_problems || it.standing != Standing::Stale)
         {
-            page.change(&subject, change);
+            printer.change(&subject, change);
         }
     }
-    page.paragraph();
+    printer.paragraph();
 
     let healthy = secrets.iter().filter(|it| it.problems.is_empty()).count();
     if layout.has_rows {
-        page.rows(&secrets);
-        page.line("");
+        printer.rows(&secrets);
+        printer.line("");
     } else if 0 < healthy {
-        page.line(&format!("No problem was found in {}; --show-all lists them.", count(healthy, "Secret")));
+        printer
+            .line(&format!("No problem was found in {}; --show-all lists them.", count(healthy, "Secret")));
     }
 
-    // A failed list lowers the verdict without a row.
+    // A list request that failed worsens the verdict, although no row shows it.
     let least = Standing::of(listing.verdict.min(Verdict::Unknown), true);
     let worst = secrets.first().map_or(least, |it| it.standing().max(least));
-    page.summary(worst, &Summary::new(&listing.result, &listing.not_checked), layout.is_verbose);
-    page.text
+    printer.summary(worst, &Summary::new(&listing.result, &listing.not_checked), layout.is_verbose);
+    printer.text
 }
 
-impl Page {
+impl Printer {
+    /// Adds a blank line, unless the text is empty or already ends with one.
     fn paragraph(&mut self) {
         if !self.text.is_empty() && !self.text.ends_with("\n\n") {
             self.line("");
         }
     }
 
-    /// One line for each Secret and kind of problem.
+    /// Adds a table with a row for each Secret and kind of problem, followed by the causes.
     fn problems(&mut self, secrets: &[&ListedSecret], options: &Options) {
         let now = options.clock.now().as_second();
         let mut lines = Vec::new();
@@ -76,6 +80,7 @@ impl Page {
                         continue;
                     }
                 }
+
                 let objects = match alike.len() - 1 {
                     _ if object.is_empty() => "-".to_owned(),
                     0 => object.clone(),
@@ -86,9 +91,11 @@ impl Page {
                 lines.push(cells(&[&row.namespace, &row.name, kind.label(), &objects, &since, fix]));
             }
         }
+
         self.table("", &["NAMESPACE", "SECRET", "PROBLEM", "OBJECT", "SINCE", "NEXT"], lines);
         self.paragraph();
         self.causes(secrets);
+
         if 0 < possible {
             let shown =
                 if MAX_POSSIBLE < possible { format!(" ({MAX_POSSIBLE} are shown)") } else { String::new() };
@@ -97,7 +104,7 @@ impl Page {
         }
     }
 
-    /// One line for each different cause, which would be too long for a column.
+    /// Adds a line for each distinct cause of a problem. Causes are too long for a table column.
     fn causes(&mut self, secrets: &[&ListedSecret]) {
         let mut by_cause = BTreeMap::<&str, Vec<String>>::new();
         for ListedSecret { row, problems, .. } in secrets {

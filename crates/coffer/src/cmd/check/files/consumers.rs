@@ -14,10 +14,11 @@ use super::documents::{Manifest, is_placeholder};
 use super::index::Index;
 use crate::manifests::nearest;
 
-/// Where a workload, a CronJob and a Pod have the spec of a pod.
+/// The field paths of the pod spec in a workload, a CronJob and a Pod.
 const POD_SPECS: [&[&str]; 3] =
     [&["spec", "template", "spec"], &["spec", "jobTemplate", "spec", "template", "spec"], &["spec"]];
 
+/// Finds the Secret keys that `workload` reads but no ExternalSecret writes, and the user names that it hard-codes.
 pub(super) fn check<'a>(workload: &'a Manifest<'a>, index: &Index<'a>, engine: &Engine) -> Vec<Problem> {
     let at = |path: &[&str]| path.iter().fold(&workload.json, |value, key| &value[key]);
     let Some(pod_path) = POD_SPECS.into_iter().find(|path| at(path)["containers"].is_array()) else {
@@ -38,7 +39,8 @@ pub(super) fn check<'a>(workload: &'a Manifest<'a>, index: &Index<'a>, engine: &
     problems
 }
 
-/// The containers that would present a new password under the old user name. The operator holds such a delivery.
+/// Finds the containers that would log in with a new password under the old user name. The operator withholds such a
+/// password.
 fn fixed_user_names<'a>(
     workload: &'a Manifest<'a>,
     pod_path: &[&str],
@@ -78,7 +80,8 @@ fn collect_secret_names<'a>(value: &'a Json, names: &mut BTreeSet<&'a str>) {
     }
 }
 
-/// The keys of each login in the target of `writer` whose generator is in the files, and changes the user name.
+/// Returns the Secret keys of each login that `writer` generates, if the generator is in the files and changes the user
+/// name at each rotation.
 fn login_keys<'a>(writer: &'a Manifest<'a>, index: &Index<'a>, engine: &Engine) -> Vec<LoginKeys> {
     let Some(object) = ExternalSecret::parse(&writer.json) else { return Vec::new() };
     let mut logins = Vec::new();
@@ -100,7 +103,7 @@ fn changing_outputs(generator: &Manifest<'_>) -> Option<Outputs> {
     Outputs::of_generator(spec["kind"].as_str()?, &inner)
 }
 
-/// The problem of a `secretKeyRef` whose key no ExternalSecret writes.
+/// Reports a `secretKeyRef` to a key that none of the Secret's ExternalSecrets writes.
 fn missing_key(reference: &Json, namespace: &str, index: &Index<'_>) -> Option<Problem> {
     let secret = reference["name"].as_str()?;
     let key =
@@ -127,7 +130,7 @@ fn missing_key(reference: &Json, namespace: &str, index: &Index<'_>) -> Option<P
     })
 }
 
-/// All keys of the target of an ExternalSecret. `None` if its manifest does not show them.
+/// Returns all keys of an ExternalSecret's target, or `None` if they cannot be known from its manifest.
 fn delivered_keys(manifest: &Manifest<'_>) -> Option<Vec<String>> {
     let spec = ExternalSecret::parse(&manifest.json)?.spec.ok()?;
     let template = spec.target.template.as_deref();
@@ -146,7 +149,7 @@ fn delivered_keys(manifest: &Manifest<'_>) -> Option<Vec<String>> {
     (!keys.iter().any(|key| is_placeholder(key))).then_some(keys)
 }
 
-/// The items of a list, each with its index as a step of a path.
+/// Iterates over a JSON array, and returns each item with its index as a step of a field path.
 fn numbered(list: &Json) -> impl Iterator<Item = (String, &Json)> {
     list.as_array().into_iter().flatten().enumerate().map(|(index, item)| (index.to_string(), item))
 }

@@ -14,9 +14,10 @@ use super::sources::File;
 /// A document that cannot be parsed is reported if it has one of these, or if an argument names its file.
 const SIGNS_OF_RELEVANCE: [&str; 2] = ["external-secrets.io/v1", "coffer.dev/"];
 
+/// The manifests of all files.
 pub(super) struct Parsed<'a> {
     pub(super) manifests: Vec<Manifest<'a>>,
-    /// How many documents are neither valid YAML nor Coffer's concern.
+    /// How many documents could not be parsed, and were skipped because they do not seem to concern Coffer.
     pub(super) unparsed: usize,
 }
 
@@ -41,6 +42,7 @@ pub(super) struct Manifest<'a> {
     pub(super) is_patch: bool,
 }
 
+/// Parses every document in `files`, and adds the encoding and syntax errors to `findings`.
 pub(super) fn parse<'a>(files: &'a [File], findings: &mut Findings) -> Parsed<'a> {
     let mut parsed = Parsed { manifests: Vec::new(), unparsed: 0 };
     for (file_number, file) in files.iter().enumerate() {
@@ -67,12 +69,13 @@ pub(super) fn parse<'a>(files: &'a [File], findings: &mut Findings) -> Parsed<'a
     parsed
 }
 
-/// Whether a search of a folder has met a template of Ansible or a similar tool.
+/// Whether `text` seems to be an unrendered template of Ansible or a similar tool, found while searching a folder.
 fn is_unrendered(file: &File, text: &str) -> bool {
     !file.is_named && text.contains("{{") && Path::new(&file.name).iter().any(|folder| folder == "templates")
 }
 
-/// Each document with the number of lines before it. Those with nothing but comments and directives are left out.
+/// Splits `text` at `---`, and returns each document with the number of lines before it. Documents with nothing but
+/// comments and directives are left out.
 fn split(text: &str) -> Vec<(usize, &str)> {
     let mut documents = Vec::new();
     let mut line_offset = 0;
@@ -95,6 +98,7 @@ fn split(text: &str) -> Vec<(usize, &str)> {
     documents
 }
 
+/// Adds the object `json` to `manifests`, or its items if it is a list. `prefix` is its path within the document.
 fn add_manifests<'a>(
     document: &Rc<Document<'a>>,
     prefix: Vec<String>,
@@ -168,7 +172,7 @@ impl Manifest<'_> {
         self.json["apiVersion"].as_str().and_then(|text| text.split_once('/')).map_or("", |(group, _)| group)
     }
 
-    /// The line of the file at which `path` or its nearest parent stands.
+    /// Returns the line number of the field at `path`, or of its nearest parent if the manifest lacks it.
     pub(super) fn line(&self, path: &[String]) -> usize {
         self.document.line_offset + self.document.outline().line(&[&self.prefix[..], path].concat())
     }
@@ -187,7 +191,7 @@ impl Manifest<'_> {
         contains_placeholder(self.value_at(path))
     }
 
-    /// Null if the manifest has nothing at `path`.
+    /// Returns the value at `path`, or null if the manifest has none.
     pub(super) fn value_at(&self, path: &[String]) -> &Json {
         path.iter().fold(&self.json, |value, step| match step.parse::<usize>() {
             Ok(index) if value.is_array() => &value[index],

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::documents::Manifest;
 
-/// A repository can repeat a name for each of its clusters. So many candidates are enough to judge a reference.
+/// How many manifests a lookup returns at most. A repository can repeat a name for each of its clusters.
 const MAX_CANDIDATES: usize = 50;
 
 /// Objects by their name, and then by their namespace.
@@ -36,7 +36,8 @@ impl<'a> Index<'a> {
         index
     }
 
-    /// "" if the namespace is not known yet, or if the object has none.
+    /// Returns the namespace of `manifest`, or "" if it is cluster-scoped or gets its namespace only when it is
+    /// applied.
     pub(super) fn namespace_of(&self, manifest: &'a Manifest<'_>) -> &'a str {
         if manifest.kind().starts_with("Cluster") {
             return "";
@@ -45,7 +46,7 @@ impl<'a> Index<'a> {
         if super::documents::is_placeholder(stated) { "" } else { stated }
     }
 
-    /// The objects that a reference from `namespace` can mean. With "", those of every namespace.
+    /// Returns the objects that a reference from `namespace` can mean. If that is "", every namespace is searched.
     pub(super) fn find(&self, kind: &str, namespace: &str, name: &str) -> Vec<&'a Manifest<'a>> {
         self.by_kind.get(kind).map(|by_name| candidates(by_name, namespace, name)).unwrap_or_default()
     }

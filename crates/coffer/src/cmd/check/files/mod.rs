@@ -76,7 +76,8 @@ pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     Ok(report.exit())
 }
 
-/// Each step presumes that those before it have found no error, so a problem is a cause and not an effect.
+/// Checks a manifest of one of the operator's kinds. The operator's validator runs only if the schema has found no
+/// error, so that no problem is the effect of another.
 fn check_own_kind(manifest: &Manifest<'_>, schemas: &Schemas, engine: &Engine) -> Vec<Problem> {
     let mut problems = schemas.check(manifest);
     if !manifest.is_patch && problems.iter().all(|problem| problem.severity != Severity::Error) {

@@ -14,7 +14,7 @@ use super::documents::{Manifest, is_placeholder};
 use super::index::{Index, is_of_operator, target_of};
 use crate::manifests::nearest;
 
-/// The most names that one reference is compared with, for its spelling.
+/// How many names a reference is compared with in the search for a misspelling.
 const MAX_COMPARED_NAMES: usize = 200;
 
 /// A reference to a store or a generator.
@@ -38,7 +38,8 @@ pub(super) fn check<'a>(manifest: &'a Manifest<'a>, index: &Index<'a>, engine: &
     problems
 }
 
-/// Four kinds have these references, in several places each, and always under the same names.
+/// Collects the references to stores and generators below `value`, whose field path is `path`. They are found by field
+/// name, because four kinds have them in several locations each.
 fn collect_references<'a>(value: &'a Json, path: &mut Vec<String>, references: &mut Vec<Reference<'a>>) {
     let field = path.iter().rfind(|step| step.parse::<usize>().is_err()).map_or("", String::as_str);
     match field {
@@ -62,6 +63,7 @@ fn collect_references<'a>(value: &'a Json, path: &mut Vec<String>, references: &
     }
 }
 
+/// Reports a reference that matches no manifest, if one differs from it only in kind, spelling or namespace.
 fn near_miss(reference: &Reference<'_>, namespace: &str, index: &Index<'_>) -> Option<Problem> {
     let Reference { kind, name, .. } = *reference;
     let exists = |kind, name| !index.find(kind, namespace, name).is_empty();
@@ -137,7 +139,7 @@ fn source_error(template: &Template, source: &Manifest<'_>, engine: &Engine) -> 
     check_syntax(template, engine, &sources).err().map(String::from)
 }
 
-/// Of two ExternalSecrets that own one Secret, only the first to be applied syncs.
+/// Warns if an earlier ExternalSecret owns the same Secret as `manifest`. Only the first to be applied would sync.
 fn second_owner<'a>(manifest: &'a Manifest<'a>, index: &Index<'a>) -> Option<Problem> {
     let is_owner = |manifest: &Manifest<'_>| {
         !manifest.is_patch

@@ -13,7 +13,7 @@ use crate::print::{Paint, escaped};
 
 /// The most problems that are reported for one manifest.
 const MAX_PROBLEMS: usize = 20;
-/// A message can have a name from a manifest, which can be as long as its file.
+/// The length at which a finding's text is cut. It can contain a name from a manifest, which has no length limit.
 const MAX_TEXT_CHARS: usize = 1000;
 
 #[derive(Serialize)]
@@ -21,15 +21,15 @@ pub(super) struct Report {
     result: Outcome,
     #[serde(flatten)]
     counts: Counts,
-    /// The errors come first, and then the order is that of the files and their lines.
+    /// All findings: the errors first, and then in the order of files and lines.
     findings: Vec<Finding>,
 }
 
 #[derive(Serialize)]
 pub(super) struct Counts {
-    /// The manifests of the operator's kinds.
+    /// The number of manifests of the operator's kinds.
     pub(super) checked: usize,
-    /// The other documents, in which only Coffer's names and the references to targets were checked.
+    /// The number of other documents, in which only Coffer's names and the references to targets were checked.
     pub(super) other: usize,
     #[serde(rename = "skippedCharts")]
     pub(super) charts: usize,
@@ -99,13 +99,13 @@ impl Finding {
 }
 
 impl Report {
-    /// If `is_strict`, a warning fails the check too.
+    /// Sorts the findings and decides the result. If `is_strict`, a warning fails the check too.
     pub(super) fn new(Findings(mut findings): Findings, counts: Counts, is_strict: bool) -> Self {
         findings.sort_by_key(|finding| (finding.severity, finding.file_number, finding.line));
         let result = if findings.iter().any(|finding| is_strict || finding.severity == Severity::Error) {
             Outcome::Failed
         } else if counts.checked + counts.other == 0 {
-            // The command before a pipe may have failed.
+            // Empty input must not pass, because the command before a pipe may have failed.
             Outcome::Unknown
         } else {
             Outcome::Passed

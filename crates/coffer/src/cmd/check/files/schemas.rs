@@ -16,7 +16,7 @@ use super::documents::{Manifest, is_placeholder};
 use crate::manifests::fields::{self, Cause, Mistake};
 use crate::manifests::nearest;
 
-/// No other project is likely to use a kind with one of these endings without naming its own group.
+/// A manifest without an API group counts as the operator's if its kind has one of these endings.
 const DISTINCTIVE_KINDS: [&str; 3] = ["ExternalSecret", "PushSecret", "SecretStore"];
 const DEPRECATED_VERSION: &str = "external-secrets.io/v1beta1";
 
@@ -28,7 +28,7 @@ struct Version {
     group: String,
     api_version: String,
     tree: Json,
-    /// Most runs meet only a few kinds, so each is compiled at its first use.
+    /// The compiled schema and CEL rules. Most runs meet only a few kinds, so each is compiled at its first use.
     compiled: OnceCell<(Schema, Option<Validations>)>,
 }
 
@@ -129,7 +129,8 @@ impl Version {
     }
 }
 
-/// `None` if the value is a placeholder. The API server's own message would quote the value.
+/// Converts a validation error to a problem that, unlike the API server's message, does not quote the value.
+/// Returns `None` if the value is a placeholder.
 fn violation(manifest: &Manifest<'_>, error: &FieldError) -> Option<Problem> {
     let steps = Vec::from_iter(error.field.split(['.', '[', ']']).filter(|step| !step.is_empty()));
     let rule = error.detail.split_once(" in body ").map_or(error.detail.as_str(), |(_, rule)| rule);
@@ -168,6 +169,7 @@ fn is_excused(manifest: &Manifest<'_>, mistake: &Mistake) -> bool {
     }
 }
 
+/// Converts a typing mistake to a problem whose remedy suggests the right spelling.
 pub(super) fn problem(Mistake { path, cause }: Mistake) -> Problem {
     let steps = Vec::from_iter(path.iter().map(String::as_str));
     let at_path = |what: &str| Problem::error(&steps, format!("{}: {what}", path.join(".")));

@@ -16,24 +16,25 @@ const KUSTOMIZATIONS: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "K
 
 #[derive(Default)]
 pub(super) struct Sources {
-    /// In the order of the arguments, and within a folder by name.
+    /// The files in the order of the arguments, and within a folder by name.
     pub(super) files: Vec<File>,
-    /// How many Helm charts were passed over, because their templates are no YAML until they are rendered.
+    /// How many Helm charts were skipped, because their templates are not YAML until they are rendered.
     pub(super) charts: usize,
 }
 
 pub(super) struct File {
     pub(super) name: String,
-    /// With `\n` for each kind of line end.
+    /// The file's content, with every kind of line ending replaced by `\n`.
     pub(super) text: String,
-    /// The first line that is not UTF-8.
+    /// The number of the first line that is not valid UTF-8, if there is one.
     pub(super) invalid_line: Option<usize>,
-    /// Whether an argument names the file itself. A folder also has files that are no manifests.
+    /// Whether an argument names the file itself. A file that was found in a folder may not be a manifest at all.
     pub(super) is_named: bool,
     /// Whether a kustomization lists the file among its patches.
     pub(super) is_patch: bool,
 }
 
+/// Reads the files and folders that `-f` names. A file that is named twice is read once.
 pub(super) fn read(arguments: &[PathBuf]) -> Result<Sources, Failure> {
     if 1 < arguments.iter().filter(|path| *path == "-").count() {
         return Err(Failure::usage("only one file can be read from standard input"));
@@ -103,7 +104,8 @@ fn list_folder(folder: &Path, paths: &mut Vec<PathBuf>, charts: &mut usize) -> R
     Ok(())
 }
 
-/// The patches of the kustomizations in the folders of `paths` and in the parents of those, as canonical paths.
+/// Returns the canonical paths of the patches that are listed by a kustomization next to one of `paths`, or one
+/// folder up.
 fn patches_near(paths: &[PathBuf]) -> BTreeSet<PathBuf> {
     let folders = BTreeSet::from_iter(paths.iter().flat_map(|path| path.ancestors().skip(1).take(2)));
     let mut patches = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! From what a provider did and how it ended to the result of each step. Pure.
+//! Derives the result of each step of a store check from what the provider did and how it ended. Pure.
 //!
 //! Providers resolve credentials, connect and log in within one call, so the last thing that one did before an
 //! error decides which step failed.
@@ -25,6 +25,7 @@ pub(super) enum Ending {
     Probed(Option<ProviderError>),
 }
 
+/// Everything that was observed while the provider tried to log in.
 pub(super) struct Attempt<'a> {
     /// `None` only with [`Ending::InvalidSpec`].
     pub(super) provider: Option<Arc<dyn Provider>>,
@@ -38,12 +39,12 @@ impl Attempt<'_> {
         self.provider.as_ref().is_none_or(|provider| provider.has_server())
     }
 
-    /// The last thing that the provider asked for.
+    /// Returns the provider's last lookup, request or TLS setup.
     fn last_action(&self) -> Option<&Event> {
         self.events.iter().rfind(|event| !matches!(event, Event::Cause(_)))
     }
 
-    /// The cause that the provider reported after that. It has recovered from earlier ones.
+    /// Returns the cause that the provider reported after its last action. It has recovered from earlier ones.
     fn cause(&self) -> Option<Cause> {
         match self.events.last()? {
             Event::Cause(cause) => Some(*cause),
@@ -62,7 +63,7 @@ pub(super) fn needs_probe(address: Option<&str>, events: &[Event]) -> bool {
     })
 }
 
-/// All five steps. At most one has failed or is unknown.
+/// Returns the results of all five steps. At most one has failed or is unknown.
 pub(super) fn steps(attempt: &Attempt<'_>) -> Vec<Step> {
     let last = last_step(attempt);
     let names = [StepName::Spec, StepName::Credentials, StepName::Connection, StepName::Tls, StepName::Login];
@@ -74,7 +75,7 @@ pub(super) fn steps(attempt: &Attempt<'_>) -> Vec<Step> {
     each.collect()
 }
 
-/// A step before the one at which the check ended. It passes only on evidence.
+/// Evaluates a step before the one at which the check ended. It passes only if an event shows that it worked.
 fn earlier_step(name: StepName, attempt: &Attempt<'_>) -> Step {
     let events = attempt.events;
     let requests = || {
@@ -88,6 +89,7 @@ fn earlier_step(name: StepName, attempt: &Attempt<'_>) -> Step {
         _ => None,
     });
     let hosts = |secure: bool| list(requests().filter(|(https, _)| *https == secure).map(|(_, host)| host));
+
     let (status, detail) = match name {
         StepName::Spec => {
             let key = attempt.provider.as_ref().map_or("", |provider| provider.key());
@@ -111,7 +113,7 @@ fn earlier_step(name: StepName, attempt: &Attempt<'_>) -> Step {
     step(name, status, &detail, "")
 }
 
-/// The step that failed or is unknown, or else the login.
+/// Returns the step at which the check ended: the one that failed or is unknown, or else the login.
 fn last_step(attempt: &Attempt<'_>) -> Step {
     let error = match &attempt.ending {
         Ending::InvalidSpec(why) => return invalid_spec(why),
@@ -122,12 +124,14 @@ fn last_step(attempt: &Attempt<'_>) -> Step {
         Ending::Undetermined(why) => ProviderError::Retryable(why.clone()),
         Ending::Error(error) | Ending::Probed(Some(error)) => error.clone(),
     };
+
     let message = error.to_string();
     let uses_metadata =
         matches!(attempt.last_action(), Some(Event::Request { host, .. }) if is_metadata(host));
     if uses_metadata || attempt.cause() == Some(Cause::NoIdentity) {
         return no_identity(attempt.ambient_credentials, &message);
     }
+
     match attempt.last_action() {
         Some(Event::Request { result: Some(Ok(response)), .. }) => rejected(attempt, &error, *response),
         Some(Event::Request { host, result: Some(Err(failure)), .. }) => {
@@ -172,7 +176,8 @@ fn invalid_spec(cause: &str) -> Step {
     step(StepName::Spec, Status::Failed, cause, "correct the store's spec")
 }
 
-/// Only an object's absence is the store's fault. The operator may have permissions that the caller lacks.
+/// The result if the provider could not read `object`. Only its absence is a failure, because the operator may have
+/// permissions that the caller lacks.
 fn unreadable(object: &Object, is_absent: bool, why: &str) -> Step {
     let (status, fix) = match object {
         Object::PodToken => {
@@ -184,6 +189,7 @@ fn unreadable(object: &Object, is_absent: bool, why: &str) -> Step {
     step(StepName::Credentials, status, &format!("cannot read {object}: {why}"), &fix)
 }
 
+/// The result if a request to `host` got no response.
 fn unreachable(host: &str, kind: ErrorKind, failure: &str) -> Step {
     let cause = format!("{host}: {failure}");
     if matches!(kind, ErrorKind::InvalidRequest | ErrorKind::InvalidProxy) {
@@ -197,6 +203,7 @@ fn unreachable(host: &str, kind: ErrorKind, failure: &str) -> Step {
     if let Some(fix) = tls_fix(kind) {
         return step(StepName::Tls, Status::Failed, &cause, fix);
     }
+
     // Services resolve only inside the cluster, as NAME, NAME.NAMESPACE or NAME.NAMESPACE.svc.
     let name = host.split(':').next().unwrap_or_default().trim_end_matches('.');
     let may_be_service = name.matches('.').count() < 2 || name.ends_with(".svc") || name.contains(".svc.");
@@ -234,11 +241,13 @@ fn tls_fix(kind: ErrorKind) -> Option<&'static str> {
     })
 }
 
-/// The server responded, and the provider returned an error.
+/// The result if the server responded, and the provider then returned an error.
 fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) -> Step {
-    let (cause, status) = (error.to_string(), response.status);
+    let cause = error.to_string();
+    let status = response.status;
     let failed = |fix: &str| step(StepName::Login, Status::Failed, &cause, fix);
     let wrong_credentials = || failed(&login_fix(attempt));
+
     if response.wants_tls {
         let cause = "the server expects TLS, and the address starts with http://";
         return step(StepName::Tls, Status::Failed, cause, "change the address to https://");
@@ -251,6 +260,7 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
             "check the server's health, then run the check again",
         );
     }
+
     let rejection = Rejection::new(status, attempt.cause(), matches!(attempt.ending, Ending::Probed(_)));
     let own = attempt.provider.as_ref().and_then(|provider| provider.diagnosis(rejection));
     match own.or_else(|| general_diagnosis(rejection, error)) {
@@ -267,7 +277,8 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
     }
 }
 
-/// Only a server that has accepted the credentials says whether a key exists or may be read.
+/// Interprets a failed probe for any provider. A server says whether a key exists or may be read only after it has
+/// accepted the credentials.
 fn general_diagnosis(rejection: Rejection, error: &ProviderError) -> Option<Diagnosis> {
     match (rejection.cause, error) {
         _ if !rejection.is_probe => None,
@@ -307,7 +318,7 @@ fn unproven(cause: &str) -> Step {
     )
 }
 
-/// The distinct items, sorted.
+/// Joins the distinct items with commas, in sorted order.
 fn list(items: impl Iterator<Item = impl Into<String>>) -> String {
     Vec::from_iter(items.map(Into::into).collect::<std::collections::BTreeSet<String>>()).join(", ")
 }

@@ -39,11 +39,11 @@ const PROBE_KEY: &str = "coffer-store-check";
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a check works with.
+/// The settings and dependencies of a store check.
 pub struct Config {
-    /// Time.
+    /// The clock for the check's timeouts.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of randomness for the provider.
     pub random: Arc<dyn Random>,
     /// The network, and the caller's environment.
     pub ambient: Ambient,
@@ -53,7 +53,7 @@ pub struct Config {
     pub namespace: String,
 }
 
-/// The steps, in order.
+/// The steps of a store check, in the order in which they run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StepName {
@@ -73,19 +73,19 @@ pub enum StepName {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Status {
-    /// It works.
+    /// The step succeeded.
     Passed,
-    /// It does not work.
+    /// The step failed.
     Failed,
-    /// It could not be established.
+    /// The check could not determine whether the step works.
     Unknown,
-    /// It does not apply to this store.
+    /// The step does not apply to this store.
     Skipped,
-    /// The check ended before it.
+    /// The check ended before this step.
     NotRun,
 }
 
-/// One step.
+/// The outcome of one step of a store check.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Step {
@@ -111,7 +111,7 @@ pub struct Report {
     pub name: String,
     /// The key in `spec.provider`.
     pub provider: String,
-    /// Passed, failed or unknown.
+    /// The overall result, which is `Passed`, `Failed` or `Unknown`.
     pub status: Status,
     /// The step that failed or is unknown.
     pub step: Option<StepName>,
@@ -140,7 +140,9 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
     let key = &store.key;
     let namespace = if key.cluster { &config.namespace } else { &key.namespace };
     let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: namespace.clone() };
-    let (log, mut warnings) = (Log::default(), Vec::new());
+    let log = Log::default();
+    let mut warnings = Vec::new();
+
     let ending = match validate_spec(store, &scope, &mut warnings) {
         Err(why) => Ending::InvalidSpec(why.to_string()),
         Ok((provider, spec)) => {
@@ -165,6 +167,7 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
     if store.restricts_namespaces() {
         warnings.push("only the namespaces in spec.conditions may use it, which was not checked".to_owned());
     }
+
     let provider = store.provider.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
     let attempt = Attempt {
         provider: coffer_providers::registry::store(&provider),
@@ -176,13 +179,23 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
     steps.iter_mut().for_each(|step| step.detail = log.redact(&step.detail));
     let stop = steps.iter().find(|step| matches!(step.status, Status::Failed | Status::Unknown));
     let (status, step) = stop.map_or((Status::Passed, None), |step| (step.status, Some(step.name)));
+
     let unready =
         store.conditions.iter().find(|condition| condition.kind == "Ready" && condition.status == "False");
     if let Some(condition) = unready.filter(|_| status == Status::Passed) {
         warnings.push(format!("the operator last reported the store as not ready: {}", condition.message));
     }
-    let (kind, namespace, name) = (key.kind(), key.namespace.clone(), key.name.clone());
-    Report { kind, namespace, name, provider, status, step, steps, warnings }
+
+    Report {
+        kind: key.kind(),
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        provider,
+        status,
+        step,
+        steps,
+        warnings,
+    }
 }
 
 fn validate_spec(
@@ -206,15 +219,17 @@ fn validate_spec(
     Ok((provider, spec))
 }
 
-/// Logs in and out again.
+/// Logs in to the store within the time limit, and logs out again.
 async fn attempt(provider: &dyn Provider, spec: &Json, context: &ProviderContext, log: &Log) -> Ending {
-    let (clock, mut opened) = (context.clock(), None);
+    let clock = context.clock();
+    let mut opened = None;
     let ending = tokio::select! {
         result = log_in(provider, spec, context, log, &mut opened) => result.unwrap_or_else(Ending::Error),
         () = clock.sleep(TIMEOUT) => {
             Ending::Error(ProviderError::Retryable(format!("no response within {} s", TIMEOUT.as_secs())))
         }
     };
+
     log.freeze();
     if let Some(clients) = opened {
         tokio::select! {

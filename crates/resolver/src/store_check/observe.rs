@@ -1,4 +1,4 @@
-//! Records what a provider asks of the cluster and the network.
+//! Records the objects that a provider reads from the cluster, and the requests that it sends.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ const MIN_REDACTED_LENGTH: usize = 8;
 /// What Go servers and nginx respond to plain HTTP on a TLS port.
 const WANTS_TLS: [&str; 2] = ["HTTP request to an HTTPS server", "plain HTTP request was sent to HTTPS port"];
 
-/// One thing that a provider did. A result is `None` until there is one.
+/// One action of a provider. Its `result` is `None` while it is pending.
 #[derive(Debug, Clone)]
 pub(super) enum Event {
     /// It read an object of the cluster.
@@ -73,14 +73,14 @@ pub(super) struct Log(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// In the order in which they ended, or else began.
+    /// The events with their numbers, in the order in which they ended. A pending one is ordered by its start.
     events: Vec<(usize, Event)>,
     next: usize,
     frozen: bool,
     credentials: Vec<SecretBytes>,
 }
 
-/// Something that reports to a [`Log`].
+/// A wrapper that records the calls to `inner` in a [`Log`].
 struct Observed<T: ?Sized> {
     inner: Arc<T>,
     log: Log,
@@ -91,7 +91,8 @@ impl Log {
         Arc::new(Observed { inner, log: self.clone() })
     }
 
-    /// Without `credentials`, a store that somebody else wrote cannot obtain the caller's cloud identity.
+    /// Wraps `ambient` so that its requests are recorded. Unless `credentials` is set, the environment is replaced,
+    /// so that a store that somebody else wrote cannot obtain the caller's cloud identity.
     pub(super) fn ambient(&self, ambient: &Ambient, credentials: bool) -> Ambient {
         let network = Arc::new(Observed { inner: ambient.network.clone(), log: self.clone() });
         if credentials {
@@ -116,7 +117,8 @@ impl Log {
         self.0.lock().frozen = true;
     }
 
-    /// Removes every credential that was read. Providers' errors have none, but a server can echo one.
+    /// Removes from `text` every credential that was read. Providers put none into their errors, but a server can
+    /// echo one.
     pub(super) fn redact(&self, text: &str) -> String {
         let state = self.0.lock();
         let values = state.credentials.iter().filter_map(|value| std::str::from_utf8(value.expose()).ok());

@@ -121,7 +121,10 @@ impl Transport for Broken {
 /// For providers that must send nothing.
 const UNUSED: Broken = Broken(ErrorKind::Connection);
 
-/// `expected` has a letter for each step: passed, failed, unknown, skipped, or `-` for not run.
+/// Checks a store with this `provider`, and asserts that the report contains `text`.
+///
+/// `expected` has a letter for each of the steps spec, credentials, connection, TLS and login: `p`assed, `f`ailed,
+/// `u`nknown, `s`kipped, or `-` for not run.
 async fn expect(
     provider: &Json,
     server: impl Network + 'static,
@@ -208,7 +211,8 @@ async fn the_last_exchange_names_the_step() {
 
 #[tokio::test]
 async fn the_kind_of_a_connection_error_names_the_step_whatever_its_message() {
-    let (certificate, tls) = (ErrorKind::Certificate, ErrorKind::Tls);
+    let certificate = ErrorKind::Certificate;
+    let tls = ErrorKind::Tls;
     for (kind, expected, text) in [
         (ErrorKind::InvalidProxy, "f----", "proxy variables"),
         (ErrorKind::Dns, "ppf--", "correct the host name"),
@@ -332,8 +336,8 @@ fn the_advice_for_a_rejected_service_account_names_it() {
 
 #[tokio::test]
 async fn the_advice_for_an_api_server_is_about_resources_and_permissions() {
-    let (server, auth) =
-        (json!({"url": "https://api.example.com"}), json!({"token": {"bearerToken": reference("good")}}));
+    let server = json!({"url": "https://api.example.com"});
+    let auth = json!({"token": {"bearerToken": reference("good")}});
     let resource = json!({"group": "", "version": "v1", "kind": "Pod"});
     let crd = json!({"crd": {"server": server, "auth": auth, "resource": resource}});
     let kubernetes = json!({"kubernetes": {"server": server, "auth": auth}});

@@ -1,6 +1,8 @@
-//! Credentials of the cluster for providers: read once for each version, and remembered by whom.
+//! Reads the credentials that providers need from the cluster. Each version of a Secret is read once, and each
+//! connection records which versions it used.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
@@ -17,20 +19,20 @@ use crate::lookup::Snapshot;
 
 /// Where a pod finds its own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-/// The most credential Secrets that are remembered; more are forgotten all at once.
-const REMEMBERED: usize = 1024;
+/// The most credential Secrets that are cached. A full cache is cleared.
+const MAX_CACHED: usize = 1024;
 
-/// The reader that all stores share.
+/// Reads and caches the Secrets with credentials, for all stores.
 pub(crate) struct Credentials {
     api: Api,
     lookup: Arc<dyn Lookup>,
-    cache: Mutex<HashMap<ObjectKey, Remembered>>,
+    cache: Mutex<HashMap<ObjectKey, CachedSecret>>,
     pod_token: bool,
 }
 
 /// The last known content of a Secret.
 #[derive(Clone)]
-struct Remembered {
+struct CachedSecret {
     namespace_uid: Option<String>,
     version: String,
     data: Arc<SecretMap>,
@@ -46,48 +48,54 @@ impl Credentials {
         Self::new(Api::new(client), Arc::new(Snapshot::default()), false)
     }
 
-    /// The version that the watch knows; "" when there is no such Secret.
+    /// Returns the Secret's resource version according to the watch, or "" if there is no such Secret.
     pub(crate) fn version(&self, key: &ObjectKey) -> String {
         self.lookup.secret_version(key).unwrap_or_default()
     }
 
-    /// `None` if the Secret was read in an earlier namespace of the same name.
-    fn remembered(&self, key: &ObjectKey) -> Option<Remembered> {
+    /// Returns the cached content of a Secret, unless it was read in an earlier namespace of the same name.
+    fn cached(&self, key: &ObjectKey) -> Option<CachedSecret> {
         let namespace_uid = self.lookup.namespace_uid(&key.namespace);
         self.cache.lock().get(key).filter(|it| it.namespace_uid == namespace_uid).cloned()
     }
 
-    /// The data with its version, if the Secret exists; no API read when the watch knows no newer one.
+    /// Returns the version and data of a Secret, if it exists. The cache is used while the watch shows the same
+    /// version.
     pub(crate) async fn read(&self, key: &ObjectKey) -> Result<Option<(String, Arc<SecretMap>)>, ApiError> {
         let known = self.version(key);
         if !known.is_empty()
-            && let Some(Remembered { version, data, .. }) = self.remembered(key)
+            && let Some(CachedSecret { version, data, .. }) = self.cached(key)
             && version == known
         {
             return Ok(Some((known, data)));
         }
+
         let namespace_uid = self.lookup.namespace_uid(&key.namespace);
         let secret: Option<Secret> = self.api.get(&SECRETS, key).await?;
         let Some(secret) = secret else { return Ok(None) };
         let version = secret.resource_version().to_owned();
         let data = Arc::new(secret.data);
+
         let mut cache = self.cache.lock();
-        if REMEMBERED <= cache.len() {
+        if MAX_CACHED <= cache.len() {
             cache.clear();
         }
-        cache.insert(key.clone(), Remembered { namespace_uid, version: version.clone(), data: data.clone() });
+        cache.insert(
+            key.clone(),
+            CachedSecret { namespace_uid, version: version.clone(), data: data.clone() },
+        );
         Ok(Some((version, data)))
     }
 }
 
-/// One connection's view: what it read, in which version.
+/// One connection's access to credentials. It records which Secrets were read, and in which version.
 pub struct Recording {
     credentials: Arc<Credentials>,
     read: Mutex<BTreeMap<ObjectKey, String>>,
-    /// Whether something was read that no watch tells about.
-    pub(crate) unwatched: std::sync::atomic::AtomicBool,
+    /// Whether the connection has used something that no watch covers, such as a ConfigMap or a token.
+    pub(crate) unwatched: AtomicBool,
     /// The namespace whose deleted Secrets may be used with their last known values.
-    cleans_up: Option<String>,
+    cleanup_namespace: Option<String>,
     saved: OnceLock<SavedLogin>,
     deleted: Mutex<Option<Deleted>>,
     /// Set when a read finds no object. The store check resets it.
@@ -108,19 +116,28 @@ pub struct SavedLogin {
 /// What is known of a login that no longer exists in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Deleted {
-    Remembered,
+    /// A cached or saved copy was used in its place.
+    Copied,
+    /// There is no copy.
     Lost,
 }
 
 impl Recording {
     pub(crate) fn new(credentials: Arc<Credentials>) -> Self {
-        let (read, unwatched, saved, deleted, absent) = Default::default();
-        Self { credentials, read, unwatched, cleans_up: None, saved, deleted, absent }
+        Self {
+            credentials,
+            read: Mutex::default(),
+            unwatched: AtomicBool::default(),
+            cleanup_namespace: None,
+            saved: OnceLock::new(),
+            deleted: Mutex::default(),
+            absent: Mutex::default(),
+        }
     }
 
-    /// A view that falls back on the last known values of the deleted Secrets of `namespace`.
+    /// Creates a recording that falls back on the last known values of the deleted Secrets of `namespace`.
     pub(crate) fn for_cleanup(credentials: Arc<Credentials>, namespace: &str) -> Self {
-        Self { cleans_up: Some(namespace.to_owned()), ..Self::new(credentials) }
+        Self { cleanup_namespace: Some(namespace.to_owned()), ..Self::new(credentials) }
     }
 
     /// Lets a cleanup use `saved` in place of the objects that were deleted.
@@ -129,36 +146,36 @@ impl Recording {
     }
 
     fn saved(&self, namespace: &str) -> Option<&SavedLogin> {
-        self.saved.get().filter(|_| self.cleans_up.as_deref() == Some(namespace))
+        self.saved.get().filter(|_| self.cleanup_namespace.as_deref() == Some(namespace))
     }
 
-    /// Whether `error` lasts until a deleted object of that namespace is restored.
+    /// Whether a deleted object in the namespace of a cleanup explains `error`, so that only restoring it can help.
     pub fn explains(&self, error: &ProviderError) -> bool {
         let denied = matches!(error, ProviderError::Auth(_));
         self.deleted.lock().is_some_and(|deleted| deleted == Deleted::Lost || denied)
     }
 
-    /// Whether an object that was read does not exist, even if a copy stood in for it.
+    /// Whether an object that was read does not exist, even if a copy was used in its place.
     pub fn has_missed_an_object(&self) -> bool {
         *self.absent.lock()
     }
 
-    fn note(&self, namespace: &str, deleted: Deleted) {
+    fn record_missing(&self, namespace: &str, deleted: Deleted) {
         *self.absent.lock() = true;
-        if self.cleans_up.as_deref() == Some(namespace) {
+        if self.cleanup_namespace.as_deref() == Some(namespace) {
             let mut worst = self.deleted.lock();
             *worst = (*worst).max(Some(deleted));
         }
     }
 
     async fn read_service_account(&self, namespace: &str, name: &str) -> Result<Object, String> {
-        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.unwatched.store(true, Ordering::Relaxed);
         let account =
             self.credentials.api.get::<Object>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, name)).await;
         let account = account.map_err(|error| error.to_string())?;
         account
             .ok_or_else(|| format!("serviceaccounts {name:?} not found"))
-            .inspect_err(|_| self.note(namespace, Deleted::Lost))
+            .inspect_err(|_| self.record_missing(namespace, Deleted::Lost))
     }
 
     /// The Secrets that were read.
@@ -166,7 +183,7 @@ impl Recording {
         self.read.lock().keys().cloned().collect()
     }
 
-    /// Whether every Secret is still what it was.
+    /// Whether every Secret that was read still has the same version.
     pub(crate) fn is_current(&self) -> bool {
         self.read.lock().iter().all(|(key, version)| self.credentials.version(key) == *version)
     }
@@ -177,21 +194,22 @@ impl Access for Recording {
     async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
         let key = ObjectKey::new(namespace, name);
         let found = self.credentials.read(&key).await;
-        // A failure is remembered as absence, so that a creation is noticed.
+        // A failed read is recorded like an absent Secret, so that its creation is noticed.
         let version = found.iter().flatten().map(|(version, _)| version.clone()).next();
         self.read.lock().insert(key.clone(), version.unwrap_or_default());
         if let Some((_, data)) = found.map_err(|error| error.to_string())? {
             return Ok(data);
         }
-        let last = self.credentials.remembered(&key).map(|it| it.data);
-        let last = last.filter(|_| self.cleans_up.as_deref() == Some(namespace));
+
+        let last = self.credentials.cached(&key).map(|it| it.data);
+        let last = last.filter(|_| self.cleanup_namespace.as_deref() == Some(namespace));
         let last = last.or_else(|| Some(Arc::new(self.saved(namespace)?.secrets.get(name)?.data.clone())));
-        self.note(namespace, if last.is_some() { Deleted::Remembered } else { Deleted::Lost });
+        self.record_missing(namespace, if last.is_some() { Deleted::Copied } else { Deleted::Lost });
         last.ok_or_else(|| format!("secrets {name:?} not found"))
     }
 
     async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
-        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.unwatched.store(true, Ordering::Relaxed);
         #[derive(Deserialize)]
         struct ConfigMap {
             #[serde(default)]
@@ -204,7 +222,7 @@ impl Access for Recording {
         *self.absent.lock() |= data.is_none();
         let data = data.or_else(|| self.saved(namespace)?.config_maps.get(name).cloned());
         data.ok_or_else(|| format!("configmaps {name:?} not found"))
-            .inspect_err(|_| self.note(namespace, Deleted::Lost))
+            .inspect_err(|_| self.record_missing(namespace, Deleted::Lost))
     }
 
     async fn service_account_token(
@@ -214,7 +232,7 @@ impl Access for Recording {
         audiences: &[String],
         seconds: i64,
     ) -> Result<SecretBytes, String> {
-        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.unwatched.store(true, Ordering::Relaxed);
         let mut body = json!({
             "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
             "spec": {"expirationSeconds": seconds},
@@ -222,8 +240,9 @@ impl Access for Recording {
         if !audiences.is_empty() {
             body["spec"]["audiences"] = audiences.into();
         }
+
         let key = ObjectKey::new(namespace, name);
-        let answer: Json = self
+        let response: Json = self
             .credentials
             .api
             .create(&SERVICE_ACCOUNTS, &key, "token", &body, "")
@@ -231,12 +250,12 @@ impl Access for Recording {
             .inspect_err(|error| {
                 // A terminating namespace issues no tokens.
                 if matches!(error.code, 403 | 404) {
-                    self.note(namespace, Deleted::Lost);
+                    self.record_missing(namespace, Deleted::Lost);
                     *self.absent.lock() = error.code == 404;
                 }
             })
             .map_err(|error| error.to_string())?;
-        match answer["status"]["token"].as_str() {
+        match response["status"]["token"].as_str() {
             Some(token) => Ok(SecretBytes::from(token.to_owned())),
             None => Err("the answer holds no token".to_owned()),
         }
@@ -272,7 +291,7 @@ impl Access for Recording {
         if !self.credentials.pod_token {
             return Err("only the operator's own pod can log in to this store".to_owned());
         }
-        self.unwatched.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.unwatched.store(true, Ordering::Relaxed);
         let read = tokio::fs::read_to_string(POD_TOKEN).await;
         let text = read.map_err(|error| format!("cannot read {POD_TOKEN}: {error}"))?;
         Ok(SecretBytes::from(text.trim().to_owned()))

@@ -34,22 +34,22 @@ use super::store::Store;
 use super::usage::WriteCheck;
 use crate::{Config, TrustedNamespaces};
 
-/// A connection that used what no watch tells about (a token, a ConfigMap) is made anew after this time.
+/// The age at which a connection is replaced if it used something that no watch covers, such as a token or ConfigMap.
 const UNWATCHED_AGE: Duration = Duration::from_secs(600);
 /// The age at which any connection is replaced.
 const MAX_AGE: Duration = Duration::from_secs(3600);
-/// The same for one that was denied a request, because a new login may get the missing permission.
+/// The age at which a connection that was denied a request is replaced, since a new login may get the permission.
 const DENIED_AGE: Duration = Duration::from_secs(300);
 /// A login of up to this age counts as fresh, so that many edits at once share one.
 const FRESH_AGE: Duration = Duration::from_secs(5);
 /// The time between searches for connections that nobody uses.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Logouts in flight at shutdown. One at a time would not fit into the grace period.
+/// The most concurrent logouts at shutdown. One at a time would not fit into the grace period.
 const CLOSES_AT_ONCE: usize = 16;
 const BACKOFF_BASE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// The clients of one login. A call needs the whole connection to be held, or the login may be closed under it.
+/// The clients of one login. Hold the whole connection during a call, or the login may be closed in the middle of it.
 #[derive(Clone)]
 pub struct Connection {
     /// Identifies the store's spec and credentials. A new login with the same ones keeps the number.
@@ -59,7 +59,7 @@ pub struct Connection {
     /// The kind of the store.
     pub provider: Arc<dyn Provider>,
     writer: Option<Arc<dyn SecretWriter>>,
-    /// Its reference count shows whether anybody uses the connection.
+    /// The login, whose reference count shows whether anybody uses the connection.
     login: Arc<Login>,
     /// The login that is writing, shared by all connections with the same `number`.
     writing: Arc<RwLock<u64>>,
@@ -90,7 +90,7 @@ impl Drop for Login {
     }
 }
 
-/// All connections.
+/// The cache of connections to all stores. It logs in on demand, and logs out of the connections that it replaces.
 pub struct Connections {
     providers: HashMap<&'static str, Arc<dyn Provider>>,
     credentials: Arc<Credentials>,
@@ -110,16 +110,17 @@ pub struct Connections {
     next: AtomicU64,
 }
 
-/// What closes a login, without counting as a use of it.
+/// The client of a replaced login. It is kept to log out, and does not count as a use of the login.
 struct Retired(Arc<dyn SecretsClient>);
 
 #[derive(Default)]
 struct StoreState {
-    /// By namespace. The slot without a namespace is shared by all of them.
+    /// The store's connections by namespace. The slot without a namespace is shared by all namespaces.
     slots: HashMap<Option<String>, SharedSlot>,
-    /// The calls of [`Connections::expire`].
+    /// How often [`Connections::expire`] was called for the store.
     edits: u64,
-    /// Keyed like `slots`, so that one tenant's throttling stops no other. They outlive a login.
+    /// The pauses that the store's throttling has caused. They are keyed like `slots`, so that one tenant's
+    /// throttling stops no other, and they outlive a login.
     pauses: HashMap<Option<String>, Pauses>,
 }
 
@@ -135,26 +136,27 @@ impl StoreState {
     }
 }
 
-/// Held while a connection is made, so that others wait for it instead of making another.
+/// A slot that is locked during a login, so that other callers wait for it instead of logging in too.
 type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
 
 #[derive(Default)]
 struct Slot {
-    made: Option<Made>,
+    attempt: Option<LoginAttempt>,
     failures: u32,
 }
 
-struct Made {
+/// The result of a login, with the version of the store and the credentials that it used.
+struct LoginAttempt {
     uid: String,
     generation: i64,
-    at: Duration,
+    finished_at: Duration,
     epoch: u64,
     recording: Arc<Recording>,
     context: ProviderContext,
     result: Result<Connection, ProviderError>,
 }
 
-impl Made {
+impl LoginAttempt {
     fn is_expired(&self, epoch: u64, now: Duration) -> bool {
         let is_unwatched = self.recording.unwatched.load(Ordering::Relaxed);
         let limit = if is_unwatched && self.result.is_ok() && self.context.had_tls_failure() {
@@ -167,26 +169,28 @@ impl Made {
         } else {
             MAX_AGE
         };
-        self.epoch < epoch || limit <= now.saturating_sub(self.at)
+        self.epoch < epoch || limit <= now.saturating_sub(self.finished_at)
     }
 
-    /// Whether it expired and nobody has needed a successor for a while.
+    /// Whether the login has expired, is not in use, and is so old that nobody seems to need a successor.
     fn is_abandoned(&self, epoch: u64, now: Duration) -> bool {
         self.is_expired(epoch, now)
-            && UNWATCHED_AGE <= now.saturating_sub(self.at)
+            && UNWATCHED_AGE <= now.saturating_sub(self.finished_at)
             && !self.result.as_ref().is_ok_and(Connection::is_in_use)
     }
 }
 
 impl Slot {
-    /// What was made for the store's current spec.
-    fn current(&self, store: &Store) -> Option<&Made> {
-        self.made.as_ref().filter(|made| made.uid == store.uid && made.generation == store.generation)
+    /// Returns the last login attempt, if it was for the store's current spec.
+    fn current(&self, store: &Store) -> Option<&LoginAttempt> {
+        self.attempt
+            .as_ref()
+            .filter(|attempt| attempt.uid == store.uid && attempt.generation == store.generation)
     }
 
-    /// What was made for the store's current spec and credentials.
-    fn unchanged(&self, store: &Store) -> Option<&Made> {
-        self.current(store).filter(|made| made.recording.is_current())
+    /// Returns the last login attempt, if it was for the store's current spec and credentials.
+    fn unchanged(&self, store: &Store) -> Option<&LoginAttempt> {
+        self.current(store).filter(|attempt| attempt.recording.is_current())
     }
 
     /// The earlier connection or failure, if it still applies.
@@ -197,14 +201,14 @@ impl Slot {
         now: Duration,
         fresh: bool,
     ) -> Option<Result<Connection, ProviderError>> {
-        let made = self.unchanged(store).filter(|made| !made.is_expired(epoch, now))?;
-        let limit = match (&made.result, fresh) {
+        let attempt = self.unchanged(store).filter(|attempt| !attempt.is_expired(epoch, now))?;
+        let limit = match (&attempt.result, fresh) {
             (Ok(_), false) => Duration::MAX,
             (Ok(_), true) => FRESH_AGE,
             (Err(_), false) => backoff(BACKOFF_BASE, BACKOFF_MAX, self.failures.saturating_sub(1)),
             (Err(_), true) => BACKOFF_BASE,
         };
-        (now.saturating_sub(made.at) < limit).then(|| made.result.clone())
+        (now.saturating_sub(attempt.finished_at) < limit).then(|| attempt.result.clone())
     }
 }
 
@@ -234,8 +238,8 @@ impl Connections {
         }
     }
 
-    /// The author of the stores, generators and records in `namespace`. It follows from the key of a store, so no
-    /// login or read is shared between two authors.
+    /// Returns how far the author of the stores, generators and records in `namespace` is trusted. That follows from
+    /// the key of a store, so no login or read is shared between two kinds of author.
     pub fn author_in(&self, namespace: &str) -> Author {
         match self.trusted_namespaces.contains(namespace) {
             false => Author::Isolated,
@@ -254,7 +258,7 @@ impl Connections {
         self.providers.get(key)
     }
 
-    /// The provider of a store.
+    /// Returns the provider of a store, with its settings from `spec.provider`.
     pub fn provider(&self, store: &Store) -> Result<(Arc<dyn Provider>, serde_json::Value), ProviderError> {
         self.borrow_provider(store).map(|(provider, spec)| (provider, spec.clone()))
     }
@@ -277,8 +281,8 @@ impl Connections {
         self.sweep();
     }
 
-    /// A connection for a caller in `namespace` ("" for the store itself). With `fresh`, only a login of the last
-    /// [`FRESH_AGE`] or a failure of the last [`BACKOFF_BASE`] is reused.
+    /// Returns a connection for a caller in `namespace` ("" for the store itself), and logs in if none can be reused.
+    /// With `fresh`, only a login of the last [`FRESH_AGE`] or a failure of the last [`BACKOFF_BASE`] is reused.
     pub async fn connect(
         &self,
         store: &Store,
@@ -293,29 +297,35 @@ impl Connections {
             store: store.key.name.clone(),
             namespace: namespace.to_owned(),
         };
+
         let mut shared = !provider.is_referent(spec, &scope);
         let mut slot = self.lock(store, (!shared).then_some(namespace)).await;
         // The references that were resolved override the provider's estimate.
-        if shared && slot.current(store).is_some_and(|made| made.context.is_per_namespace()) {
+        if shared && slot.current(store).is_some_and(|attempt| attempt.context.is_per_namespace()) {
             drop(slot);
-            (shared, slot) = (false, self.lock(store, Some(namespace)).await);
+            shared = false;
+            slot = self.lock(store, Some(namespace)).await;
         }
+
         let (epoch, pauses) = self
             .with_state(&store.key, |state| (state.epoch(), state.pauses_of((!shared).then_some(namespace))));
         if let Some(result) = slot.reusable(store, epoch, self.clock.monotonic(), fresh) {
             return result;
         }
+
         let (recording, context) =
             self.context(Recording::new(self.credentials.clone()), scope, store.retry, pauses);
         let clients = provider.open(spec, &context).await;
         if shared {
             context.try_share();
         }
+
+        // A new login with the same spec and credentials keeps the connection's number and its write lock.
         let login = self.next.fetch_add(1, Ordering::Relaxed);
         let previous = slot
             .unchanged(store)
-            .filter(|made| made.context.is_per_namespace() == context.is_per_namespace())
-            .and_then(|made| made.result.as_ref().ok());
+            .filter(|attempt| attempt.context.is_per_namespace() == context.is_per_namespace())
+            .and_then(|attempt| attempt.result.as_ref().ok());
         let result = clients.map(|clients| Connection {
             number: previous.map_or(login, |previous| previous.number),
             client: clients.reader,
@@ -324,10 +334,18 @@ impl Connections {
             login: Arc::new(Login::new(login)),
             writing: previous.map(|previous| previous.writing.clone()).unwrap_or_default(),
         });
+
         slot.failures = if result.is_err() { slot.failures.saturating_add(1) } else { 0 };
-        let (uid, generation, at) = (store.uid.clone(), store.generation, self.clock.monotonic());
-        let made = Made { uid, generation, at, epoch, recording, context, result: result.clone() };
-        if let Some(old) = slot.made.replace(made) {
+        let attempt = LoginAttempt {
+            uid: store.uid.clone(),
+            generation: store.generation,
+            finished_at: self.clock.monotonic(),
+            epoch,
+            recording,
+            context,
+            result: result.clone(),
+        };
+        if let Some(old) = slot.attempt.replace(attempt) {
             self.retire(old);
         }
         result
@@ -370,12 +388,8 @@ impl Connections {
         // The generators of a namespace share their pauses, as a store without a name.
         let key = StoreKey::new(false, namespace, "");
         let pauses = self.with_state(&key, |state| state.pauses_of(None));
-        self.context(
-            recording,
-            Scope { cluster: false, store: key.name, namespace: key.namespace },
-            None,
-            pauses,
-        )
+        let scope = Scope { cluster: false, store: key.name, namespace: key.namespace };
+        self.context(recording, scope, None, pauses)
     }
 
     fn context(
@@ -394,10 +408,8 @@ impl Connections {
             retry,
         };
         let author = if scope.cluster { Author::Administrator } else { self.author_in(&scope.namespace) };
-        (
-            recording,
-            ProviderContext::new(scope, base, self.ambient.clone()).with_pauses(pauses).with_author(author),
-        )
+        let context = ProviderContext::new(scope, base, self.ambient.clone());
+        (recording, context.with_pauses(pauses).with_author(author))
     }
 
     fn with_state<T>(&self, key: &StoreKey, action: impl FnOnce(&mut StoreState) -> T) -> T {
@@ -416,8 +428,8 @@ impl Connections {
         let slots: Vec<_> = self.with_state(key, |state| state.slots.values().cloned().collect());
         let mut found = Vec::new();
         for slot in slots {
-            if let Some(made) = &slot.lock().await.made {
-                found.extend(made.recording.secrets());
+            if let Some(attempt) = &slot.lock().await.attempt {
+                found.extend(attempt.recording.secrets());
             }
         }
         found
@@ -427,7 +439,7 @@ impl Connections {
     pub async fn forget(&self, key: &StoreKey) {
         let state = self.stores.lock().remove(key).unwrap_or_default();
         for slot in state.slots.into_values() {
-            if let Some(old) = slot.lock().await.made.take() {
+            if let Some(old) = slot.lock().await.attempt.take() {
                 self.retire(old);
             }
         }
@@ -439,7 +451,7 @@ impl Connections {
             self.stores.lock().drain().flat_map(|(_, state)| state.slots.into_values()).collect();
         let mut clients: Vec<_> = self.retired.lock().drain().map(|(_, old)| old).collect();
         for slot in slots {
-            let connection = slot.lock().await.made.take().and_then(|made| made.result.ok());
+            let connection = slot.lock().await.attempt.take().and_then(|attempt| attempt.result.ok());
             clients.extend(connection.map(|connection| Retired(connection.client)));
         }
         let close = |old: Retired| async move { old.0.close().await };
@@ -456,15 +468,16 @@ impl Connections {
             }
             *swept = now;
         }
+
         let mut abandoned = Vec::new();
         self.stores.lock().retain(|_, state| {
             let epoch = state.epoch();
             state.slots.retain(|_, slot| {
                 // Somebody else holds the slot or waits for it.
                 let Some(slot) = Arc::get_mut(slot) else { return true };
-                let made = &mut slot.get_mut().made;
-                abandoned.extend(made.take_if(|made| made.is_abandoned(epoch, now)));
-                made.is_some()
+                let attempt = &mut slot.get_mut().attempt;
+                abandoned.extend(attempt.take_if(|attempt| attempt.is_abandoned(epoch, now)));
+                attempt.is_some()
             });
             state.pauses.retain(|_, pauses| !pauses.is_idle(now));
             0 < state.edits || !state.slots.is_empty() || !state.pauses.is_empty()
@@ -472,7 +485,7 @@ impl Connections {
         abandoned.into_iter().for_each(|old| self.retire(old));
     }
 
-    fn retire(&self, old: Made) {
+    fn retire(&self, old: LoginAttempt) {
         if let Ok(connection) = old.result {
             self.close_when_unused(connection);
         }
@@ -480,10 +493,12 @@ impl Connections {
 
     fn close_when_unused(&self, connection: Connection) {
         self.reads.forget(connection.number);
-        let (login, unused) = (connection.login.number, connection.login.unused.clone());
+        let login = connection.login.number;
+        let unused = connection.login.unused.clone();
         let retired = self.retired.clone();
         retired.lock().insert(login, Retired(connection.client));
-        // A logout has a response too. No namespace waits for it, so all logouts share one's limits.
+
+        // The response to a logout needs a budget too. No namespace waits for it, so all logouts share one.
         let budget = self.pool.budget("");
         tokio::spawn(async move {
             unused.cancelled().await;
@@ -495,7 +510,7 @@ impl Connections {
     }
 }
 
-/// Both sides of one connection. The reader shares no reads.
+/// The reader and the writer of one connection. The reader bypasses the shared reads.
 #[non_exhaustive]
 pub struct Writable {
     /// Reads the store directly.
@@ -509,7 +524,8 @@ struct InvalidatingWriter {
     writer: Arc<dyn SecretWriter>,
     reads: Arc<Reads>,
     connection: Connection,
-    /// A hold fails every step of a push or deletion. ExternalSecrets use `identity`, so that still works.
+    /// The result of the [`WriteCheck`]. An error fails every step of a push or deletion, but not `identity`, which
+    /// ExternalSecrets use.
     permission: Result<(), ProviderError>,
 }
 

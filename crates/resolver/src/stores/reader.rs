@@ -17,7 +17,7 @@ use super::access::{Credentials, Recording};
 use super::store::Store;
 use crate::resolver::Uncounted;
 
-/// How long a store may take; whoever looks waits for it.
+/// The time limit for each call to the store. It is short, because a person waits for the result.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to one store.
@@ -63,6 +63,7 @@ impl StoreReader {
         let (key, spec) = store.provider.map_err(|error| config(error.into()))?;
         let provider = coffer_providers::registry::store(&key);
         let provider = provider.ok_or_else(|| config(format!("there is no provider {key:?}")))?;
+
         let scope = Scope { cluster, store: store.key.name, namespace: namespace.to_owned() };
         let credentials = Arc::new(Credentials::for_command(client));
         let context = Context {
@@ -77,7 +78,7 @@ impl StoreReader {
         Ok(Self { client, clock })
     }
 
-    /// Which version of `key` the store holds now; `None` when it tells none.
+    /// Returns the version of `key` that the store holds now, or `None` if it reports none.
     ///
     /// # Errors
     /// [`ProviderError::NotFound`] when the store has no such secret (any more).
@@ -85,7 +86,7 @@ impl StoreReader {
         within(&*self.clock, self.client.current_version(key)).await
     }
 
-    /// Gives back what the connection holds at the store.
+    /// Logs out of the store.
     pub async fn close(self) {
         tokio::select! {
             () = self.client.close() => {}
@@ -96,10 +97,10 @@ impl StoreReader {
 
 async fn within<T>(
     clock: &dyn Clock,
-    answer: impl Future<Output = Result<T, ProviderError>>,
+    call: impl Future<Output = Result<T, ProviderError>>,
 ) -> Result<T, ProviderError> {
     tokio::select! {
-        answer = answer => answer,
+        result = call => result,
         () = clock.sleep(TIMEOUT) => {
             let text = format!("the store did not answer within {} s", TIMEOUT.as_secs());
             Err(ProviderError::Retryable(text))
@@ -117,7 +118,7 @@ mod tests {
 
     async fn version(store: &Json, key: &str) -> Result<Option<String>, ProviderError> {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        // The fake provider asks the API for nothing; another one is told so.
+        // The fake provider sends no request to the API, so the client needs no server.
         let config = kube::Config::new("http://127.0.0.1:1".parse().unwrap());
         let client = kube::Client::try_from(config).unwrap();
         let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_store_tells_versions() {
+    async fn a_store_reports_versions() {
         let store = |provider: Json| {
             json!({
                 "kind": "SecretStore", "metadata": {"name": "s", "namespace": "ns"}, "spec": {"provider": provider},

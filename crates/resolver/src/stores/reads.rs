@@ -21,36 +21,37 @@ use tokio::sync::Notify;
 
 /// How old a value may be that is shared.
 pub const WINDOW: Duration = Duration::from_secs(5);
-/// How long a value is kept at most.
+/// The longest time for which a value is cached.
 const KEPT: Duration = WINDOW;
 /// The time between sweeps, by which a value can outlive [`KEPT`].
 const SWEEP: Duration = Duration::from_secs(1);
-/// The bytes of all large values that are kept. Beyond it, such a value is read once for each caller.
+/// The limit on the total bytes of cached large values. Beyond it, such a value is read once for each caller.
 const LARGE_TOTAL: usize = 8 << 20;
 /// Values up to this size are always shared, so that large ones cannot end the sharing for everybody.
 const SMALL: usize = 16 << 10;
 const BACKOFF_BASE: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(420);
-/// A failure that nobody asked for again is forgotten.
+/// The time after which a failure is evicted if nobody has repeated the read.
 const FAILURE_KEPT: Duration = Duration::from_secs(900);
 
 /// Which earlier reads a caller accepts.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Freshness {
-    /// With zero, only a read that begins from now on counts, and no earlier failure either.
+    /// The age of the oldest acceptable read. With zero, only a read that begins from now on counts, and earlier
+    /// failures are ignored too.
     pub(crate) max_age: Duration,
     since: Duration,
     pub(crate) is_requested: bool,
 }
 
 impl Freshness {
-    /// A value whose read began at most `max_age` ago, or a failure that still backs off.
+    /// Accepts a value whose read began at most `max_age` ago, or a failure that is still backing off.
     pub fn within(max_age: Duration) -> Self {
         Self { max_age, since: Duration::ZERO, is_requested: false }
     }
 
-    /// For the first attempt after a person's request. Nothing earlier counts, not even the store's status.
+    /// Accepts nothing earlier, not even the store's status. Use it for the first attempt after a person's request.
     pub fn requested() -> Self {
         Self { is_requested: true, ..Self::within(Duration::ZERO) }
     }
@@ -62,7 +63,7 @@ impl Freshness {
     }
 }
 
-/// What is read.
+/// Identifies a read among those of one connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ReadKey {
     Key(RemoteKey),
@@ -74,7 +75,7 @@ pub(crate) enum ReadKey {
 /// What a store returned.
 #[derive(Clone)]
 pub(crate) enum ReadResult {
-    /// With the time at which its values expire.
+    /// A document, with the time at which its values expire.
     Document(Document, Option<Timestamp>),
     Search(Arc<Search>),
     /// The store lacks an optional key. Unlike a failure, that causes no back-off.
@@ -99,17 +100,17 @@ struct Entry {
 
 #[derive(Default)]
 struct State {
-    last: Option<Last>,
+    last: Option<LastRead>,
     failures: u32,
 }
 
-struct Last {
-    /// When the read began: what changed later may be missing from it.
+struct LastRead {
+    /// When the read began. Later changes may be missing from its result.
     began: Duration,
     result: Result<ReadResult, ProviderError>,
 }
 
-impl Last {
+impl LastRead {
     /// The size of a value that counts towards [`LARGE_TOTAL`], or zero.
     fn large_size(&self) -> usize {
         let size = match &self.result {
@@ -132,44 +133,49 @@ impl Reads {
         }
     }
 
-    /// What `read` gives, or what it gave to somebody recently enough.
+    /// Returns a recent enough result of the same read on this connection, or else calls `read` and caches its
+    /// result.
     pub(crate) async fn get<Fut>(
         &self,
-        client: u64,
-        what: ReadKey,
+        connection: u64,
+        read_key: ReadKey,
         Freshness { max_age, since, .. }: Freshness,
         read: impl FnOnce() -> Fut,
     ) -> Result<ReadResult, ProviderError>
     where
         Fut: Future<Output = Result<ReadResult, ProviderError>>,
     {
-        let asked = self.clock.monotonic();
-        self.sweep_if_due(asked);
-        let entry = self.entries.lock().entry((client, what)).or_default().clone();
+        let called_at = self.clock.monotonic();
+        self.sweep_if_due(called_at);
+        let entry = self.entries.lock().entry((connection, read_key)).or_default().clone();
         let mut state = entry.state.lock().await;
+
         if let Some(last) = &state.last {
             let fresh_enough = match &last.result {
-                Ok(_) => asked.saturating_sub(max_age) <= last.began,
-                Err(_) if max_age.is_zero() => asked <= last.began,
+                Ok(_) => called_at.saturating_sub(max_age) <= last.began,
+                Err(_) if max_age.is_zero() => called_at <= last.began,
                 Err(_) => {
                     let wait = backoff(BACKOFF_BASE, BACKOFF_MAX, state.failures.saturating_sub(1));
-                    asked < last.began.saturating_add(wait)
+                    called_at < last.began.saturating_add(wait)
                 }
             };
             if fresh_enough && since <= last.began {
                 return last.result.clone();
             }
         }
-        // No sweep reaches this entry while the read hangs.
+
+        // No sweep reaches this entry while the read hangs, so the old value is dropped now.
         state.last.take_if(|last| last.result.is_ok());
         let began = self.clock.monotonic();
         let result = read().await;
-        // Another caller has another budget, and may be in another namespace.
+        // A failure for lack of budget is not shared: another caller has another budget, and may be in another
+        // namespace.
         if result.is_err() && Budget::current().is_exhausted() {
             return result;
         }
+
         state.failures = if result.is_err() { state.failures.saturating_add(1) } else { 0 };
-        let last = Last { began, result: result.clone() };
+        let last = LastRead { began, result: result.clone() };
         let size = last.large_size();
         let fits = size == 0 || self.large.load(Relaxed) + size <= LARGE_TOTAL;
         state.last = fits.then_some(last);
@@ -203,15 +209,18 @@ impl Reads {
     /// Drops what is too old. Returns whether a value may remain.
     fn sweep(&self, now: Duration) -> bool {
         *self.swept.lock() = now;
-        let (mut large, mut has_values) = (0, false);
+        let mut large = 0;
+        let mut has_values = false;
+
         self.entries.lock().retain(|_, entry| {
-            // One that is locked is in use.
+            // A locked entry is in use.
             let Ok(state) = entry.state.try_lock() else {
                 has_values = true;
                 return true;
             };
-            let kept = |last: &&Last| {
-                now.saturating_sub(last.began) < if last.result.is_ok() { KEPT } else { FAILURE_KEPT }
+            let kept = |last: &&LastRead| {
+                let limit = if last.result.is_ok() { KEPT } else { FAILURE_KEPT };
+                now.saturating_sub(last.began) < limit
             };
             let Some(last) = state.last.as_ref().filter(kept) else { return false };
             large += last.large_size();
@@ -222,9 +231,9 @@ impl Reads {
         has_values
     }
 
-    /// Forgets everything of a connection.
-    pub(crate) fn forget(&self, client: u64) {
-        self.entries.lock().retain(|(owner, _), _| *owner != client);
+    /// Evicts all cached reads of a connection.
+    pub(crate) fn forget(&self, connection: u64) {
+        self.entries.lock().retain(|(owner, _), _| *owner != connection);
     }
 
     #[cfg(test)]
@@ -243,9 +252,9 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Hand(AtomicU64);
+    struct ManualClock(AtomicU64);
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn now(&self) -> Timestamp {
             Timestamp::UNIX_EPOCH
         }
@@ -259,20 +268,20 @@ mod tests {
         }
     }
 
-    struct Bench {
-        clock: Arc<Hand>,
+    struct Fixture {
+        clock: Arc<ManualClock>,
         reads: Arc<Reads>,
         calls: Arc<AtomicUsize>,
     }
 
-    impl Bench {
+    impl Fixture {
         fn new() -> Self {
-            let clock = Arc::new(Hand(AtomicU64::new(100_000)));
+            let clock = Arc::new(ManualClock(AtomicU64::new(100_000)));
             Self { reads: Arc::new(Reads::new(clock.clone())), clock, calls: Arc::default() }
         }
 
-        async fn get(&self, client: u64, key: &str, max_age: u64, found: bool) -> bool {
-            let what = ReadKey::Key(RemoteKey { key: key.to_owned(), ..RemoteKey::default() });
+        async fn get(&self, connection: u64, key: &str, max_age: u64, found: bool) -> bool {
+            let read_key = ReadKey::Key(RemoteKey { key: key.to_owned(), ..RemoteKey::default() });
             let calls = self.calls.clone();
             let read = || async move {
                 calls.fetch_add(1, Ordering::SeqCst);
@@ -281,11 +290,12 @@ mod tests {
                 if found { Ok(document) } else { Err(ProviderError::NotFound) }
             };
             self.reads
-                .get(client, what, Freshness::within(Duration::from_millis(max_age)), read)
+                .get(connection, read_key, Freshness::within(Duration::from_millis(max_age)), read)
                 .await
                 .is_ok()
         }
 
+        /// Returns the number of reads that reached the store since the last call.
         fn calls(&self) -> usize {
             self.calls.swap(0, Ordering::SeqCst)
         }
@@ -296,75 +306,75 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn o11_one_read_serves_fifty_at_once() {
-        let bench = Bench::new();
-        let asks = (0..50).map(|_| bench.get(1, "k", 5000, true));
-        assert!(futures::future::join_all(asks).await.into_iter().all(|found| found));
-        assert_eq!(bench.calls(), 1);
+    async fn one_read_serves_fifty_callers_at_once() {
+        let fixture = Fixture::new();
+        let requests = (0..50).map(|_| fixture.get(1, "k", 5000, true));
+        assert!(futures::future::join_all(requests).await.into_iter().all(|found| found));
+        assert_eq!(fixture.calls(), 1);
     }
 
     #[tokio::test]
-    async fn o11_credentials_are_not_crossed() {
-        let bench = Bench::new();
-        for (client, key, expected) in [(1, "k", 1), (2, "k", 1), (1, "l", 1), (1, "k", 0), (2, "k", 0)] {
-            bench.get(client, key, 5000, true).await;
-            assert_eq!(bench.calls(), expected, "{client} {key}");
+    async fn connections_do_not_share_reads() {
+        let fixture = Fixture::new();
+        for (connection, key, expected) in [(1, "k", 1), (2, "k", 1), (1, "l", 1), (1, "k", 0), (2, "k", 0)] {
+            fixture.get(connection, key, 5000, true).await;
+            assert_eq!(fixture.calls(), expected, "{connection} {key}");
         }
     }
 
     #[tokio::test]
     async fn a_value_is_shared_within_its_window_only() {
-        let bench = Bench::new();
-        bench.get(1, "k", 5000, true).await;
-        bench.pass(500);
-        bench.get(1, "k", 500, true).await;
-        assert_eq!(bench.calls(), 1);
-        bench.pass(1);
-        bench.get(1, "k", 500, true).await;
-        assert_eq!(bench.calls(), 1);
-        bench.pass(1);
-        bench.get(1, "k", 0, true).await;
-        assert_eq!(bench.calls(), 1, "who wants it new gets it new");
+        let fixture = Fixture::new();
+        fixture.get(1, "k", 5000, true).await;
+        fixture.pass(500);
+        fixture.get(1, "k", 500, true).await;
+        assert_eq!(fixture.calls(), 1);
+        fixture.pass(1);
+        fixture.get(1, "k", 500, true).await;
+        assert_eq!(fixture.calls(), 1);
+        fixture.pass(1);
+        fixture.get(1, "k", 0, true).await;
+        assert_eq!(fixture.calls(), 1, "who wants it new gets it new");
     }
 
     #[tokio::test]
-    async fn o13_a_missing_key_costs_one_read_for_each_step_of_the_back_off() {
-        let bench = Bench::new();
+    async fn a_missing_key_costs_one_read_for_each_step_of_the_back_off() {
+        let fixture = Fixture::new();
         // Ten ExternalSecrets ask every 100 ms for 31 s: steps end after 1, 3, 7, 15 and 31 s.
         for _ in 0..310 {
             for _ in 0..10 {
-                assert!(!bench.get(1, "k", 5000, false).await);
+                assert!(!fixture.get(1, "k", 5000, false).await);
             }
-            bench.pass(100);
+            fixture.pass(100);
         }
-        assert_eq!(bench.calls(), 5);
-        assert!(bench.get(1, "k", 0, true).await, "an edit asks at once");
-        assert!(bench.get(1, "k", 5000, true).await);
-        assert_eq!(bench.calls(), 1);
+        assert_eq!(fixture.calls(), 5);
+        assert!(fixture.get(1, "k", 0, true).await, "an edit asks at once");
+        assert!(fixture.get(1, "k", 5000, true).await);
+        assert_eq!(fixture.calls(), 1);
     }
 
     #[tokio::test]
     async fn a_failure_of_one_budget_is_not_shared() {
-        let bench = Bench::new();
-        let what = ReadKey::Key(RemoteKey { key: "k".to_owned(), ..RemoteKey::default() });
+        let fixture = Fixture::new();
+        let read_key = ReadKey::Key(RemoteKey { key: "k".to_owned(), ..RemoteKey::default() });
         let exceed = || async { Err(Budget::current().exceed(coffer_template::Limit::Traffic).into()) };
-        let read = bench.reads.get(1, what, Freshness::within(WINDOW), exceed);
+        let read = fixture.reads.get(1, read_key, Freshness::within(WINDOW), exceed);
         assert!(Budget::current().scope(read).await.is_err());
-        assert!(bench.get(1, "k", 5000, true).await);
+        assert!(fixture.get(1, "k", 5000, true).await);
     }
 
     #[tokio::test]
     async fn large_values_are_kept_only_up_to_a_total() {
-        let reads = Bench::new().reads;
+        let reads = Fixture::new().reads;
         let mut held = Vec::new();
         for (key, size) in (0..40).map(|key| (key, 500_000)).chain([(40, LARGE_TOTAL % 500_000), (41, SMALL)])
         {
             let document = Document::new(vec![0; size].into());
             held.push(Arc::downgrade(&document.content));
-            let what = ReadKey::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
+            let read_key = ReadKey::Key(RemoteKey { key: key.to_string(), ..RemoteKey::default() });
             assert!(
                 reads
-                    .get(1, what, Freshness::within(WINDOW), || async {
+                    .get(1, read_key, Freshness::within(WINDOW), || async {
                         Ok(ReadResult::Document(document, None))
                     })
                     .await
@@ -376,14 +386,14 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_kept_longer_than_its_window() {
-        let bench = Bench::new();
+        let fixture = Fixture::new();
         for key in ["a", "b", "c"] {
-            bench.get(1, key, 5000, true).await;
+            fixture.get(1, key, 5000, true).await;
         }
-        bench.pass(5000);
-        bench.get(1, "d", 5000, true).await;
-        assert_eq!(bench.reads.len(), 1);
-        bench.reads.forget(1);
-        assert_eq!(bench.reads.len(), 0);
+        fixture.pass(5000);
+        fixture.get(1, "d", 5000, true).await;
+        assert_eq!(fixture.reads.len(), 1);
+        fixture.reads.forget(1);
+        assert_eq!(fixture.reads.len(), 0);
     }
 }

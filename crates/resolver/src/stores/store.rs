@@ -18,20 +18,20 @@ use serde_json::{Map, Value as Json};
 use super::usage::unusable;
 use crate::{Error, ErrorKind};
 
-/// The allowance for the namespace patterns of a SecretStore, which any tenant can write and nothing uses.
+/// The budget for compiling the namespace patterns of a SecretStore, which any tenant can write and nothing uses.
 const PATTERN_STEPS: usize = 100_000;
 const PATTERN_MEMORY: usize = 2 << 20;
 
-/// One store. No `Debug` of the provider's part: the fake's holds values.
+/// A SecretStore or ClusterSecretStore. It has no `Debug`, because the settings of the fake provider contain values.
 #[derive(Clone)]
 pub struct Store {
     /// Its kind, namespace and name.
     pub key: StoreKey,
-    /// Differs between objects that had the same name.
+    /// The object's UID, which distinguishes it from earlier objects of the same name.
     pub uid: String,
-    /// Changes with every write.
+    /// The object's `resourceVersion`, which changes with every write.
     pub resource_version: String,
-    /// Changes with the spec.
+    /// The object's `generation`, which changes with the spec.
     pub generation: i64,
     pub(crate) created: Option<Timestamp>,
     /// Its labels.
@@ -52,7 +52,7 @@ pub struct Store {
     /// The time between validations, if it sets one.
     pub refresh_interval: Result<Option<Duration>, Error>,
     pub(crate) admits: Vec<Admission>,
-    /// What the last validation found that it can do.
+    /// The store's `status.capabilities`, such as `ReadWrite`, from its last validation.
     pub capabilities: String,
     /// The conditions of its status.
     pub conditions: Vec<Condition>,
@@ -67,7 +67,7 @@ pub(crate) struct Admission {
 }
 
 impl Store {
-    /// From the API's JSON; `None` when it has no name or its metadata is invalid.
+    /// Parses an object as the API returns it. `None` if it has no name or its metadata is invalid.
     pub fn parse(object: &Json, cluster: bool) -> Option<Self> {
         Self::of(&Object::deserialize(object).ok()?, cluster)
     }
@@ -77,11 +77,13 @@ impl Store {
         let metadata = object.metadata.clone();
         let name = metadata.name.filter(|name| !name.is_empty())?;
         let key = StoreKey::new(cluster, &metadata.namespace.unwrap_or_default(), &name);
+
         let (spec, problem) = match eso::decode::<store::Spec>(&object.spec) {
             Ok(spec) => (spec, None),
             Err(error) => (eso::decode_partly(&object.spec), Some(error.into())),
         };
         let problem = object.problem.map(|it| Error::caused_by(ErrorKind::InvalidSpec, "", it)).or(problem);
+
         let status: store::Status = eso::decode_partly(&object.status);
         let meter = if cluster { Meter::default() } else { Meter::new(PATTERN_STEPS, PATTERN_MEMORY, 0) };
         Some(Self {
@@ -110,9 +112,11 @@ impl Store {
         let mut errors = Vec::new();
         for (condition, admission) in self.admits.iter().enumerate() {
             for (index, (regex, _)) in admission.regexes.iter().enumerate() {
-                errors.extend(regex.as_ref().err().map(|error| {
-                    format!("failed to compile {index}th namespace regex in {condition}th condition: {error}")
-                }));
+                if let Err(error) = regex {
+                    errors.push(format!(
+                        "failed to compile {index}th namespace regex in {condition}th condition: {error}"
+                    ));
+                }
             }
         }
         if errors.is_empty() { Ok(()) } else { Err(invalid(errors.join("\n"))) }
@@ -123,12 +127,12 @@ impl Store {
         Condition::ready(&self.conditions).is_some_and(Condition::holds)
     }
 
-    /// Whether only some namespaces may use it.
+    /// Whether this is a ClusterSecretStore whose conditions restrict the namespaces that may use it.
     pub fn restricts_namespaces(&self) -> bool {
         self.key.cluster && !self.admits.is_empty()
     }
 
-    /// Whether an ExternalSecret of a namespace with these labels may use it.
+    /// Whether an ExternalSecret in `namespace`, which has these `labels`, may use the store.
     pub fn admits(&self, labels: &BTreeMap<String, String>, namespace: &str) -> Result<bool, Error> {
         if !self.restricts_namespaces() {
             return Ok(true);
@@ -196,8 +200,11 @@ fn refresh_interval(value: &Json) -> Result<Option<Duration>, Error> {
 fn admission(meter: &Meter, condition: store::Namespaces) -> Admission {
     let compile = |source: String| {
         let pattern = Regexp::new(meter, &source).map(|regexp| Arc::new(regexp.into_pattern()));
-        let too_many = |_| "the namespace patterns are too many or too large".to_owned();
-        (meter.exceeded().map(too_many).map_or(pattern, Err).map_err(invalid), source)
+        let pattern = match meter.exceeded() {
+            Some(_) => Err("the namespace patterns are too many or too large".to_owned()),
+            None => pattern,
+        };
+        (pattern.map_err(invalid), source)
     };
     Admission {
         selector: condition.namespace_selector,
@@ -222,7 +229,8 @@ impl Admission {
     }
 }
 
-/// An invalid condition is an error only for the namespaces that no other admits, so that it stops no other tenant.
+/// Whether any condition matches. An invalid condition is an error only if no other one matches, so that it stops no
+/// other tenant.
 fn any_matches(results: impl Iterator<Item = Result<bool, Error>>) -> Result<bool, Error> {
     let mut outcome = Ok(false);
     for result in results {

@@ -12,7 +12,7 @@ use crate::{Error, ErrorKind, Resolver};
 /// Decides whether anything may be pushed or deleted through a store.
 #[async_trait]
 pub trait WriteCheck: Send + Sync {
-    /// The error says why writes have to wait.
+    /// Returns an error, which says why, if writes to `store` have to wait.
     async fn check(&self, store: &Store) -> Result<(), Error>;
 }
 

@@ -31,12 +31,14 @@ impl Connections {
         drop(self.credentials.read(key).await);
     }
 
-    /// Like [`Self::writer`], for a PushSecret that is being deleted. The fallback is shared with nobody.
+    /// Like [`Self::writer`], for a PushSecret that is being deleted. If the usual login fails, it logs in with the
+    /// last known credentials, on a connection that nobody shares.
     pub async fn cleanup_writer(&self, store: &Store, namespace: &str) -> Result<Writable, NoWriter> {
         let other = |error| NoWriter { error, lacks_login: false };
         if let Ok(writer) = self.writer(store, namespace).await {
             return Ok(writer);
         }
+
         let (provider, spec) = self.provider(store).map_err(other)?;
         let scope = Scope {
             cluster: store.key.cluster,
@@ -48,10 +50,12 @@ impl Connections {
             let is_own = state.pauses.contains_key(&Some(namespace.to_owned()));
             state.pauses_of(is_own.then_some(namespace))
         });
+
         let recording = Recording::for_cleanup(self.credentials.clone(), namespace);
         let (recording, context) = self.context(recording, scope, store.retry, pauses);
         let clients = provider.open(&spec, &context).await;
         let clients = clients.map_err(|error| NoWriter { lacks_login: recording.explains(&error), error })?;
+
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let connection = Connection {
             number,

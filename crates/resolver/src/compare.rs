@@ -30,7 +30,7 @@ use crate::{Config, Error, ErrorKind, Resolver, managed, render};
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for logging out of the stores.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A sync may be late by one more interval, within these bounds.
+/// The least and the most time by which a sync may be late. Within these bounds, it gets one more interval.
 const GRACE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(300));
 
 /// How a Secret differs from its source.
@@ -39,22 +39,23 @@ const GRACE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_sec
 pub struct Comparison {
     /// The Secret's keys that a sync would change or remove.
     pub differing: BTreeSet<String>,
-    /// Those of them that it would remove.
+    /// The keys in `differing` that a sync would remove.
     pub removed: BTreeSet<String>,
-    /// The number of keys that a sync would add. A template can render their names from values.
+    /// The number of keys that a sync would add. Their names are withheld, since a template can render them from
+    /// values.
     pub added: usize,
     /// The keys whose value may depend on randomness, the time or a generator.
     pub incomparable: BTreeSet<String>,
     /// The entries that their store does not have, without the optional ones.
     pub absent_entries: Vec<EntryPath>,
-    /// The same as strings. Each starts with its path, such as `spec.data[0]`.
+    /// The absent entries as strings. Each starts with its path, such as `spec.data[0]`.
     #[deprecated(note = "use `absent_entries`")]
     pub absent: Vec<String>,
     /// Whether the absent entries make a sync fail. Nothing was compared then.
     pub blocked: bool,
     /// The current version of each remote key, where the store has versions.
     pub versions: BTreeMap<String, String>,
-    /// The values that a template gets from the stores. The Secret can have them in any form.
+    /// The values that the stores returned, if a template renders them. The Secret may contain them in any form.
     pub templated: SecretMap,
 }
 
@@ -68,15 +69,17 @@ pub fn run<'a>(
     (metadata, data): (&ObjectMeta, &SecretMap),
 ) -> BoxFuture<'a, Result<Comparison, Error>> {
     let mut secret = Secret::new("", "");
-    (secret.metadata, secret.data) = (metadata.clone(), data.clone());
-    let other = Engine::new(Arc::new(OtherTime(config.clock.clone())), config.random.clone());
+    secret.metadata = metadata.clone();
+    secret.data = data.clone();
+
+    let shifted_engine = Engine::new(Arc::new(ShiftedClock(config.clock.clone())), config.random.clone());
     with_stores(config, owner, move |resolver, spec| async move {
-        compare(&resolver, &other, owner, spec, &secret).await
+        compare(&resolver, &shifted_engine, owner, spec, &secret).await
     })
     .boxed()
 }
 
-/// Asks the stores of `owner` for the dates of their versions.
+/// Queries the stores of `owner` for the dates on which the versions that it reads were created.
 ///
 /// # Errors
 /// If the spec is invalid, or a store cannot be read.
@@ -97,16 +100,19 @@ async fn with_stores<'a, T, Work: Future<Output = Result<T, Error>>>(
     let clock = config.clock.clone();
     let mut timeout = clock.sleep(TIMEOUT);
     let timed_out = || Error::new(ErrorKind::Timeout, format!("no response within {} s", TIMEOUT.as_secs()));
+
     let snapshot = tokio::select! {
         snapshot = Snapshot::read(&config.api, owner) => snapshot?,
         () = &mut timeout => return Err(timed_out()),
     };
+
     let resolver = Arc::new(Resolver::new(config, Arc::new(snapshot)));
     let budget = resolver.pool.budget(&owner.key.namespace);
     let result = tokio::select! {
         result = budget.scope(work(resolver.clone(), spec)) => result,
         () = timeout => Err(timed_out()),
     };
+
     tokio::select! {
         () = resolver.connections.close() => {}
         () = clock.sleep(CLOSE_TIMEOUT) => {}
@@ -123,7 +129,8 @@ pub fn is_overdue(owner: &ExternalSecret, now: Timestamp) -> bool {
     spec.is_periodic() && is_due && !blocked(now) && !blocked(earlier)
 }
 
-/// Whether the refresh or push that follows the one at `last` should have happened well before `now`.
+/// Whether the refresh or push that follows the one at `last` should have happened well before `now`. With an
+/// `interval` of zero, none follows.
 pub fn is_late(last: Timestamp, interval: Duration, now: Timestamp) -> bool {
     !interval.is_zero() && last.checked_add(interval.saturating_add(grace(interval))).is_ok_and(|it| it < now)
 }
@@ -148,7 +155,7 @@ pub fn lacks_named_key(owner: &ExternalSecret, data: &SecretMap) -> bool {
 pub fn is_edited(metadata: &ObjectMeta, data: &SecretMap) -> Option<bool> {
     let written = metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?;
     let actual = hash::data_hash(data);
-    // A hash of another length was made with another algorithm.
+    // A hash of another length comes from another algorithm.
     Some(written.len() == actual.len() && *written != actual)
 }
 
@@ -160,9 +167,13 @@ impl Comparison {
     }
 }
 
+/// Computes the Secret as a sync would, and compares it with `secret`.
+///
+/// The template is rendered a second time with `shifted_engine`, whose clock differs. A key that differs between the
+/// two results depends on the time or on randomness, so it cannot be compared.
 async fn compare(
     resolver: &Resolver,
-    other: &Engine,
+    shifted_engine: &Engine,
     object: &ExternalSecret,
     spec: &Spec,
     secret: &Secret,
@@ -172,6 +183,7 @@ async fn compare(
         Err(error) if error.kind() != ErrorKind::Absent => return Err(error.into()),
         Err(error) => return Ok(Comparison { blocked: true, ..Comparison::with_absent(spec, error.absent) }),
     };
+
     let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));
     let mut found =
         Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
@@ -180,15 +192,18 @@ async fn compare(
     if template.is_some() {
         found.templated.clone_from(&fetched.data);
     }
+
     if template.is_some() && spec.has_generators() {
         found.incomparable.extend(secret.data.keys().filter(|_| spec.reads_stores()).cloned());
         return Ok(found);
     }
+
     let sources = resolver.template_sources(&object.key.namespace, template).await?;
     let wanted = resolver.render(object, spec, fetched.data.clone(), &sources).await?.data;
-    // A sync renders once, so the second time has a budget of its own.
-    let again = render::budgeted(object, spec, fetched.data, &sources, other);
+    // A sync renders only once, so the second rendering gets a budget of its own.
+    let again = render::budgeted(object, spec, fetched.data, &sources, shifted_engine);
     let again = Budget::current().for_rehearsal().scope(again).await?.data;
+
     for (key, value) in &wanted {
         match secret.data.get(key) {
             None => found.added += 1,
@@ -197,6 +212,7 @@ async fn compare(
             Some(_) => found.incomparable.extend([key.clone()]),
         }
     }
+
     if spec.has_generators() {
         let mixed = MixedKeys::of(object, spec, secret, &wanted, is_partial);
         found.differing.retain(|key| mixed.is_stored(key));
@@ -207,24 +223,24 @@ async fn compare(
         found.differing.extend(own.into_iter().filter(|key| !wanted.contains_key(key)));
     }
     found.removed = found.differing.iter().filter(|key| !wanted.contains_key(*key)).cloned().collect();
-    // A merge leaves a key that somebody else has written too.
-    let lost = spec
-        .data
-        .iter()
-        .enumerate()
-        .filter(|(index, _)| found.absent_entries.contains(&EntryPath::Data(*index)));
-    let kept = lost.map(|(_, entry)| entry.secret_key.to_string());
-    let kept = Vec::from_iter(kept.filter(|key| secret.data.contains_key(key) && !wanted.contains_key(key)));
+
+    // A merge leaves the key of an absent entry in place if somebody else has written it too.
     if template.is_none_or(|it| it.keeps_fetched()) && !spec.has_generators() {
-        found.differing.extend(kept);
+        for (index, entry) in spec.data.iter().enumerate() {
+            let key = &*entry.secret_key;
+            let is_absent = found.absent_entries.contains(&EntryPath::Data(index));
+            if is_absent && secret.data.contains_key(key) && !wanted.contains_key(key) {
+                found.differing.insert(key.to_owned());
+            }
+        }
     }
     Ok(found)
 }
 
 /// A clock in which every field of the date differs, to detect templates that use the time.
-struct OtherTime(Arc<dyn Clock>);
+struct ShiftedClock(Arc<dyn Clock>);
 
-impl Clock for OtherTime {
+impl Clock for ShiftedClock {
     fn now(&self) -> Timestamp {
         self.0.now().checked_sub(Duration::from_secs(400 * 86_400 + 3661)).unwrap_or_default()
     }

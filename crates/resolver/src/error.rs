@@ -51,7 +51,7 @@ struct Details {
 }
 
 impl Error {
-    /// An error without a source.
+    /// Creates an error that has no underlying cause.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self(Arc::new(Details { kind, message: message.into(), source: None, absence: None }))
     }
@@ -66,7 +66,7 @@ impl Error {
         Self(Arc::new(Details { kind, message, source: Some(Box::new(source)), absence: None }))
     }
 
-    /// The error of a read. Only there does "not found" mean that the value is absent.
+    /// Converts the error of a read from a store. Only in a read does "not found" mean that the value is absent.
     pub(crate) fn of_read(error: ProviderError) -> Self {
         let kind = if error == ProviderError::NotFound { ErrorKind::Absent } else { ErrorKind::Read };
         Self::caused_by(kind, "", error)
@@ -85,12 +85,13 @@ impl Error {
         }))
     }
 
-    /// What the store does not have, if that is the error.
+    /// Returns the reference that the store does not have, if this error reports one.
     pub(crate) fn absence(&self) -> Option<&Absence> {
         self.0.absence.as_ref()
     }
 
-    /// The error of metered work, which may have failed only because its budget ran out.
+    /// Creates the error for work that ran under `meter`. Its kind is `Limit` instead of `kind` if the budget ran
+    /// out.
     pub(crate) fn of_work(kind: ErrorKind, meter: &Meter, message: String) -> Self {
         Self::new(if meter.exceeded().is_some() { ErrorKind::Limit } else { kind }, message)
     }
@@ -100,7 +101,7 @@ impl Error {
         Self::caused_by(self.kind(), prefix, self)
     }
 
-    /// What failed.
+    /// Returns the category of the failure.
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }

@@ -19,7 +19,7 @@ pub trait Lookup: Send + Sync {
     /// The labels of a namespace, if it exists.
     fn namespace_labels(&self, name: &str) -> Option<Arc<Labels>>;
 
-    /// The UID of a namespace, if it is known. A later namespace of the same name gets none of its remembered logins.
+    /// The UID of a namespace, if it is known. It keeps cached logins from a later namespace of the same name.
     fn namespace_uid(&self, _name: &str) -> Option<String> {
         None
     }
@@ -36,7 +36,8 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// A missing store is left out, and fails when it is used.
+    /// Reads the stores of `owner` and, if one has conditions, its namespace. A missing store is left out, and fails
+    /// when it is used.
     pub(crate) async fn read(api: &Api, owner: &ExternalSecret) -> Result<Self, ApiError> {
         let mut snapshot = Self::default();
         for key in owner.stores() {
@@ -46,16 +47,17 @@ impl Snapshot {
             if object.is_none() {
                 object = api.get(&Resource { version: "v1beta1", ..resource }, &name).await?;
             }
-            let store = object.and_then(|object| Store::of(&object, key.cluster));
-            snapshot.stores.extend(store.map(|store| (key, Arc::new(store))));
+            if let Some(store) = object.and_then(|object| Store::of(&object, key.cluster)) {
+                snapshot.stores.insert(key, Arc::new(store));
+            }
         }
+
         let namespace = &owner.key.namespace;
         if snapshot.stores.values().any(|store| store.restricts_namespaces())
             && let Some(object) = api.get::<Object>(&NAMESPACES, &ObjectKey::new("", namespace)).await?
         {
-            snapshot
-                .namespaces
-                .insert(namespace.clone(), Arc::new(object.metadata.labels.unwrap_or_default()));
+            let labels = object.metadata.labels.unwrap_or_default();
+            snapshot.namespaces.insert(namespace.clone(), Arc::new(labels));
         }
         Ok(snapshot)
     }

@@ -31,16 +31,19 @@ pub struct Owned {
 }
 
 impl Owned {
-    /// What `owner` has in `secret`.
+    /// Returns the fields of `secret` that the field manager of `owner` manages.
     pub fn of(owner: &ExternalSecret, secret: &Secret) -> Self {
         let manager = field_manager(owner, Some(secret));
         Self::of_managers(secret, |name| name == manager)
     }
 
-    /// [`Self::of`], without what a manifest still wants because it declares an equal value.
+    /// Like [`Self::of`], without the fields that another manager shares, or that a manifest applied with kubectl
+    /// declares with the same value.
     pub fn exclusively(owner: &ExternalSecret, secret: &Secret) -> Self {
         let manager = field_manager(owner, Some(secret));
-        let (mut own, shared) = (Self::of(owner, secret), Self::of_managers(secret, |name| name != manager));
+        let mut own = Self::of(owner, secret);
+        let shared = Self::of_managers(secret, |name| name != manager);
+
         // Unlike a server-side apply, a client-side one manages only what it changes.
         let applied = secret.annotation(LAST_APPLIED).filter(|_| !own.annotations.contains(LAST_APPLIED));
         let applied: Json = applied.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -49,6 +52,7 @@ impl Owned {
             let value = plain.or_else(|| STANDARD.decode(applied["data"][key].as_str()?).ok());
             !shared.data.contains(key) && value.is_none_or(|it| secret.data.get(key) != Some(&it.into()))
         });
+
         let declares =
             |kind: &str, name: &str, value: Option<&str>| applied["metadata"][kind][name].as_str() == value;
         own.labels.retain(|it| !shared.labels.contains(it) && !declares("labels", it, secret.label(it)));
@@ -58,7 +62,7 @@ impl Owned {
         own
     }
 
-    /// What any ExternalSecret has in `secret`.
+    /// Returns the fields of `secret` that any ExternalSecret manages.
     pub fn of_any(secret: &Secret) -> Self {
         let prefix = hash::unhashed_field_manager("");
         Self::of_managers(secret, |name| name.starts_with(&prefix))
@@ -68,8 +72,10 @@ impl Owned {
         Self::in_metadata(&secret.metadata, counts)
     }
 
+    /// Returns the fields of all managers in `metadata` for whose name `counts` is true.
     pub(crate) fn in_metadata(metadata: &ObjectMeta, counts: impl Fn(&str) -> bool) -> Self {
-        let (entries, mut owned) = (metadata.managed_fields.iter().flatten(), Self::default());
+        let mut owned = Self::default();
+        let entries = metadata.managed_fields.iter().flatten();
         for entry in entries.filter(|entry| entry.manager.as_deref().is_some_and(&counts)) {
             let Some(fields) = &entry.fields_v1 else { continue };
             let keys = |path: &[&str]| {
@@ -94,8 +100,8 @@ pub fn has_foreign_hash(secret: &Secret) -> bool {
 /// The field manager for a write to `existing`. ESO 0.16 does not hash long names; a Secret that it wrote keeps
 /// its manager, so that it still recognises its keys after a hand-back.
 pub fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -> String {
-    let (current, unhashed) =
-        (hash::field_manager(&owner.key.name), hash::unhashed_field_manager(&owner.key.name));
+    let current = hash::field_manager(&owner.key.name);
+    let unhashed = hash::unhashed_field_manager(&owner.key.name);
     let has = |manager: &String| {
         let mut entries = existing.iter().flat_map(|secret| secret.metadata.managed_fields.iter().flatten());
         entries.any(|entry| entry.manager.as_ref() == Some(manager))
@@ -103,7 +109,7 @@ pub fn field_manager(owner: &ExternalSecret, existing: Option<&Secret>) -> Strin
     if has(&unhashed) && !has(&current) { unhashed } else { current }
 }
 
-/// The keys of `secret` that a sync of `owner` removes unless it brings them.
+/// Returns the keys of `secret` that a sync of `owner` removes unless it writes them again.
 pub fn own_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> BTreeSet<String> {
     match spec.target.creation.keeps_foreign_keys() {
         true => Owned::exclusively(owner, secret).data,

@@ -1,4 +1,4 @@
-//! Tells generated keys from stored ones in a Secret without a template, without running a generator. Pure.
+//! Distinguishes generated keys from stored ones in a Secret without a template, without running a generator. Pure.
 
 use std::collections::BTreeSet;
 
@@ -12,16 +12,17 @@ use crate::spec::{ExternalSecret, FromEntry, Spec};
 #[derive(Default)]
 #[non_exhaustive]
 pub struct MixedKeys {
-    /// A generator overrides their stored values.
+    /// The keys whose value from a store is overridden by a generator.
     overridden: BTreeSet<String>,
-    /// They are not generated, and the stores no longer have them.
+    /// The keys that are not generated, and that the stores no longer have.
     pub dropped: BTreeSet<String>,
-    /// The stores do not have their values, and nothing shows whether they are generated.
+    /// The keys whose value the stores do not have, while nothing shows whether it is generated.
     pub uncertain: BTreeSet<String>,
 }
 
 impl MixedKeys {
-    /// `stored` is what the stores return now. `is_partial` means that they lack an entry.
+    /// Classifies the keys of `secret`. `stored` is what the stores return now, and `is_partial` means that they lack
+    /// an entry.
     pub fn of(
         owner: &ExternalSecret,
         spec: &Spec,
@@ -30,33 +31,41 @@ impl MixedKeys {
         is_partial: bool,
     ) -> Self {
         // A later entry of `dataFrom` overrides an earlier one, and `data` overrides them all.
-        let first = spec.data_from.iter().position(FromEntry::reads_store);
-        let last = spec.data_from.iter().rposition(FromEntry::reads_store);
+        let first_store = spec.data_from.iter().position(FromEntry::reads_store);
+        let last_store = spec.data_from.iter().rposition(FromEntry::reads_store);
         let is_contested = |key: &String| {
             stored.get(key).is_some_and(|value| secret.data.get(key).is_some_and(|held| held != value))
                 && spec.data.iter().all(|entry| *entry.secret_key != **key)
         };
-        let mut others = managed::own_keys(owner, spec, secret);
-        others.retain(|key| !stored.contains_key(key));
-        let has_others = !others.is_empty();
-        // Otherwise the spec names every stored key, and all of them are there.
-        others.retain(|_| is_partial || first.is_some());
+
+        let mut unstored = managed::own_keys(owner, spec, secret);
+        unstored.retain(|key| !stored.contains_key(key));
+        let has_unstored = !unstored.is_empty();
+        // If the spec names every stored key and the stores have them all, the remaining keys must be generated.
+        unstored.retain(|_| is_partial || first_store.is_some());
+
         let Some(generated) = generated_keys(owner, spec, secret) else {
             // Without keys of their own, the generators must have filled those of a store.
-            if !has_others && spec.generators().any(|(index, _)| first < Some(index)) {
-                others.extend(stored.keys().filter(|key| is_contested(key)).cloned());
+            if !has_unstored && spec.generators().any(|(index, _)| first_store < Some(index)) {
+                unstored.extend(stored.keys().filter(|key| is_contested(key)).cloned());
             }
-            return Self { uncertain: others, ..Self::default() };
+            return Self { uncertain: unstored, ..Self::default() };
         };
+
         let mut mixed = Self::default();
         for (index, key) in generated {
-            others.remove(&key);
-            if is_contested(&key) && first < Some(index) {
-                if last < Some(index) { &mut mixed.overridden } else { &mut mixed.uncertain }.insert(key);
+            unstored.remove(&key);
+            if is_contested(&key) && first_store < Some(index) {
+                let overrides_every_store = last_store < Some(index);
+                if overrides_every_store {
+                    mixed.overridden.insert(key);
+                } else {
+                    mixed.uncertain.insert(key);
+                }
             }
         }
         mixed.uncertain.retain(|key| !mixed.overridden.contains(key));
-        Self { dropped: others, ..mixed }
+        Self { dropped: unstored, ..mixed }
     }
 
     /// Whether `key` is known to get the value that the stores have for it.
@@ -65,9 +74,11 @@ impl MixedKeys {
     }
 }
 
-/// The keys of each generator, with its index. `None` unless the provenance annotation locates all of them.
+/// Returns each generated key with the index of its generator. `None` unless the provenance annotation locates all of
+/// them.
 fn generated_keys(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> Option<Vec<(usize, String)>> {
-    let (record, mut keys) = (Record::of(secret, &owner.key.name)?, Vec::new());
+    let record = Record::of(secret, &owner.key.name)?;
+    let mut keys = Vec::new();
     for (index, _) in spec.generators() {
         let generated = record.generated.get(&index.to_string())?;
         if spec.data_from[index].rewrites.is_empty() {

@@ -20,9 +20,9 @@ use crate::{Lookup, TrustedNamespaces};
 pub struct Config {
     /// Reads the stores' credentials and the sources of templates.
     pub api: Api,
-    /// Time.
+    /// The clock for timeouts and for the age of logins and shared reads.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of randomness for providers.
     pub random: Arc<dyn Random>,
     /// The kinds of store that can be read.
     pub providers: Vec<Arc<dyn Provider>>,
@@ -40,12 +40,12 @@ pub struct Config {
     pub pod_token: bool,
     /// The namespaces whose stores and generators may use that token, and the identity in `ambient`.
     pub trusted_namespaces: TrustedNamespaces,
-    /// Runs whenever a writer is obtained.
+    /// Decides whether a store may be written. It runs whenever a writer is obtained.
     pub write_check: Option<Arc<dyn WriteCheck>>,
 }
 
 impl Config {
-    /// The defaults of a command. It reads any store, without ambient credentials or a pod's token.
+    /// Returns the defaults for a command, which reads any store, without ambient credentials or a pod's token.
     pub fn new(api: Api, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {
             api,
@@ -80,7 +80,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// It contacts nothing until it is used.
+    /// Creates a resolver. It contacts no server until it is used.
     pub fn new(config: Config, lookup: Arc<dyn Lookup>) -> Self {
         let reads = Arc::new(Reads::new(config.clock.clone()));
         let credentials = Credentials::new(config.api.clone(), lookup.clone(), config.pod_token);
@@ -97,13 +97,14 @@ impl Resolver {
         }
     }
 
-    /// Drops shared values as they become too old. It never ends, and a process that lives long must run it.
+    /// Returns a task that drops shared values as they become too old. It never ends, and a long-lived process must
+    /// run it.
     pub fn expire_reads(&self) -> impl Future<Output = ()> + Send + use<> {
         self.reads.clone().expire()
     }
 }
 
-/// A command has no metrics.
+/// Ignores the calls to stores, for commands, which have no metrics.
 pub(crate) struct Uncounted;
 
 impl Calls for Uncounted {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-/// `--trusted-namespaces`. Every other namespace is isolated. `*` stands for all, which is the default.
+/// The namespaces of `--trusted-namespaces`. Every other namespace is isolated. `*` stands for all, which is the
+/// default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrustedNamespaces(BTreeSet<String>);
 

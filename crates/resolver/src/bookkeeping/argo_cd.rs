@@ -20,8 +20,8 @@ pub(crate) fn is_manager(name: &str) -> bool {
     matches!(name, "argocd-controller" | "argocd-application-controller")
 }
 
-/// The names of the labels by which Argo CD may track an object. An administrator can configure any label, so each
-/// one counts on an object that Argo CD `has_applied` without a tracking ID.
+/// Returns the names of the labels by which Argo CD may track an object. An administrator can configure any label, so
+/// all of them count if Argo CD has applied the object (`has_applied`) and it has no tracking ID.
 pub(super) fn tracking_labels<'a>(
     labels: &'a Labels,
     annotations: &Labels,
@@ -58,7 +58,7 @@ pub(super) fn keep_restrictions(annotations: &mut Labels) {
     }
 }
 
-/// Forbids both deletions, and keeps the Application in sync.
+/// Forbids Argo CD to prune or delete the object, and keeps it from marking the Application as out of sync.
 pub(super) fn protect(annotations: &mut Labels) {
     set_options(annotations, SYNC_OPTIONS, &["Prune=false", "Delete=false"]);
     set_options(annotations, COMPARE_OPTIONS, &["IgnoreExtraneous"]);

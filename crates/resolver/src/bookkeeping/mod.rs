@@ -1,7 +1,8 @@
 //! The labels and annotations that deployment and backup tools keep for themselves. Pure.
 //!
-//! They never request a new value, and never pass to an object that their bearer does not own: the tool would take
-//! that object for one of its own, and delete it. `table` lists them, and `target` corrects a target.
+//! An edit of these marks never requests a new value. They also never pass to an object that their bearer does not
+//! own, because the tool would take that object for one of its own and delete it. `table` lists the marks, and
+//! `target` corrects them on a target.
 
 pub(crate) mod argo_cd;
 mod table;
@@ -13,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use self::table::TOOLS;
 pub use self::target::{correct, may_need_correction};
 
-/// Whether the annotation `name` belongs to a tool.
+/// Whether the annotation `name` belongs to a deployment or backup tool.
 pub fn is_bookkeeping(name: &str) -> bool {
     let domain = name.split_once('/').map_or("", |(domain, _)| domain);
     let is_within =
@@ -21,11 +22,12 @@ pub fn is_bookkeeping(name: &str) -> bool {
     TOOLS.iter().any(|tool| tool.annotations.contains(&name) || tool.domains.iter().any(is_within))
 }
 
-/// Whether a tool finds its objects by the label `name`.
+/// Whether a deployment or backup tool finds the objects that it manages by the label `name`.
 pub fn is_claiming_label(name: &str) -> bool {
     TOOLS.iter().any(|tool| tool.labels.contains(&name))
 }
 
+/// Whether the annotation `name` may make a tool treat an object as one that it manages.
 fn is_claiming_annotation(name: &str) -> bool {
     is_bookkeeping(name) && TOOLS.iter().all(|tool| !tool.harmless.contains(&name))
 }
@@ -36,13 +38,13 @@ pub fn is_recreated(annotations: &Labels) -> bool {
     signs.any(|(name, text)| annotations.get(*name).is_some_and(|value| value.contains(text)))
 }
 
-/// Leaves the annotations that may pass to an object without an owner.
+/// Removes the annotations that must not pass to an object without an owner, because a tool would claim it.
 pub(crate) fn remove_claims(annotations: &mut Labels) {
     annotations.retain(|name, _| !is_claiming_annotation(name));
     argo_cd::keep_restrictions(annotations);
 }
 
-/// Turns the metadata of a Secret into that of a copy which no tool has applied.
+/// Turns the metadata of a Secret into metadata for a copy of it, which no deployment tool will claim or delete.
 pub fn prepare_copy(metadata: &mut ObjectMeta) {
     let mut managers = metadata.managed_fields.iter().flatten().filter_map(|it| it.manager.as_deref());
     let labels = metadata.labels.get_or_insert_default();

@@ -4,15 +4,17 @@ use super::argo_cd::{COMPARE_OPTIONS, SYNC_OPTIONS};
 use crate::managed::{APPLY_SET, LAST_APPLIED};
 
 pub(super) struct Tool {
-    /// The domains of its annotations. Their subdomains count too.
+    /// The domains of the tool's annotations. Their subdomains count too.
     pub(super) domains: &'static [&'static str],
-    /// Its annotations in domains that it shares with others.
+    /// The tool's annotations in domains that it shares with others, such as `kubernetes.io`.
     pub(super) annotations: &'static [&'static str],
-    /// The labels by which it finds its objects. People set its other labels, such as `velero.io/exclude-from-backup`.
+    /// The labels by which the tool finds its objects. Labels that people set, such as
+    /// `velero.io/exclude-from-backup`, are not listed.
     pub(super) labels: &'static [&'static str],
-    /// Those of its annotations that every target inherits, because they can only keep the tool from acting on it.
+    /// The tool's annotations that every target inherits, because they can at most keep the tool from acting on it.
     pub(super) harmless: &'static [&'static str],
-    /// The annotations that make it update an object by deleting it, each with a text that the value has to contain.
+    /// The annotations that make the tool update an object by deleting and recreating it. Each is a name and a string
+    /// that the value has to contain.
     pub(super) recreates: &'static [(&'static str, &'static str)],
 }
 

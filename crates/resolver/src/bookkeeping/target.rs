@@ -1,4 +1,4 @@
-//! The bookkeeping on a target that its ExternalSecret does not own. Pure.
+//! Corrects the marks of deployment tools on a target that has no owner reference to its ExternalSecret. Pure.
 
 use coffer_model::eso::template::Template;
 use coffer_model::{Labels, hash};
@@ -11,28 +11,31 @@ use crate::spec::{ExternalSecret, plain};
 
 /// The field manager of generic targets, and of writes that change no value.
 const SHARED_MANAGER: &str = "external-secrets";
-/// Nearly every target of ESO has one of these. They go with its next value, so that a switch writes to few Secrets.
-const OF_KUBECTL: [&str; 2] = [APPLY_SET, LAST_APPLIED];
+/// The marks of `kubectl apply`. Nearly every target that ESO wrote has one, so they are only removed with the next
+/// change of a value. A switch from ESO then writes to few Secrets.
+const KUBECTL_MARKS: [&str; 2] = [APPLY_SET, LAST_APPLIED];
 
-/// Whether a tool's marks may have passed from `owner` to its target. If not, that target costs no request.
+/// Whether a deployment tool's marks may have passed from `owner` to its target. If not, the caller need not read the
+/// target.
 pub fn may_need_correction(owner: &ExternalSecret) -> bool {
     let tracking = tracking_labels(owner);
     let templated = template(owner).into_iter().flat_map(|it| it.metadata.labels.keys());
     let labels = owner.labels.keys().chain(templated);
     let labels = labels.filter(|it| is_claiming_label(it) || tracking.contains(&it.as_str()));
     let annotations = owner.annotations.keys().filter(|it| is_bookkeeping(it));
-    labels.chain(annotations).any(|it| !OF_KUBECTL.contains(&it.as_str()))
+    labels.chain(annotations).any(|it| !KUBECTL_MARKS.contains(&it.as_str()))
 }
 
-/// Corrects the metadata that is `wanted` for a target without an owner, given its `present` one.
+/// Corrects the `wanted` metadata of a target without an owner reference, given its `present` metadata.
 ///
-/// The target loses the marks that it has inherited, and keeps those that a tool has given to the target itself. What
-/// a template states is a request, and stays.
+/// The target loses the tool marks that it has inherited from `owner`, and keeps those that a tool has put on the
+/// target itself. Marks that the template sets were requested, so they stay.
 pub fn correct(owner: &ExternalSecret, present: &ObjectMeta, wanted: &mut ObjectMeta) {
     // A Secret that another ExternalSecret owns inherits that one's marks, and would get them again.
     if wanted.owner_references.iter().flatten().any(|it| it.kind == "ExternalSecret" && it.uid != owner.uid) {
         return;
     }
+
     let target = Target::new(owner, present);
     let labels = wanted.labels.get_or_insert_default();
     let annotations = wanted.annotations.get_or_insert_default();
@@ -51,12 +54,12 @@ pub fn correct(owner: &ExternalSecret, present: &ObjectMeta, wanted: &mut Object
 struct Target<'a> {
     owner: &'a ExternalSecret,
     present: &'a ObjectMeta,
-    /// The names of the labels by which Argo CD may track it.
+    /// The names of the labels by which Argo CD may track the target.
     tracking: Vec<&'a str>,
-    of_owner: Owned,
+    written_by_owner: Owned,
     /// What anybody but an ExternalSecret has written.
-    foreign: Owned,
-    of_argo_cd: Owned,
+    written_by_others: Owned,
+    written_by_argo_cd: Owned,
 }
 
 impl<'a> Target<'a> {
@@ -67,21 +70,23 @@ impl<'a> Target<'a> {
             owner,
             present,
             tracking: tracking_labels(owner),
-            of_owner: Owned::in_metadata(present, |name| {
+            written_by_owner: Owned::in_metadata(present, |name| {
                 name == SHARED_MANAGER || own.iter().any(|it| it == name)
             }),
-            foreign: Owned::in_metadata(present, |name| name != SHARED_MANAGER && !name.starts_with(&prefix)),
-            of_argo_cd: Owned::in_metadata(present, argo_cd::is_manager),
+            written_by_others: Owned::in_metadata(present, |name| {
+                name != SHARED_MANAGER && !name.starts_with(&prefix)
+            }),
+            written_by_argo_cd: Owned::in_metadata(present, argo_cd::is_manager),
         }
     }
 
     fn correct_labels(&self, wanted: &mut Labels) {
         let stated = template(self.owner).map(|it| &it.metadata.labels);
         for (name, value) in unstated(self.present.labels.as_ref(), stated) {
-            let is_own_claim = is_claiming_label(name) && self.foreign.labels.contains(name);
+            let is_own_claim = is_claiming_label(name) && self.written_by_others.labels.contains(name);
             if is_own_claim || self.is_own_tracking_label(name) {
                 wanted.insert(name.clone(), value.clone());
-            } else if is_claiming_label(name) && self.of_owner.labels.contains(name) {
+            } else if is_claiming_label(name) && self.written_by_owner.labels.contains(name) {
                 wanted.remove(name);
             }
         }
@@ -92,10 +97,10 @@ impl<'a> Target<'a> {
         for (name, value) in
             unstated(self.present.annotations.as_ref(), stated).filter(|it| is_bookkeeping(it.0))
         {
-            let is_inherited = self.of_owner.annotations.contains(name);
+            let is_inherited = self.written_by_owner.annotations.contains(name);
             if name == TRACKING_ID && argo_cd::is_of_external_secret(value) {
                 wanted.remove(name);
-            } else if self.foreign.annotations.contains(name) {
+            } else if self.written_by_others.annotations.contains(name) {
                 wanted.insert(name.clone(), value.clone());
             } else if is_inherited && is_claiming_annotation(name) {
                 wanted.remove(name);
@@ -108,7 +113,7 @@ impl<'a> Target<'a> {
     /// Whether Argo CD may track the target by the label `name` because the target is itself in Git.
     fn is_own_tracking_label(&self, name: &str) -> bool {
         (self.tracking.contains(&name) || USUAL_LABELS.contains(&name))
-            && self.of_argo_cd.labels.contains(name)
+            && self.written_by_argo_cd.labels.contains(name)
     }
 
     /// Whether Argo CD may take a target with these labels for one of its objects, although it is not in Git. One that
@@ -116,10 +121,11 @@ impl<'a> Target<'a> {
     fn is_tracked_by_mistake(&self, labels: &Labels) -> bool {
         // A label that a third party has set is that party's business, unless a restore has only changed its manager.
         let is_of_third_party = |name: &str| {
-            self.foreign.labels.contains(name)
-                && !self.of_argo_cd.labels.contains(name)
+            self.written_by_others.labels.contains(name)
+                && !self.written_by_argo_cd.labels.contains(name)
                 && !self.owner.labels.contains_key(name)
         };
+
         let found = Vec::from_iter(
             self.tracking.iter().filter(|it| labels.contains_key(**it) && !is_of_third_party(it)),
         );
@@ -129,12 +135,12 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The `present` entries that the template has not `stated`.
+/// Returns the `present` entries that are neither `stated` in the template nor marks of kubectl.
 fn unstated<'a>(
     present: Option<&'a Labels>,
     stated: Option<&'a Labels>,
 ) -> impl Iterator<Item = (&'a String, &'a String)> {
-    let entries = present.into_iter().flatten().filter(|(name, _)| !OF_KUBECTL.contains(&name.as_str()));
+    let entries = present.into_iter().flatten().filter(|(name, _)| !KUBECTL_MARKS.contains(&name.as_str()));
     entries.filter(move |(name, _)| stated.is_none_or(|it| !it.contains_key(*name)))
 }
 

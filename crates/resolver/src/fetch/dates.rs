@@ -12,14 +12,14 @@ use crate::{Error, Resolver};
 /// The dates of the values in one target.
 #[derive(Debug, Default)]
 pub struct VersionDates {
-    /// For the keys that `data` names, unless a template renders them.
+    /// The date of each key that `spec.data` names, unless a template renders that key.
     named: BTreeMap<String, Option<Timestamp>>,
-    /// The latest date of all that any other key can be made from. `None` if one of those has no date.
+    /// The date for all other keys: the latest one among their possible inputs. `None` if an input has no date.
     other: Option<Timestamp>,
 }
 
 impl VersionDates {
-    /// That of a key of the target.
+    /// Returns when the store created the value behind the target's `key`, if that is known.
     pub fn of(&self, key: &str) -> Option<Timestamp> {
         self.named.get(key).copied().unwrap_or(self.other)
     }
@@ -35,20 +35,21 @@ impl VersionDates {
             let date = reader.version_date(entry.store.as_deref(), &entry.remote).await?;
             named.insert(entry.secret_key.to_string(), date);
         }
-        let mut ingredients = Vec::new();
+
+        let mut input_dates = Vec::new();
         for entry in &spec.data_from {
-            ingredients.push(match &entry.source {
+            input_dates.push(match &entry.source {
                 Source::Extract(remote) => reader.version_date(entry.store.as_ref(), remote).await?,
                 _ => None,
             });
         }
         if let Some(template) = &spec.target.template {
-            ingredients.extend(named.values());
+            input_dates.extend(named.values());
             named.retain(|key, _| !template.may_render(key));
         }
 
         let has_other_sources = spec.renders_random || spec.target.creation.keeps_foreign_keys();
-        let is_dated = !has_other_sources && ingredients.iter().all(Option::is_some);
-        Ok(Self { named, other: ingredients.into_iter().flatten().max().filter(|_| is_dated) })
+        let is_dated = !has_other_sources && input_dates.iter().all(Option::is_some);
+        Ok(Self { named, other: input_dates.into_iter().flatten().max().filter(|_| is_dated) })
     }
 }

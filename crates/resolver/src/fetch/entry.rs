@@ -20,12 +20,12 @@ pub enum EntryPath {
 }
 
 impl EntryPath {
-    /// The path, with the remote key of an entry of `data`.
+    /// Formats the path, followed by the remote key if the entry is in `spec.data`.
     pub fn describe(self, spec: &Spec) -> String {
         self.remote_key(spec).map_or_else(|| self.to_string(), |key| format!("{self} (key: {key})"))
     }
 
-    /// The path, with the remote key and the property that the entry reads.
+    /// Formats the path, followed by the remote key and the property that the entry reads.
     pub fn describe_reference(self, spec: &Spec) -> String {
         match self.reference(spec) {
             None => format!("{self}{}", self.field(spec)),
@@ -38,7 +38,7 @@ impl EntryPath {
         }
     }
 
-    /// The event for an entry that was left out.
+    /// Returns ESO's event message for an entry that was left out because its store does not have it.
     pub fn describe_absence(self, spec: &Spec) -> String {
         let (Self::Data(index) | Self::DataFrom(index)) = self;
         let key = self.remote_key(spec).map(|key| format!(" (key={key})")).unwrap_or_default();
@@ -52,13 +52,13 @@ impl EntryPath {
         spec.target.template.is_some() || spec.data.get(index).is_some_and(|it| *it.secret_key == *key)
     }
 
-    /// What the entry reads, as `coffer.dev/optional` would name it.
+    /// Returns the item by which the annotation `coffer.dev/optional` would name this entry.
     pub fn optional_item(self, spec: &Spec) -> String {
         self.reference(spec)
             .map_or_else(|| self.to_string(), |it| optional::item(&it.remote.key, &it.property))
     }
 
-    /// The entry's store, or else the ExternalSecret's.
+    /// Returns the store that the entry reads: its own, or else the ExternalSecret's.
     pub(super) fn store(self, spec: &Spec) -> Option<&StoreRef> {
         let own = match self {
             Self::Data(index) => spec.data.get(index)?.store.as_deref(),
@@ -101,7 +101,7 @@ impl fmt::Display for EntryPath {
     }
 }
 
-/// Why an ExternalSecret has no data.
+/// Why the data of an ExternalSecret could not be fetched.
 #[derive(Debug, Clone)]
 pub struct FetchError {
     /// The entry that failed.
@@ -117,12 +117,12 @@ impl FetchError {
         Self { entry, absent, subject: entry.describe(spec) + entry.field(spec), cause }
     }
 
-    /// What failed.
+    /// Returns the category of the failure.
     pub fn kind(&self) -> ErrorKind {
         self.cause.kind()
     }
 
-    /// The entry and the cause, without ESO's wording around them.
+    /// Describes the entry and the cause of its failure, without ESO's wording around them.
     pub fn explain(&self, spec: &Spec) -> String {
         match self.cause.absence() {
             Some(absence) => format!("{}: {absence}", self.entry),

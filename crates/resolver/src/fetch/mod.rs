@@ -38,17 +38,18 @@ pub struct Fetched {
     pub data: SecretMap,
     /// The entries that are not optional, and were left out because their store does not have them.
     pub absent: Vec<EntryPath>,
-    /// Those entries, the optional ones that are absent, and [`ReadStores::empty_entries`].
+    /// All entries that gave no value: `absent`, the absent optional ones, and [`ReadStores::empty_entries`].
     pub skipped: Skipped,
-    /// Has only generators unless the deletion policy is `Retain`.
+    /// The `dataFrom` entries whose result was empty. Unless the deletion policy is `Retain`, only generators are
+    /// listed.
     pub unmatched: Unmatched,
-    /// Empty if the deletion policy is `Retain`.
+    /// The stores that were read. None is recorded if the deletion policy is `Retain`.
     pub stores: ReadStores,
     /// The version of each remote key.
     pub versions: SourceVersions,
-    /// The end of the first lease that a store has issued.
+    /// When the earliest of the leases that the stores have issued expires.
     pub expires: Option<Timestamp>,
-    /// The searches that may have delivered more than their manifest seems to say, each with the cause.
+    /// A warning, with its cause, for each `find` that may have returned more than its manifest suggests.
     pub search_warnings: Vec<String>,
 }
 
@@ -73,17 +74,18 @@ impl Resolver {
         generators: Option<&mut dyn Generate>,
     ) -> Result<Fetched, FetchError> {
         let reader = Reader::new(self, owner, spec, freshness);
-        let mut absent = Absent { spec, entries: Vec::new(), first: None };
+        let mut absent = AbsentEntries { spec, entries: Vec::new(), first: None };
         let mut optional = OptionalReads::new(self, owner, spec);
+
         let mut maps = Vec::with_capacity(spec.data_from.len());
         for (index, entry) in spec.data_from.iter().enumerate() {
-            let map = optional.read(EntryPath::DataFrom(index), pin!(reader.from(index, entry))).await;
-            maps.push(absent.sort(EntryPath::DataFrom(index), map)?.flatten().unwrap_or_default());
+            let map = optional.read(EntryPath::DataFrom(index), pin!(reader.values(index, entry))).await;
+            maps.push(absent.classify(EntryPath::DataFrom(index), map)?.flatten().unwrap_or_default());
         }
         let mut values = SecretMap::new();
         for (index, entry) in spec.data.iter().enumerate() {
             let value = optional.read(EntryPath::Data(index), pin!(reader.value(entry))).await;
-            let value = absent.sort(EntryPath::Data(index), value)?.flatten();
+            let value = absent.classify(EntryPath::Data(index), value)?.flatten();
             values.extend(value.map(|value| (entry.secret_key.to_string(), value)));
         }
         reader.end_reads();
@@ -92,6 +94,7 @@ impl Resolver {
         {
             return Err(absent.error(entry, cause));
         }
+
         let has_generators = generators.is_some() && spec.has_generators();
         // Generators run last, so that retries against a failing store issue no credentials.
         if let Some(generators) = generators {
@@ -104,9 +107,11 @@ impl Resolver {
                 maps[index] = generated.map_err(|error| absent.error(EntryPath::DataFrom(index), error))?;
             }
         }
+
         let mut data = SecretMap::new();
         // `append` would rebuild the whole map for each entry.
         data.extend(maps.into_iter().chain([values]).flatten());
+
         let search_warnings = reader.take_warnings();
         let expires = reader.expires();
         let (unmatched, mut stores, versions) = reader.finish();
@@ -127,16 +132,17 @@ impl Resolver {
 }
 
 /// The entries that their store does not have.
-struct Absent<'a> {
+struct AbsentEntries<'a> {
     spec: &'a Spec,
     entries: Vec<EntryPath>,
-    /// The first of them, with its error.
+    /// The first absent entry, with its error.
     first: Option<(EntryPath, Error)>,
 }
 
-impl Absent<'_> {
-    /// Separates a value, an absence (which it notes) and a failure.
-    fn sort<T>(&mut self, entry: EntryPath, result: Result<T, Error>) -> Result<Option<T>, FetchError> {
+impl AbsentEntries<'_> {
+    /// Classifies the `result` of reading `entry`. An absent entry is recorded and gives `None`; other errors are
+    /// returned.
+    fn classify<T>(&mut self, entry: EntryPath, result: Result<T, Error>) -> Result<Option<T>, FetchError> {
         match result {
             Ok(value) => Ok(Some(value)),
             Err(error) if error.kind() == ErrorKind::Absent => {

@@ -25,7 +25,8 @@ impl<'a> OptionalReads<'a> {
         Self { resolver, owner, spec, entries: OptionalEntries::of(&owner.annotations), absent: Vec::new() }
     }
 
-    /// Runs the `read` of any entry. `None` if the entry is optional and its store has shown that it is absent.
+    /// Awaits the `read` of `entry`, optional or not. Returns `None` if it is optional and its store has shown that
+    /// it is absent.
     pub(super) async fn read<T>(
         &mut self,
         entry: EntryPath,
@@ -35,6 +36,7 @@ impl<'a> OptionalReads<'a> {
         if !reference.is_some_and(|it| self.entries.covers(&it.remote.key, &it.property)) {
             return read.await.map(Some);
         }
+
         let error = match absence::reported(read).await {
             Ok(value) => return Ok(Some(value)),
             Err(error) => error,

@@ -1,7 +1,8 @@
 //! The stores that one refresh has read. Pure.
 //!
-//! What a store lacks after an edit may be at the address that it had before. The target has a digest of the stores of
-//! its last sync, so an edit is known after a restart. Stores that were never edited need none.
+//! After a store is edited, a value that it lacks may still exist at the store's former address. The target records a
+//! digest of the stores of its last sync, so an edit is detected even after a restart. Stores that were never edited
+//! need no digest.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +20,15 @@ pub const PREFIX: &str = "coffer.dev/stores-";
 /// The stores whose missing values a deletion policy would act on.
 #[derive(Default)]
 pub struct ReadStores {
-    /// One for each version of a store.
+    /// A digest of each version of a store that was read.
     digests: BTreeSet<String>,
-    /// The UID and generation of each of those, so that a large spec is hashed once.
+    /// The UID and generation behind each digest, so that a large spec is hashed only once.
     seen: BTreeSet<(String, i64)>,
     has_edited: bool,
     last_created: Option<Timestamp>,
     pub(super) empty_entries: Vec<EntryPath>,
-    /// Whether a generator has returned nothing, and no other check covers that. Nothing records its edits.
+    /// Whether a generator has returned nothing, and no other check covers that. Edits of a generator are not
+    /// recorded, so its empty result does not prove a deletion.
     pub(super) has_empty_generator: bool,
 }
 
@@ -41,17 +43,19 @@ impl ReadStores {
         self.last_created = self.last_created.max(store.created);
     }
 
-    /// The name of the target's annotation. Several ExternalSecrets can merge into one target, so each has its own.
+    /// Returns the name of the target's annotation that holds the digest of `owner`'s stores. Several ExternalSecrets
+    /// can merge into one target, so each has its own.
     pub fn annotation(owner: &ExternalSecret) -> String {
         format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
     }
 
-    /// The value of that annotation after a sync, if it needs one.
+    /// Returns the value to write to [`Self::annotation`] after a sync. `None` if no store was ever edited.
     pub fn record(&self) -> Option<String> {
         self.has_edited.then(|| self.digest())
     }
 
-    /// Whether one may lead elsewhere than at the last sync of `owner`, whose target has the annotation `recorded`.
+    /// Whether a store may point to another location than at the last sync of `owner`, so that a missing value proves
+    /// no deletion. `recorded` is the target's [`Self::annotation`].
     pub fn are_untried(&self, owner: &ExternalSecret, recorded: Option<&str>) -> bool {
         match (recorded, owner.status.refresh_time) {
             _ if self.has_empty_generator => true,

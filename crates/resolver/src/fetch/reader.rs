@@ -6,7 +6,7 @@ use coffer_model::eso::external_secret::StoreRef;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::{
-    Document, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
+    Document, Find, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
 };
 use coffer_providers::property::Outline;
 use coffer_providers::{absence, strategies};
@@ -27,13 +27,14 @@ use crate::stores::Connection;
 use crate::stores::reads::{Freshness, ReadKey, ReadResult};
 use crate::{Error, ErrorKind, Resolver};
 
+/// Reads the entries of one refresh, and collects what the reads show besides the values.
 pub(super) struct Reader<'a> {
     resolver: &'a Resolver,
     owner: &'a ExternalSecret,
     spec: &'a Spec,
     freshness: Freshness,
     budget: Budget,
-    /// Of what was read so far.
+    /// The versions of the remote keys that were read so far.
     versions: Mutex<SourceVersions>,
     unmatched: Mutex<Unmatched>,
     stores: Mutex<ReadStores>,
@@ -49,23 +50,22 @@ impl<'a> Reader<'a> {
         spec: &'a Spec,
         freshness: Freshness,
     ) -> Self {
-        let (versions, unmatched, stores, expires) = Default::default();
         Self {
             resolver,
             owner,
             spec,
             freshness,
             budget: Budget::current(),
-            versions,
-            unmatched,
-            stores,
-            expires,
+            versions: Mutex::default(),
+            unmatched: Mutex::default(),
+            stores: Mutex::default(),
+            expires: Mutex::default(),
             repeated: Mutex::new(Repeated::of(spec)),
             warnings: Mutex::default(),
         }
     }
 
-    /// The end of the first lease that was read.
+    /// Returns when the earliest of the leases that were read expires.
     pub(super) fn expires(&self) -> Option<Timestamp> {
         *self.expires.lock()
     }
@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         std::mem::take(&mut self.warnings.lock())
     }
 
-    /// Gives back the room that only the responses needed.
+    /// Drops the cached responses, and releases the part of the budget that they took.
     pub(super) fn end_reads(&self) {
         self.repeated.lock().clear();
         self.budget.end_reads();
@@ -84,6 +84,7 @@ impl<'a> Reader<'a> {
         (self.unmatched.into_inner(), self.stores.into_inner(), self.versions.into_inner())
     }
 
+    /// Reads and decodes the value of one entry of `data`.
     pub(super) async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Error> {
         let store = self.store(entry.store.as_deref());
         let connection = self.connection(&store).await?;
@@ -104,6 +105,7 @@ impl<'a> Reader<'a> {
             let value = self.budget.read(|| connection.client.get_secret(&entry.remote)).await;
             value.map_err(|error| Error::of_reference(error, &entry.remote, Missing::KeyOrProperty))?
         };
+
         self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
         let value = strategies::decode(&entry.decoding, value).map_err(|why| {
             invalid(format!("error applying decoding strategy {} to data: {why}", entry.decoding))
@@ -114,57 +116,59 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    pub(super) async fn from(&self, index: usize, entry: &FromEntry) -> Result<SecretMap, Error> {
+    /// Reads the values of `dataFrom[index]`. The map is empty for a generator, which the caller runs.
+    pub(super) async fn values(&self, index: usize, entry: &FromEntry) -> Result<SecretMap, Error> {
         let map = match &entry.source {
             Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
-            Source::Extract(remote) => {
-                let store = self.store(entry.store.as_ref());
-                let connection = self.connection(&store).await?;
-                Arc::new(if connection.client.shares_reads() {
-                    let document = self.document(store, &connection, remote).await;
-                    let document =
-                        document.map_err(|error| Error::of_reference(error, remote, Missing::Key))?;
-                    self.select(
-                        &connection,
-                        document,
-                        PropertyRoot::Unknown,
-                        remote,
-                        |client, document, remote| client.map(document, remote),
-                    )
-                    .await?
-                } else {
-                    let map = self.budget.read(|| connection.client.get_secret_map(remote)).await;
-                    map.map_err(|error| Error::of_reference(error, remote, Missing::KeyOrProperty))?
-                })
-            }
-            Source::Find(find) => {
-                let connection = self.connection(&self.store(entry.store.as_ref())).await?;
-                let search = self.resolver.search(&connection, find, self.freshness).await?;
-                let warnings =
-                    search.warnings.iter().map(|it| format!("{}.find: {it}", EntryPath::DataFrom(index)));
-                self.warnings.lock().extend(warnings);
-
-                // Other ExternalSecrets share the search, so this one takes a copy.
-                let own_target = self.resolver.own_target(&search, self.owner, self.spec).await?;
-                let copy = move |meter: &Meter| {
-                    meter.copy(budget::size(&search.values))?;
-                    let mut values = search.values.clone();
-                    own_target.iter().for_each(|key| drop(values.remove(key)));
-                    Ok::<_, Error>(values)
-                };
-                Arc::new(self.budget.run(copy).await??)
-            }
+            Source::Extract(remote) => self.extract(entry, remote).await?,
+            Source::Find(find) => self.find(index, entry, find).await?,
         };
-        self.refine(index, entry, map).await
+        self.refine(index, entry, Arc::new(map)).await
     }
 
+    async fn extract(&self, entry: &FromEntry, remote: &RemoteRef) -> Result<SecretMap, Error> {
+        let store = self.store(entry.store.as_ref());
+        let connection = self.connection(&store).await?;
+        if !connection.client.shares_reads() {
+            let map = self.budget.read(|| connection.client.get_secret_map(remote)).await;
+            return map.map_err(|error| Error::of_reference(error, remote, Missing::KeyOrProperty));
+        }
+
+        let document = self.document(store, &connection, remote).await;
+        let document = document.map_err(|error| Error::of_reference(error, remote, Missing::Key))?;
+        self.select(&connection, document, PropertyRoot::Unknown, remote, |client, document, remote| {
+            client.map(document, remote)
+        })
+        .await
+    }
+
+    async fn find(&self, index: usize, entry: &FromEntry, find: &Find) -> Result<SecretMap, Error> {
+        let connection = self.connection(&self.store(entry.store.as_ref())).await?;
+        let search = self.resolver.search(&connection, find, self.freshness).await?;
+        let warnings = search.warnings.iter().map(|it| format!("{}.find: {it}", EntryPath::DataFrom(index)));
+        self.warnings.lock().extend(warnings);
+
+        // Other ExternalSecrets share the search, so this one takes a copy.
+        let own_target = self.resolver.own_target(&search, self.owner, self.spec).await?;
+        let copy = move |meter: &Meter| {
+            meter.copy(budget::size(&search.values))?;
+            let mut values = search.values.clone();
+            if let Some(key) = &own_target {
+                values.remove(key);
+            }
+            Ok::<_, Error>(values)
+        };
+        self.budget.run(copy).await?
+    }
+
+    /// Applies the rewrites, conversion and decoding of `dataFrom[index]` to its values, and records an empty result.
     pub(super) async fn refine(
         &self,
         index: usize,
         entry: &FromEntry,
         map: Arc<SecretMap>,
     ) -> Result<SecretMap, Error> {
-        // Nothing records the edits of a generator, so its empty result is no proof under any policy.
+        // Edits of a generator are not recorded, so its empty result proves no deletion under any policy.
         let is_generated = matches!(entry.source, Source::Generator(_));
         if map.is_empty() && is_generated && self.spec.target.manifest.is_some() {
             // A generic target does not list what was empty before.
@@ -176,7 +180,9 @@ impl<'a> Reader<'a> {
         } else if map.is_empty() {
             self.stores.lock().empty_entries.push(EntryPath::DataFrom(index));
         }
-        let (entry, engine) = (entry.clone(), self.resolver.engine.clone());
+
+        let entry = entry.clone();
+        let engine = self.resolver.engine.clone();
         let work = move |meter: &Meter| -> Result<SecretMap, Error> {
             let size = budget::size(&map);
             meter.keep(size)?;
@@ -195,7 +201,7 @@ impl<'a> Reader<'a> {
         connection.client.version_date(&remote.remote).await.map_err(Error::of_read)
     }
 
-    /// Selects a part of a document. A property path pays for its own work.
+    /// Selects the property of `remote` from a document, and charges the work to the budget.
     async fn select<T: Send + 'static>(
         &self,
         connection: &Connection,
@@ -204,8 +210,10 @@ impl<'a> Reader<'a> {
         remote: &RemoteRef,
         select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
     ) -> Result<T, Error> {
-        let (client, remote) = (connection.client.clone(), remote.clone());
+        let client = connection.client.clone();
+        let remote = remote.clone();
         let is_optional = absence::is_reported();
+
         let work = move |meter: &Meter| -> Result<T, Error> {
             let document = outline.excerpt(meter, root, &remote)?;
             budget::pay_for_decoding(meter, document.content.expose())?;
@@ -218,16 +226,18 @@ impl<'a> Reader<'a> {
         self.budget.run(work).await?
     }
 
+    /// Returns the document of `remote`, from an earlier entry of this refresh, a shared read, or the store.
     async fn document(
         &self,
         store: StoreKey,
         connection: &Connection,
         remote: &RemoteRef,
     ) -> Result<Arc<Outline>, ProviderError> {
-        let place = (store, remote.remote.clone());
-        if let Some(document) = self.repeated.lock().get(&place) {
+        let location = (store, remote.remote.clone());
+        if let Some(document) = self.repeated.lock().get(&location) {
             return Ok(document);
         }
+
         let is_optional = absence::is_reported();
         let read = || async {
             match connection.client.fetch_leased(&remote.remote).await {
@@ -236,18 +246,17 @@ impl<'a> Reader<'a> {
             }
         };
         let read_key = if is_optional { ReadKey::OptionalKey } else { ReadKey::Key };
-        let what = || read_key(remote.remote.clone());
-        match self
-            .budget
-            .read(|| self.resolver.reads.get(connection.number, what(), self.freshness, read))
-            .await?
-        {
+        let shared_read = || {
+            self.resolver.reads.get(connection.number, read_key(remote.remote.clone()), self.freshness, read)
+        };
+
+        match self.budget.read(shared_read).await? {
             ReadResult::Document(document, expires) => {
-                let first = &mut *self.expires.lock();
-                *first = expires.into_iter().chain(*first).min();
+                let earliest = &mut *self.expires.lock();
+                *earliest = expires.into_iter().chain(*earliest).min();
                 self.versions.lock().add(connection.number, &remote.remote, &document.version);
                 let outline = Arc::new(Outline::new(document));
-                self.repeated.lock().keep(place, &outline, &self.budget);
+                self.repeated.lock().keep(location, &outline, &self.budget);
                 Ok(outline)
             }
             ReadResult::Absent => Err(ProviderError::NotFound),
@@ -255,12 +264,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The entry's store, or the ExternalSecret's.
+    /// Returns the key of the store that `reference` names, or else of the ExternalSecret's store.
     fn store(&self, reference: Option<&StoreRef>) -> StoreKey {
         reference.or(self.spec.store.as_ref()).unwrap_or(&StoreRef::default()).key(&self.owner.key.namespace)
     }
 
-    /// A connection that is checked for class, namespace and readiness.
+    /// Connects to a store after checking its class and namespace conditions. Unless a person has requested the
+    /// refresh, the store may also have to be ready.
     async fn connection(&self, key: &StoreKey) -> Result<Connection, Error> {
         let namespace = &self.owner.key.namespace;
         let store = if self.freshness.is_requested {
@@ -268,18 +278,17 @@ impl<'a> Reader<'a> {
         } else {
             self.resolver.readable_store(key, namespace)?
         };
+
         // A "not found" during login says nothing about the secret.
         let connection =
             self.resolver.connections.connect(&store, namespace, self.freshness.max_age.is_zero()).await;
         let connection = connection.map_err(|error| {
             let has_provider = self.resolver.connections.provider(&store).is_ok();
-            Error::caused_by(
-                if has_provider { ErrorKind::Login } else { ErrorKind::StoreUnusable },
-                "",
-                error,
-            )
+            let kind = if has_provider { ErrorKind::Login } else { ErrorKind::StoreUnusable };
+            Error::caused_by(kind, "", error)
         })?;
-        // Without a server, the spec holds the values, so its edit is their deletion.
+
+        // A store without a server has its values in its spec, so an edit that removes one is a real deletion.
         if self.spec.target.deletion != DeletionPolicy::Retain && connection.provider.has_server() {
             self.stores.lock().insert(&store);
         }
@@ -302,6 +311,7 @@ fn refine(engine: &Engine, entry: &FromEntry, map: SecretMap) -> Result<SecretMa
     let map = strategies::validate_keys(map).map_err(|why| {
         invalid(format!("invalid secret keys (TIP: use rewrite or conversionStrategy to change keys): {why}"))
     })?;
+
     let what = format!("decoding strategy {} to data", entry.decoding);
     let map = strategies::decode_map(&entry.decoding, map).map_err(|why| failed(&what, why))?;
     if entry.refuse_null_bytes {

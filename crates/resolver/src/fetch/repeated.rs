@@ -14,10 +14,11 @@ use coffer_template::limits;
 
 use crate::spec::{Source, Spec};
 
-/// The bytes that a refresh keeps for its later entries in any case. Beyond that, its budget needs room for them.
+/// The bytes of documents that a refresh always keeps for its later entries. Any more must fit into its budget.
 const ALWAYS_KEPT: usize = 256 << 10;
 
 pub(super) struct Repeated<'a> {
+    /// The remote keys that more than one entry reads.
     keys: HashSet<&'a RemoteKey>,
     documents: HashMap<(StoreKey, RemoteKey), Arc<Outline>>,
     bytes: usize,
@@ -29,13 +30,13 @@ impl<'a> Repeated<'a> {
             Source::Extract(remote) => Some(&remote.remote),
             _ => None,
         });
-        let (all, mut seen) =
-            (spec.data.iter().map(|entry| &entry.remote.remote).chain(extracted), HashSet::new());
+        let all = spec.data.iter().map(|entry| &entry.remote.remote).chain(extracted);
+        let mut seen = HashSet::new();
         Self { keys: all.filter(|key| !seen.insert(*key)).collect(), documents: HashMap::new(), bytes: 0 }
     }
 
-    pub(super) fn get(&self, place: &(StoreKey, RemoteKey)) -> Option<Arc<Outline>> {
-        self.documents.get(place).cloned()
+    pub(super) fn get(&self, location: &(StoreKey, RemoteKey)) -> Option<Arc<Outline>> {
+        self.documents.get(location).cloned()
     }
 
     pub(super) fn clear(&mut self) {
@@ -43,12 +44,13 @@ impl<'a> Repeated<'a> {
         self.bytes = 0;
     }
 
-    pub(super) fn keep(&mut self, place: (StoreKey, RemoteKey), outline: &Arc<Outline>, budget: &Budget) {
+    /// Caches a document if several entries read its key, and it fits.
+    pub(super) fn keep(&mut self, location: (StoreKey, RemoteKey), outline: &Arc<Outline>, budget: &Budget) {
         let bytes = self.bytes + outline.document().content.len();
         let fits = || bytes <= ALWAYS_KEPT || bytes <= limits::DATA && budget.try_hold(bytes);
-        if self.keys.contains(&place.1) && fits() {
+        if self.keys.contains(&location.1) && fits() {
             self.bytes = bytes;
-            self.documents.insert(place, outline.clone());
+            self.documents.insert(location, outline.clone());
         }
     }
 }

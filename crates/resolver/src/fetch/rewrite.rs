@@ -1,4 +1,4 @@
-//! `dataFrom[].rewrite`: pure.
+//! Applies the operations of `dataFrom[].rewrite` to the keys of a map. Pure.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use serde_json::value::RawValue;
 use crate::render::template::text;
 use crate::{Error, ErrorKind};
 
-/// The longest key between two operations. A Secret's keys have at most 253 bytes.
+/// The longest key that one operation may pass to the next. A Secret's keys have at most 253 bytes.
 const KEY_LIMIT: usize = 64 * 1024;
 
-/// Bytes of maps for one byte of merged JSON.
+/// The bytes of memory that a merge is assumed to need for each byte of JSON.
 const MERGE_GROWTH: usize = 16;
-/// The price of moving one entry to another map.
+/// The steps of the budget that it costs to move one entry to another map.
 const ENTRY_STEPS: usize = 4;
 
 /// Applies all operations in order.
@@ -30,7 +30,7 @@ pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -
     Ok(map)
 }
 
-/// Finds the errors that every input would cause. Those of a merge depend on the input.
+/// Checks for errors that every input would cause. Merges are skipped, because their errors depend on the input.
 pub(crate) fn check(engine: &Engine, rewrites: &[Rewrite]) -> Result<(), Error> {
     for (index, rewrite) in rewrites.iter().enumerate().filter(|(_, it)| !matches!(it, Rewrite::Merge(_))) {
         apply_one(engine, rewrite, SecretMap::new())
@@ -66,7 +66,8 @@ fn regexp(meter: &Meter, source: &str, target: &str, map: SecretMap) -> Result<S
     Ok(renamed)
 }
 
-/// Whether the number of a group runs into the text after it, which makes it the name of a group that is empty.
+/// Whether a group's number runs into the text after it, as in `$1_a`. That names a group that does not exist, and
+/// expands to nothing.
 fn has_misspelled_group(target: &str) -> bool {
     target.split("$$").flat_map(|part| part.split('$').skip(1)).any(|reference| {
         let rest = reference.trim_start_matches(|c: char| c.is_ascii_digit());
@@ -89,7 +90,7 @@ fn transform(engine: &Engine, template: &[u8], map: SecretMap) -> Result<SecretM
     })
 }
 
-/// If two keys get the same name, the later one in sorted order wins. ESO picks one at random.
+/// Renames every key. If two keys get the same name, the later one in sorted order wins; ESO picks one at random.
 fn rename(
     meter: &Meter,
     map: SecretMap,
@@ -113,8 +114,12 @@ fn too_long() -> Error {
     invalid(format!("a key longer than {KEY_LIMIT} bytes"))
 }
 
+/// Merges the JSON objects in the values of `map`. The strategy `JSON` adds the result under the key `merge.into`,
+/// and any other replaces `map` with its members.
 fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<SecretMap, Error> {
     meter.spend(map.len().saturating_mul(merge.priority.len()) / 16)?;
+
+    // Later objects override earlier ones, so the keys with priority come last.
     let strict = merge.priority_policy != "IgnoreNotFound";
     let mut order: Vec<&String> = map.keys().filter(|key| !merge.priority.contains(key)).collect();
     for key in &merge.priority {
@@ -124,12 +129,14 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
             None => {}
         }
     }
+
     let mut merged = BTreeMap::new();
-    let (mut conflicts, mut read) = (Vec::new(), 0);
+    let mut conflicts = Vec::new();
+    let mut bytes_read = 0;
     for key in order {
         let Some(value) = map.get(key) else { continue };
-        read += value.len();
-        meter.fits(read * MERGE_GROWTH)?;
+        bytes_read += value.len();
+        meter.fits(bytes_read * MERGE_GROWTH)?;
         meter.spend(value.len() / 4)?;
         // The decoder's error may quote the value.
         let object: Option<BTreeMap<String, &RawValue>> =
@@ -143,11 +150,13 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
             merged.insert(inner, value);
         }
     }
+
     if merge.conflict_policy != "Ignore" && !conflicts.is_empty() {
         conflicts.sort();
         conflicts.dedup();
         return Err(invalid(format!("conflicts: {}", conflicts.join(", "))));
     }
+
     let unreadable =
         || invalid("failed to unmarshal JSON: a value is out of range or nested too deeply".to_owned());
     if merge.strategy == "JSON" {
@@ -162,6 +171,7 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
         map.insert(merge.into.clone(), value);
         return Ok(map);
     }
+
     let entries =
         merged.into_iter().map(|(key, value)| Some((key, json::bytes(value.get(), Numbers::Float)?)));
     let extracted = entries.collect::<Option<_>>().ok_or_else(unreadable)?;

@@ -13,7 +13,7 @@ use crate::stores::reads::{Freshness, ReadKey, ReadResult};
 use crate::{Error, ErrorKind, Resolver};
 
 impl Resolver {
-    /// What the store finds. Other ExternalSecrets may share the result.
+    /// Runs `find` on the store. The result may be shared with other ExternalSecrets.
     pub(super) async fn search(
         &self,
         connection: &Connection,
@@ -32,7 +32,8 @@ impl Resolver {
         }
     }
 
-    /// The key under which `search` has found the target of `owner`. Each refresh would nest that Secret in itself.
+    /// Returns the key under which `search` has found the target of `owner` itself. The caller leaves it out, or each
+    /// refresh would nest that Secret in itself.
     ///
     /// A store's URL does not show whether it leads to this cluster, but the UID of the Secret does.
     pub(super) async fn own_target(
@@ -43,10 +44,11 @@ impl Resolver {
     ) -> Result<Option<String>, Error> {
         let target = owner.target();
         let namesake = search.secret_uids.get(&(target.namespace.clone(), target.name.clone()));
-        let Some(uid) = namesake.filter(|_| spec.target.manifest.as_ref().is_none_or(|it| it.is_secret()))
-        else {
+        let is_secret = spec.target.manifest.as_ref().is_none_or(|it| it.is_secret());
+        let Some(uid) = namesake.filter(|_| is_secret) else {
             return Ok(None);
         };
+
         let own = self.api.get::<Object>(&SECRETS, &target).await?;
         Ok(own.is_some_and(|it| it.metadata.uid.as_ref() == Some(uid)).then_some(target.name))
     }

@@ -1,7 +1,7 @@
 //! The entries that a refresh has done without, because they are optional or a deletion policy allows it. Pure.
 //!
-//! The target lists those that were skipped when it was written. Such an entry has given it no value, so it can be the
-//! cause of no loss, and any other one that is skipped now has vanished or is new.
+//! The target lists the entries that were skipped when it was written. They gave it no value, so their absence loses
+//! nothing. Any other entry that is skipped now has vanished from its store or is new.
 
 use std::collections::HashSet;
 
@@ -27,7 +27,7 @@ pub struct Skipped {
 
 struct Entry {
     path: EntryPath,
-    /// `None` for a generator, whose edits nothing records.
+    /// Identifies the entry in the annotation. `None` for a generator, whose edits are not recorded.
     digest: Option<String>,
 }
 
@@ -59,19 +59,20 @@ impl Skipped {
         !self.optional.is_empty() && self.optional.len() == spec.data.len() + spec.data_from.len()
     }
 
-    /// The name of the target's annotation. Several ExternalSecrets can merge into one target, so each has its own.
+    /// Returns the name of the target's annotation that lists the skipped entries of `owner`. Several ExternalSecrets
+    /// can merge into one target, so each has its own.
     pub fn annotation(owner: &ExternalSecret) -> String {
         format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
     }
 
-    /// The value of that annotation after a sync, if it needs one.
+    /// Returns the value to write to [`Self::annotation`] after a sync. `None` if there is nothing to list.
     pub fn record(&self) -> Option<String> {
         let digests = self.optional.iter().chain(&self.required).filter_map(|entry| entry.digest.as_deref());
         let listed = Vec::from_iter(digests.take(MAX_LISTED));
         (!listed.is_empty()).then(|| listed.join(","))
     }
 
-    /// Compares this refresh with the one by which `owner` has written `target`.
+    /// Returns the entries that are skipped now, but were not when `owner` last wrote `target`.
     pub fn since(&self, owner: &ExternalSecret, target: &Secret) -> NewlySkipped {
         if self.optional.is_empty() && self.required.is_empty() {
             return NewlySkipped::default();
@@ -88,7 +89,7 @@ impl Skipped {
     }
 }
 
-/// Identifies an entry by what it reads and which key it fills, so that an edit may move it.
+/// Identifies an entry by what it reads and which key it fills, so that it is recognised after the list is reordered.
 fn digest(spec: &Spec, entry: EntryPath) -> Option<String> {
     let destination = match entry {
         EntryPath::Data(index) => Some(&*spec.data[index].secret_key),

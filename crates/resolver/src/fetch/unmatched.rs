@@ -1,7 +1,7 @@
 //! The `find` entries without matches, the `extract` entries of empty secrets, and the generators without values. Pure.
 //!
-//! One that has never matched is harmless, but one that stops matching takes its values out of the Secret. The
-//! Secret lists those that had no matches when it was written, so the difference is known after a restart.
+//! An entry that has never matched is harmless, but one that stops matching takes its values out of the Secret. The
+//! Secret lists the entries that had no matches when it was written, so the difference is known after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::spec::{ExternalSecret, FromEntry, Source};
 /// The start of the name of each annotation that lists searches without matches.
 pub const PREFIX: &str = "coffer.dev/unmatched-";
 
-/// The digest of each search, by the index of its `dataFrom` entry.
+/// The `dataFrom` entries that returned nothing: a digest of what each one reads, by its index.
 #[derive(Default, Hash)]
 pub struct Unmatched(BTreeMap<usize, String>);
 
@@ -31,14 +31,15 @@ impl Unmatched {
         self.0.insert(index, hash::text_hash(&search)[..12].to_owned());
     }
 
-    /// The index of the first entry that `secret` does not list.
+    /// Returns the index of the first entry that is empty now, but that `secret` does not list as empty at its last
+    /// sync.
     pub fn first_new(&self, owner: &ExternalSecret, secret: &Secret) -> Option<usize> {
         let listed = secret.annotation(&annotation(owner)).unwrap_or_default();
         let listed = BTreeSet::from_iter(listed.split(','));
         self.0.iter().find(|(_, digest)| !listed.contains(digest.as_str())).map(|(index, _)| *index)
     }
 
-    /// Replaces the list of `owner` in `wanted`.
+    /// Records these entries in the annotation of `owner` on `wanted`, or removes that annotation if there are none.
     pub fn write(&self, owner: &ExternalSecret, wanted: &mut Secret) {
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         if self.0.is_empty() {

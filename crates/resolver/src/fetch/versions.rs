@@ -7,26 +7,26 @@ use std::collections::btree_map::Entry;
 
 use coffer_providers::contract::RemoteKey;
 
-/// The longest value; of the 256 KiB that an object's annotations may hold the rest is left to others.
+/// The size limit of the annotation's value. It leaves most of an object's 256 KiB of annotations to others.
 const MAX_BYTES: usize = 64 * 1024;
 
-/// What one refresh read.
+/// The version of each remote key that one refresh has read.
 #[derive(Debug, Default)]
 pub struct SourceVersions(BTreeMap<String, Seen>);
 
 #[derive(Debug)]
 struct Seen {
-    /// Number of the connection that it came over.
+    /// The number of the connection through which the key was read.
     connection: u64,
-    /// Whether the specification names the version.
+    /// Whether the spec names the version.
     pinned: bool,
     /// `None` when two stores have different versions under this key.
     version: Option<String>,
 }
 
 impl SourceVersions {
-    /// One read. What is not pinned counts before what is, since the specification tells the pins; of several
-    /// reads the last one counts.
+    /// Records one read. An unpinned read takes precedence over a pinned one, whose version the spec already shows.
+    /// Otherwise the last read counts, unless two stores disagree.
     pub(crate) fn add(&mut self, connection: u64, remote: &RemoteKey, version: &str) {
         let pinned = !remote.version.is_empty();
         let new = Seen { connection, pinned, version: Some(version.to_owned()) };
@@ -37,6 +37,7 @@ impl SourceVersions {
             }
             Entry::Occupied(entry) => entry,
         };
+
         let old = entry.get_mut();
         if old.pinned != pinned {
             if old.pinned {
@@ -49,7 +50,7 @@ impl SourceVersions {
         }
     }
 
-    /// The remote keys that have one version.
+    /// Returns the version of each remote key for which the stores reported one, without disagreeing.
     pub(crate) fn known(&self) -> BTreeMap<&str, &str> {
         self.0
             .iter()
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_recorded() {
+    fn the_annotation_has_one_version_for_each_key() {
         // Connection, key, pinned version, version that the store reported.
         type Read = (u64, &'static str, &'static str, &'static str);
         let cases: [(&str, &[Read], Option<&str>); 12] = [

@@ -38,29 +38,29 @@ impl Consumer {
         })
     }
 
-    /// Whether it is a Job or a pod that has run to its end.
+    /// Whether the consumer is a Job or a pod that has completed or failed.
     pub fn has_finished(&self) -> bool {
         self.has_finished
     }
 
-    /// Whether it has one pod, which a restart stops before it starts the next.
+    /// Whether the workload has a single pod, which a restart stops before it starts the replacement.
     pub fn stops_before_restart(&self) -> bool {
         self.stops_before_restart
     }
 
-    /// Its containers, and then its init containers.
+    /// Returns the containers of the pod, followed by its init containers.
     pub fn containers(&self) -> impl Iterator<Item = Container<'_>> {
         let volumes = self.pod.volumes.as_deref().unwrap_or_default();
         let specs = self.pod.containers.iter().chain(self.pod.init_containers.iter().flatten());
         specs.map(move |spec| Container { spec, volumes })
     }
 
-    /// Whether its annotation says that it does not need the values of `secret`.
+    /// Whether the consumer's [`IGNORED_SECRETS`] annotation says that it does not need the values of `secret`.
     pub fn ignores(&self, secret: &str) -> bool {
         self.annotations.as_ref().is_some_and(|annotations| ignores_secret(annotations, secret))
     }
 
-    /// The names in that annotation, if it has one.
+    /// Returns the names in the consumer's [`IGNORED_SECRETS`] annotation, if it has one.
     pub fn ignored_secrets(&self) -> Option<Vec<String>> {
         let list = self.annotations.as_ref()?.get(IGNORED_SECRETS)?;
         Some(list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect())
@@ -81,7 +81,7 @@ fn stops_before_restart(kind: &str, spec: &Json) -> bool {
     let has_one_pod = spec["replicas"].as_u64().unwrap_or(1) == 1;
     let update = &spec["strategy"]["rollingUpdate"];
     let has_no_surge = update["maxSurge"] == 0 || update["maxSurge"] == "0%";
-    // A percentage is rounded down, so only all of the pods is one of them.
+    // A percentage is rounded down, so with a single pod only 100% lets it be unavailable.
     let may_be_unavailable =
         Some(0) < update["maxUnavailable"].as_u64() || update["maxUnavailable"] == "100%";
 
@@ -99,7 +99,7 @@ impl fmt::Display for Consumer {
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub enum Variable<'a> {
-    /// The manifest has it.
+    /// The value is written in the manifest.
     Literal(&'a str),
     /// The name of a ConfigMap, and a key.
     ConfigMap(&'a str, &'a str),
@@ -117,22 +117,22 @@ pub struct Container<'a> {
 }
 
 impl<'a> Container<'a> {
-    /// Unique within its pod.
+    /// Returns the container's name, which is unique within its pod.
     pub fn name(self) -> &'a str {
         &self.spec.name
     }
 
-    /// The reference of its image, or "".
+    /// Returns the container's image, or "" if the manifest names none.
     pub fn image(self) -> &'a str {
         self.spec.image.as_deref().unwrap_or_default()
     }
 
-    /// Whether it declares that it listens on `port`.
+    /// Whether the container declares `port` in its `ports`.
     pub fn has_port(self, port: u16) -> bool {
         self.spec.ports.iter().flatten().any(|it| it.container_port == Some(port))
     }
 
-    /// The variables in its `env`, by their names. Of two with one name, the later one counts.
+    /// Returns the variables in the container's `env` by name. Of two with the same name, the later one counts.
     pub fn variables(self) -> BTreeMap<&'a str, Variable<'a>> {
         let source = |variable: &'a EnvVar| match &variable.value_from {
             Some(ValueFrom { secret_key_ref: Some(it), .. }) => Variable::Secret(&it.name, &it.key),
@@ -143,13 +143,14 @@ impl<'a> Container<'a> {
         self.spec.env.iter().flatten().map(|it| (it.name.as_str(), source(it))).collect()
     }
 
-    /// The ConfigMaps in its `envFrom`, each with the prefix of its variables.
+    /// Returns the name of each ConfigMap in the container's `envFrom`, with the prefix of its variables.
     pub fn imported_config_maps(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let imports = self.spec.env_from.iter().flatten();
         imports.filter_map(|it| Some((it.config_map_ref.as_ref()?.name.as_str(), it.prefix())))
     }
 
-    /// The keys of `secret` that it reads. Where it takes the whole Secret, those are among the given `keys`.
+    /// Returns the keys of `secret` that the container reads through variables or files. Where it imports or mounts
+    /// the whole Secret, that is assumed to have `keys`.
     pub fn keys_read(self, secret: &str, keys: &[&str]) -> BTreeSet<String> {
         let variables = self.variables();
         let mut read = BTreeSet::new();
@@ -178,7 +179,7 @@ impl<'a> Container<'a> {
         read
     }
 
-    /// The keys whose files it reads in `mount`.
+    /// Returns the keys of `source` whose files the container reads in `mount`.
     ///
     /// Many charts mount a whole Secret, and set a variable such as `DB_PASSWORD_FILE` for each file that the program
     /// reads. If a variable names the file of one of the `keys`, only the files that are named count.

@@ -1,4 +1,4 @@
-//! The rule that a consumer has to read what changes. Pure.
+//! Checks that a consumer which reads a rotating password also reads the name that changes with it. Pure.
 //!
 //! The logins of a role and the access keys of a user each have a name of their own. A container that reads a key with
 //! the password, but none with the name, would present the new password under the old name, and fail to log in.
@@ -26,14 +26,15 @@ use crate::spec::ExternalSecret;
 /// The outputs of a generator whose credentials each have their own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outputs {
-    /// What a person calls the name and the password.
+    /// What messages call the name and the password, such as "key ID" and "secret key".
     nouns: (&'static str, &'static str),
     with_name: &'static [&'static str],
     with_password: &'static [&'static str],
 }
 
 impl Outputs {
-    /// Those of a generator of this `kind` and `spec`. `None` if its credentials have no name, or all have the same.
+    /// Returns the outputs of a generator with this `kind` and `spec`. `None` if its credentials have no name, or all
+    /// have the same one.
     pub fn of_generator(kind: &str, spec: &Json) -> Option<Self> {
         match kind {
             "DatabaseLogin" if spec["user"].is_null() => Some(Self {
@@ -58,24 +59,24 @@ pub struct LoginKeys {
     outputs: Outputs,
     with_name: BTreeSet<String>,
     with_password: BTreeSet<String>,
-    /// The keys with the name that the Secret does not have yet.
+    /// The keys that will contain the name, but that the Secret does not have yet.
     added: BTreeSet<String>,
     acknowledged: Acknowledged,
 }
 
-/// The consumers that are known to get the name in another way.
+/// The consumers that an annotation declares to get the login's name from somewhere other than the Secret.
 #[derive(Debug, Clone)]
 pub struct Acknowledged(Vec<String>);
 
 impl Acknowledged {
-    /// Those in the annotation of `object`.
+    /// Reads the consumers from the [`PASSWORD_ONLY_CONSUMERS`] annotation of `object`.
     pub fn of(object: &ExternalSecret) -> Self {
         let names =
             object.annotations.get(PASSWORD_ONLY_CONSUMERS).into_iter().flat_map(|list| list.split(','));
         Self(names.map(|name| name.trim().to_owned()).collect())
     }
 
-    /// `consumer` is `KIND/NAME`.
+    /// Whether the annotation lists `consumer`, given as `KIND/NAME`. Case is ignored.
     pub fn contains(&self, consumer: &str) -> bool {
         self.0.iter().any(|name| name.eq_ignore_ascii_case(consumer))
     }
@@ -86,14 +87,15 @@ pub fn has_issued_credential(target: &Secret) -> bool {
     Credentials::all(&target.metadata).any(|it| !it.entries.is_empty())
 }
 
-/// The unfinished `consumers` that would get the password of one of these `logins`, but not its name.
+/// Returns the `consumers` that would get the password of one of the `logins`, but not its name. Finished Jobs and
+/// pods are left out.
 pub fn password_only_consumers(logins: &[LoginKeys], consumers: &[Consumer]) -> Vec<PasswordOnly> {
     let unfinished = consumers.iter().filter(|it| !it.has_finished());
     unfinished.filter_map(|consumer| logins.iter().find_map(|it| it.password_only(consumer))).collect()
 }
 
 impl LoginKeys {
-    /// For the generator in `spec.dataFrom[index]` of `object`.
+    /// Finds the target's keys that get the `outputs` of the generator in `spec.dataFrom[index]` of `object`.
     ///
     /// `None` if the manifest does not show the keys, because it is invalid or has a `templateFrom`.
     pub fn of(object: &ExternalSecret, index: usize, outputs: Outputs, engine: &Engine) -> Option<Self> {
@@ -126,7 +128,8 @@ impl LoginKeys {
         })
     }
 
-    /// For the generator of this `kind` and `spec` in `spec.dataFrom[index]` of `object`, whose `target` exists.
+    /// Like [`Self::of`] followed by [`Self::in_existing_secret`], for a generator of this `kind` and `spec` and an
+    /// existing `target`.
     pub fn in_target(
         (object, target): (&ExternalSecret, &Secret),
         index: usize,
@@ -137,7 +140,7 @@ impl LoginKeys {
         Some(keys.in_existing_secret(|key| target.data.contains_key(key)))
     }
 
-    /// The same keys for a Secret that exists, and `has_key` says which it has.
+    /// Marks the keys with the name that an existing Secret does not have yet, according to `has_key`.
     ///
     /// A container that takes the whole Secret gets an added key too, but its program has never used that key.
     #[must_use]
@@ -190,21 +193,21 @@ pub struct PasswordOnly {
     pub consumer: String,
     /// The name of the container.
     pub container: String,
-    /// A key with the password that it reads.
+    /// The key from which the container reads the password.
     pub password_key: String,
     secret: String,
-    /// A key that has only the name.
+    /// A key that has the name without the password, to suggest in the remedy.
     name_key: Option<String>,
     nouns: (&'static str, &'static str),
 }
 
 impl PasswordOnly {
-    /// The problem with its remedies.
+    /// Returns a warning that describes the problem and its remedies.
     pub fn warning(&self) -> ConsumerWarning {
         ConsumerWarning::new(self.consumer.clone(), format!("{self}. To let it log in, {}", self.remedy()))
     }
 
-    /// What a person can do about it.
+    /// Describes how to give the container the name, or to declare that it gets it elsewhere.
     pub fn remedy(&self) -> String {
         let Self { consumer, secret, nouns: (name, _), .. } = self;
         let source = match &self.name_key {

@@ -1,4 +1,4 @@
-//! What a generic target becomes. Pure.
+//! Renders a generic target: an object of the kind that `target.manifest` names. Pure.
 
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::eso::template::{Section, SourceKind, Template};
@@ -34,7 +34,7 @@ pub fn render_generic(
     Inputs { owner, spec, kind, data, sources, engine }.render(base).map_err(|why| failed(engine, why))
 }
 
-/// Everything that a generic target is made of.
+/// Everything that a generic target is rendered from.
 struct Inputs<'a> {
     owner: &'a ExternalSecret,
     spec: &'a Spec,
@@ -49,6 +49,7 @@ impl Inputs<'_> {
         let has_data = matches!(self.kind.kind.as_str(), "ConfigMap" | "Secret");
         let empty = || if has_data { json!({"data": {}}) } else { json!({"spec": {}}) };
         let mut object = base.cloned().unwrap_or_else(empty);
+
         let template = self.spec.target.template.as_deref();
         let (labels, annotations) = match template {
             Some(template) => (template.metadata.labels.clone(), template.metadata.annotations.clone()),
@@ -56,20 +57,19 @@ impl Inputs<'_> {
         };
         insert(&mut object, LABELS, labels)?;
         insert(&mut object, ANNOTATIONS, annotations)?;
+
         if let Some(template) = template {
             self.apply_template(&mut object, template)?;
         } else {
             let steps = if self.kind.kind == "ConfigMap" { DATA } else { SPEC_DATA };
-            *path::place(&mut object, steps, &mut 0)? = texts(self.data).collect();
+            *path::get_or_create(&mut object, steps, &mut 0)? = texts(self.data).collect();
         }
+
         // Set last, so that no template can redirect the write.
         let key = self.owner.target();
         let identity = [("name".to_owned(), key.name), ("namespace".to_owned(), key.namespace)];
-        insert(
-            &mut object,
-            &[Step::Key("metadata")],
-            identity.into_iter().filter(|(_, value)| !value.is_empty()),
-        )?;
+        let identity = identity.into_iter().filter(|(_, value)| !value.is_empty());
+        insert(&mut object, &[Step::Key("metadata")], identity)?;
         object["apiVersion"] = self.kind.api_version.as_str().into();
         object["kind"] = self.kind.kind.as_str().into();
         Ok(object)
@@ -83,20 +83,21 @@ impl Inputs<'_> {
             Origin::Source(_) => format!("failed to merge configmap template: {why}"),
             Origin::Data | Origin::Metadata => format!("failed to execute template.data: {why}"),
         };
+
         let mut total = 0;
+        let parts = template::parts(template, self.sources).map_err(wrap)?;
         // ESO copies `template.metadata` to a generic target without rendering it.
-        for part in template::parts(template, self.sources)
-            .map_err(wrap)?
-            .iter()
-            .filter(|part| part.origin != Origin::Metadata)
-        {
+        for part in parts.iter().filter(|part| part.origin != Origin::Metadata) {
             self.apply_part(object, part, &mut total).map_err(|why| wrap((part.origin, why)))?;
         }
         Ok(())
     }
 
+    /// Renders one part into `object`: as entries of a well-known map such as `data`, or as a value at a field path.
     fn apply_part(&self, object: &mut Json, part: &Part<'_>, total: &mut usize) -> Result<(), String> {
-        let (meter, output) = (self.engine.meter(), part.execute(self.engine, self.data, total)?);
+        let meter = self.engine.meter();
+        let output = part.execute(self.engine, self.data, total)?;
+
         let map = match Section::parse(part.target) {
             Some(Section::Data) => Some(DATA),
             Some(Section::Labels) => Some(LABELS),
@@ -107,20 +108,22 @@ impl Inputs<'_> {
         if let Some(map) = map {
             return insert(object, map, texts(&part.entries(&meter, output)?));
         }
+
         let value = if part.is_document {
             document(&meter, &output)?.map_err(|why| format!("could not unmarshal template YAML: {why}"))?
         } else {
             let decoded = part.decode(Some(part.key), output)?;
             document(&meter, &decoded)?.unwrap_or_else(|_| text(&decoded).into())
         };
+
         let steps = path::parse(part.target)?;
         let mut created = 0;
-        let place = path::place(object, &steps, &mut created)
+        let field = path::get_or_create(object, &steps, &mut created)
             .map_err(|why| format!("failed to set path {}: {why}", part.target))?;
         meter.keep(created + tree::measure(&value).map_err(|why| why.to_string())?)?;
-        match (place, value) {
+        match (field, value) {
             (Json::Object(old), Json::Object(new)) if part.is_document && 1 < steps.len() => old.extend(new),
-            (place, value) => *place = value,
+            (field, value) => *field = value,
         }
         Ok(())
     }
@@ -144,10 +147,10 @@ fn insert(
     entries: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(), String> {
     for (key, value) in entries {
-        let map = path::place(object, map, &mut 0)?;
+        let map = path::get_or_create(object, map, &mut 0)?;
         // The key is not named, because a template may have rendered it from a value.
-        let place = path::place(map, &[Step::Key(&key)], &mut 0);
-        *place.map_err(|_| "cannot add an entry to a field that is not a map")? = value.into();
+        let field = path::get_or_create(map, &[Step::Key(&key)], &mut 0);
+        *field.map_err(|_| "cannot add an entry to a field that is not a map")? = value.into();
     }
     Ok(())
 }

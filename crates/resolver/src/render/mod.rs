@@ -42,7 +42,10 @@ pub async fn budgeted(
     let content = if spec.target.template.is_none() {
         content(owner, spec, fetched, sources, engine)?
     } else {
-        let (owner, spec, sources, engine) = (owner.clone(), spec.clone(), sources.clone(), engine.clone());
+        let owner = owner.clone();
+        let spec = spec.clone();
+        let sources = sources.clone();
+        let engine = engine.clone();
         let render = move |meter: &Meter| -> Result<Rendered, Error> {
             meter.copy(budget::size(&fetched))?;
             content(&owner, &spec, fetched.clone(), &sources, &engine.with_meter(meter))
@@ -77,7 +80,8 @@ pub fn content(
     Ok(rendered)
 }
 
-/// Writing a target makes several copies of it, so one that the API server must reject is not sent.
+/// Checks that `data` fits into a target. A write copies the data several times, so data that the API server would
+/// reject is not sent.
 pub fn check_size(budget: &Budget, data: &SecretMap) -> Result<(), Limit> {
     let size: usize = data.iter().map(|(key, value)| key.len() + value.len()).sum();
     if limits::TARGET < size { Err(budget.exceed(Limit::Target)) } else { Ok(()) }

@@ -11,7 +11,7 @@ use crate::fetch::rewrite;
 use crate::spec::{ExternalSecret, FromEntry};
 use crate::{Error, ErrorKind};
 
-/// The Secret or generic target that the ExternalSecret `manifest` makes of the fetched values `data`. The
+/// Renders the Secret or generic target that the ExternalSecret `manifest` builds from the fetched values `data`. The
 /// operator's own labels, hash annotation and owner reference are left out.
 ///
 /// # Errors
@@ -27,14 +27,17 @@ pub fn render_offline(
         invalid("invalid metadata: a name is required, and labels and annotations must be strings")
     })?;
     let spec = object.spec.as_ref().map_err(Error::clone)?;
+
     let engine = &engine.with_meter(&Meter::default());
     for (index, entry) in spec.data_from.iter().enumerate() {
         check_rewrites(entry, engine)
             .map_err(|why| Error::new(ErrorKind::InvalidSpec, format!("spec.dataFrom[{index}]: {why}")))?;
     }
+
     if let Some(kind) = &spec.target.manifest {
         return render_generic(&object, (spec, kind), data, sources, engine, None);
     }
+
     let content = content(&object, spec, data.clone(), sources, engine)?;
     let key = object.target();
     let mut secret = Secret::new(&key.namespace, &key.name);

@@ -44,8 +44,9 @@ fn parse_segment<'a>(segment: &'a str, steps: &mut Vec<Step<'a>>) -> Result<(), 
     Ok(())
 }
 
-/// The place that `steps` lead to. Missing maps and list items are created, and the items' size is added to `total`.
-pub(super) fn place<'a>(
+/// Returns the field that `steps` lead to. Missing maps and list items are created, and the size of the new items is
+/// added to `total`.
+pub(super) fn get_or_create<'a>(
     mut at: &'a mut Json,
     steps: &[Step<'_>],
     total: &mut usize,

@@ -41,7 +41,7 @@ impl TemplateSources {
         self.insert(kind, name, manifest).map(drop)
     }
 
-    /// Returns the size of the data.
+    /// Decodes and stores the data of `object`, and returns its size.
     fn insert(&mut self, kind: SourceKind, name: &str, object: &Json) -> Result<usize, String> {
         let mut data = SecretMap::new();
         for (field, encoded) in [("data", kind == SourceKind::Secret), ("stringData", false)] {
@@ -58,6 +58,7 @@ impl TemplateSources {
                 data.insert(key.clone(), SecretBytes::new(bytes));
             }
         }
+
         let size = budget::size(&data);
         self.data.insert((kind, name.to_owned()), Arc::new(data));
         Ok(size)
@@ -107,7 +108,7 @@ impl Resolver {
             Budget::current().keep(size).await?;
         }
 
-        // Many items can name one text, and each of them is copied and searched.
+        // Many items can name the same text, and each use of it is copied and searched, so each counts.
         let texts = template.into_iter().flat_map(|it| sources.texts(it)).flatten();
         if coffer_template::limits::DATA < texts.map(<[u8]>::len).sum() {
             return Err(Budget::current().exceed(coffer_template::Limit::Data).into());

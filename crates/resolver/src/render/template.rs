@@ -25,7 +25,7 @@ pub(super) enum Origin {
     Metadata,
 }
 
-/// One Go template and the place for its output.
+/// One Go template, and the field of the target that receives its output.
 pub(super) struct Part<'a> {
     pub(super) origin: Origin,
     pub(super) key: &'a str,
@@ -53,7 +53,7 @@ impl Part<'_> {
         Ok(output)
     }
 
-    /// The decoded map entries that `output` stands for.
+    /// Decodes `output` into map entries: the members of a YAML document, or else the one value of this part's key.
     pub(super) fn entries(&self, meter: &Meter, output: SecretBytes) -> Result<SecretMap, String> {
         let entries = if self.is_document {
             meter.decode_yaml(output.expose())?;
@@ -68,7 +68,8 @@ impl Part<'_> {
         Ok(entries)
     }
 
-    /// `key` appears in the error, so it must not be one that a template rendered.
+    /// Applies the part's decoding strategy. `key` appears in the error, so it must not be one that a template
+    /// rendered.
     pub(super) fn decode(&self, key: Option<&str>, value: SecretBytes) -> Result<SecretBytes, String> {
         strategies::decode(self.decoding, value).map_err(|why| match key {
             Some(key) => format!("failed to decode rendered template value for key {key}: {why}"),
@@ -103,6 +104,7 @@ impl Rendered {
         secret.data.extend(self.data);
         secret.metadata.labels.get_or_insert_default().extend(self.labels);
         secret.metadata.annotations.get_or_insert_default().extend(self.annotations);
+
         let Some(template) = &spec.target.template else { return };
         if !template.secret_type.is_empty() {
             secret.secret_type = Some(template.secret_type.clone());
@@ -132,7 +134,7 @@ impl Rendered {
     }
 }
 
-/// A value for a field that holds text, such as a label.
+/// Converts a value for a string field, such as a label. Invalid UTF-8 is replaced.
 pub(crate) fn text(value: &SecretBytes) -> String {
     String::from_utf8_lossy(value.expose()).into_owned()
 }
@@ -160,7 +162,9 @@ fn render_parts(
             format!("could not execute template: {why}")
         }
     };
-    let (mut rendered, mut total) = (Rendered::default(), 0);
+
+    let mut rendered = Rendered::default();
+    let mut total = 0;
     for part in parts(template, sources).map_err(wrap)? {
         let section = Section::parse(part.target).ok_or_else(|| invalid_target(part.target))?;
         let entries =
@@ -178,14 +182,15 @@ pub fn check_syntax(template: &Template, engine: &Engine, sources: &TemplateSour
     })
 }
 
-/// All parts in ESO's order: a later one overwrites an earlier one.
+/// Splits `template` into its parts, in ESO's order: a later part overwrites an earlier one.
 pub(super) fn parts<'a>(
     template: &'a Template,
     sources: &'a TemplateSources,
 ) -> Result<Vec<Part<'a>>, (Origin, String)> {
     let mut parts = Vec::new();
     for from in &template.template_from {
-        let (target, decoding) = (from.target.as_str(), from.values_decoding_strategy.as_str());
+        let target = from.target.as_str();
+        let decoding = from.values_decoding_strategy.as_str();
         for (kind, reference) in from.references() {
             let origin = Origin::Source(kind);
             for TemplateItem { key, template_as, .. } in &reference.items {
@@ -205,6 +210,7 @@ pub(super) fn parts<'a>(
             });
         }
     }
+
     for (origin, target, map) in [
         (Origin::Data, "data", &template.data),
         (Origin::Metadata, "labels", &template.metadata.labels),

@@ -36,19 +36,19 @@ pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
 pub struct ExternalSecret {
     /// Its namespace and name.
     pub key: ObjectKey,
-    /// Differs between objects that had the same name.
+    /// The object's UID, which distinguishes it from earlier objects of the same name.
     pub uid: String,
-    /// Changes with every write.
+    /// The object's `resourceVersion`, which changes with every write.
     pub resource_version: String,
     /// The time of its creation.
     pub created: Option<Timestamp>,
-    /// Changes with the spec.
+    /// The object's `generation`, which changes with the spec.
     pub generation: i64,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Without the operator's own.
+    /// The object's annotations, without the one that is kept in `source_versions`.
     pub annotations: BTreeMap<String, String>,
-    /// The operator's own annotation: the versions at the last sync.
+    /// The operator's own annotation with the remote versions at the last sync.
     pub source_versions: Option<String>,
     /// Its finalizers.
     pub finalizers: Vec<String>,
@@ -57,7 +57,7 @@ pub struct ExternalSecret {
     pub(crate) is_applied_by_argo_cd: bool,
     /// The spec, or why it is invalid.
     pub spec: Result<Arc<Spec>, Error>,
-    /// Present if the spec is invalid.
+    /// What is known of the target if the spec is invalid.
     intended: Option<Box<Intended>>,
     /// The result of the last sync.
     pub status: Status,
@@ -89,7 +89,7 @@ pub struct Spec {
     pub store: Option<StoreRef>,
     /// When the values are read again.
     pub refresh: RefreshPolicy,
-    /// Zero for never.
+    /// The time between periodic refreshes. Zero means never.
     pub interval: Duration,
     /// The object that receives the values.
     pub target: Target,
@@ -101,11 +101,13 @@ pub struct Spec {
     pub windows: Option<Box<SyncWindows>>,
     /// A hash of the spec without the target's name, if it has generators or renders random values.
     pub digest: Option<Box<str>>,
-    /// Like `digest`, without the policies, the schedule and plain labels and annotations, which affect no value.
+    /// Like `digest`, but without the fields that affect no value: the policies, the schedule, and labels and
+    /// annotations without template actions.
     pub values_digest: Option<Box<str>>,
-    /// Whether it is rendered once, with random values that no record can locate.
+    /// Whether the template generates random values and has no periodic refresh. No record can locate such values.
     pub renders_random: bool,
-    /// `digest` and `values_digest`, if only a text in a ConfigMap or Secret can make it render random values.
+    /// The `digest` and `values_digest` to use if a template in a ConfigMap or Secret turns out to render random
+    /// values.
     digests_if_random: Option<Box<(Box<str>, Box<str>)>>,
     /// The hash of the `rewrite` of each entry of `data_from`, if the spec has generators.
     pub rewrite_digests: Box<[String]>,
@@ -135,7 +137,8 @@ impl Spec {
         self.refresh == RefreshPolicy::Periodic && !self.interval.is_zero()
     }
 
-    /// The template, if `renders_random` does not cover its ConfigMaps and Secrets yet.
+    /// Returns the template if its ConfigMaps and Secrets still have to be searched for random functions, because
+    /// `renders_random` covers only the inline text.
     pub fn unsearched_template(&self) -> Option<&Template> {
         self.target.template.as_deref().filter(|_| self.digests_if_random.is_some())
     }
@@ -154,7 +157,7 @@ impl Spec {
 pub enum RefreshPolicy {
     /// At the interval, and after an edit.
     Periodic,
-    /// Never.
+    /// Never, once the target has been written.
     CreatedOnce,
     /// After an edit of the ExternalSecret.
     OnChange,
@@ -164,9 +167,9 @@ pub enum RefreshPolicy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CreationPolicy {
-    /// It is created, with an owner reference.
+    /// The target is created with an owner reference.
     Owner,
-    /// It is created without an owner reference.
+    /// The target is created without an owner reference.
     Orphan,
     /// Keys are added to a target that exists.
     Merge,
@@ -177,13 +180,13 @@ pub enum CreationPolicy {
 }
 
 impl CreationPolicy {
-    /// From the value in a manifest, which defaults to `Owner`.
+    /// Parses the value of `creationPolicy`. An empty string means `Owner`.
     pub fn parse(name: &str) -> Option<Self> {
         let all = [Self::Owner, Self::Orphan, Self::Merge, Self::CreateOrMerge, Self::None];
         all.into_iter().find(|policy| name.is_empty() || policy.as_str() == name)
     }
 
-    /// The value in a manifest.
+    /// Returns the policy as a manifest spells it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Owner => "Owner",
@@ -199,7 +202,7 @@ impl CreationPolicy {
         !matches!(self, Self::Orphan | Self::None)
     }
 
-    /// Whether keys of others stay.
+    /// Whether a sync keeps the keys that others have written to the target.
     pub fn keeps_foreign_keys(self) -> bool {
         matches!(self, Self::Merge | Self::CreateOrMerge)
     }
@@ -220,7 +223,7 @@ pub enum DeletionPolicy {
 /// The object that receives the values.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Target {
-    /// "" for the ExternalSecret's own name.
+    /// The target's name, or "" if it has the ExternalSecret's name.
     pub(crate) name: String,
     /// Whether it is created, and who owns it.
     pub creation: CreationPolicy,
@@ -241,7 +244,7 @@ pub struct DataEntry {
     pub secret_key: Box<str>,
     /// The value to read.
     pub remote: RemoteRef,
-    /// Empty for `None`.
+    /// The decoding strategy, or "" for the strategy `None`.
     pub(crate) decoding: Box<str>,
     pub(crate) refuse_null_bytes: bool,
     /// Overrides the spec's store.
@@ -283,7 +286,7 @@ pub enum Source {
 }
 
 impl ExternalSecret {
-    /// From the API's JSON; `None` when it has no name.
+    /// Parses an object as the API returns it. `None` if it has no name or its metadata is invalid.
     pub fn parse(object: &Json) -> Option<Self> {
         Self::new(Object::deserialize(object).ok()?, None, None)
     }
@@ -294,7 +297,9 @@ impl ExternalSecret {
         let metadata = object.metadata;
         let name = metadata.name.filter(|name| !name.is_empty())?;
         let key = ObjectKey::new(metadata.namespace.unwrap_or_default(), name);
-        let (uid, generation) = (metadata.uid.unwrap_or_default(), metadata.generation.unwrap_or_default());
+        let uid = metadata.uid.unwrap_or_default();
+        let generation = metadata.generation.unwrap_or_default();
+
         let spec = match earlier {
             Some(cached) if cached.uid == uid && cached.generation == generation => cached.spec.clone(),
             _ if let Some(problem) = object.problem => {
@@ -302,12 +307,14 @@ impl ExternalSecret {
             }
             _ => parse::parse_spec(&object.spec, engine).map(Arc::new),
         };
+
         let mut annotations = metadata.annotations.unwrap_or_default();
         let source_versions = annotations.remove(SOURCE_VERSIONS);
         let mut status: Status = eso::decode_partly(&object.status);
         status.conditions.shrink_to_fit();
         let mut finalizers = metadata.finalizers.unwrap_or_default();
         finalizers.shrink_to_fit();
+
         Some(Self {
             key,
             uid,
@@ -327,7 +334,7 @@ impl ExternalSecret {
         })
     }
 
-    /// The subject of an event.
+    /// Returns a reference to this object for use as the subject of an event.
     pub fn reference(&self) -> Reference {
         Reference {
             api_version: API_VERSION.to_owned(),
@@ -350,7 +357,7 @@ impl ExternalSecret {
         annotations
     }
 
-    /// The labels that it receives.
+    /// The labels that a target without a template receives.
     pub fn inherited_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         labels.remove(crate::managed::APPLY_SET);
@@ -360,14 +367,10 @@ impl ExternalSecret {
         labels
     }
 
-    /// Name of the Secret.
+    /// Returns the namespace and name of the target, even if the spec is invalid.
     pub fn target(&self) -> ObjectKey {
-        let name = self
-            .spec
-            .iter()
-            .map(|spec| &spec.target.name)
-            .chain(self.intended.iter().map(|it| &it.name))
-            .next();
+        let valid_name = self.spec.as_ref().ok().map(|spec| &spec.target.name);
+        let name = valid_name.or_else(|| self.intended.as_ref().map(|it| &it.name));
         let name = name.filter(|name| !name.is_empty()).unwrap_or(&self.key.name);
         ObjectKey::new(self.key.namespace.clone(), name)
     }
@@ -379,7 +382,7 @@ impl ExternalSecret {
         self.target() == *key && !is_generic
     }
 
-    /// The creation policy, if even an invalid spec shows it.
+    /// Returns the creation policy. For an invalid spec, it is `None` unless that field is still readable.
     pub fn creation(&self) -> Option<CreationPolicy> {
         self.spec.as_ref().map(|spec| spec.target.creation).ok().or_else(|| self.intended.as_ref()?.creation)
     }
@@ -424,7 +427,7 @@ impl ExternalSecret {
         hash::digest(&(self.stores(), generators))
     }
 
-    /// Every store that is named.
+    /// Returns the keys of all stores that the spec names, sorted and without duplicates.
     pub fn stores(&self) -> Vec<StoreKey> {
         let Ok(spec) = &self.spec else { return Vec::new() };
         let top = spec.store.iter().filter(|store| !store.name.is_empty());
@@ -487,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_followed_is_refused_and_not_ignored() {
+    fn an_invalid_spec_is_rejected_and_not_ignored() {
         let cases = [
             (json!({"refreshInterval": "soon"}), "invalid refreshInterval: time: invalid duration \"soon\""),
             (json!({"refreshPolicy": "Sometimes"}), "unknown refreshPolicy \"Sometimes\""),
@@ -513,9 +516,9 @@ mod tests {
         }
     }
 
-    /// It is no change of the object: it causes no refresh and is not copied into the Secret.
+    /// Writing the annotation causes no refresh, and it is not copied into the Secret.
     #[test]
-    fn o5_the_own_annotation_is_none_of_the_users() {
+    fn the_source_versions_are_kept_apart_from_other_annotations() {
         let object = |annotations: Json| {
             let metadata = json!({"name": "a", "namespace": "ns", "annotations": annotations});
             ExternalSecret::parse(&json!({ "metadata": metadata })).unwrap()

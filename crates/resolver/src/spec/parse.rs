@@ -30,7 +30,7 @@ impl Spec {
     }
 }
 
-/// The digests cover `spec`, the JSON that `raw` was decoded from.
+/// Validates `raw` and applies its defaults. The digests cover `spec`, the JSON that `raw` was decoded from.
 fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<Spec, Error> {
     let interval = floored(raw.interval()?);
     let refresh = match raw.refresh_policy.as_str() {
@@ -40,15 +40,18 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
         other => return Err(invalid(format!("unknown refreshPolicy {other:?}"))),
     };
     raw.sync_windows.as_deref().map(SyncWindows::check).transpose()?;
-    let generates =
+
+    let has_generators =
         raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
     let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
     let renders_random = !is_periodic
         && raw.target.template.as_deref().is_some_and(|template| calls_random_function(template, engine));
     let has_sources =
         raw.target.template.as_deref().is_some_and(|template| template.sources().next().is_some());
+
     let digests = || {
-        // A record is on the target itself, and a renamed ExternalSecret has to spell out a name that was the default.
+        // The name is left out: the record is on the target itself, and a renamed ExternalSecret has to spell out a
+        // target name that used to be the default.
         let mut spec = spec.clone();
         spec.get_mut("target").and_then(Json::as_object_mut).and_then(|it| it.remove("name"));
         let spec = without_defaults(&spec);
@@ -58,7 +61,8 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
         }
         (json_hash(&spec).into(), json_hash(&values).into())
     };
-    let (digest, values_digest) = (generates || renders_random).then(digests).unzip();
+    let (digest, values_digest) = (has_generators || renders_random).then(digests).unzip();
+
     Ok(Spec {
         renders_random,
         digests_if_random: (has_sources && !is_periodic && !renders_random).then(|| Box::new(digests())),
@@ -73,7 +77,7 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
         values_digest,
         rewrite_digests: spec["dataFrom"]
             .as_array()
-            .filter(|_| generates)
+            .filter(|_| has_generators)
             .into_iter()
             .flatten()
             .map(|entry| json_hash(&entry["rewrite"]))
@@ -90,8 +94,8 @@ fn floored(interval: Duration) -> Duration {
     if interval.is_zero() { interval } else { interval.max(MIN_INTERVAL) }
 }
 
-/// Spelling out a default changes no value. The CRDs of ESO 0.16 and of v1beta1 also add some, so applying a manifest
-/// under others removes them.
+/// Removes the fields that have their default value, so that they do not change a digest. The CRDs of ESO 0.16 and of
+/// v1beta1 add some defaults, which disappear when the manifest is applied under other CRDs.
 fn without_defaults(json: &Json) -> Json {
     const DEFAULTS: [(&str, &str); 5] = [
         ("conversionStrategy", "Default"),
@@ -107,13 +111,12 @@ fn without_defaults(json: &Json) -> Json {
         Json::Object(fields) => fields.is_empty(),
         _ => false,
     };
-    // The members of these two have names of the user's.
     let member = |(name, value): (&String, &Json)| {
-        (
-            name.clone(),
-            if name == "template" || name == "tags" { value.clone() } else { without_defaults(value) },
-        )
+        // The user chooses the keys in these two fields, so none of them is a default.
+        let has_user_keys = name == "template" || name == "tags";
+        (name.clone(), if has_user_keys { value.clone() } else { without_defaults(value) })
     };
+
     match json {
         Json::Array(items) => items.iter().map(without_defaults).collect(),
         Json::Object(fields) => {
@@ -175,7 +178,8 @@ fn from_entry(entry: declared::DataFrom) -> Result<FromEntry, Error> {
     }
     let declared::SourceRef { store_ref: store, generator_ref, .. } = entry.source_ref.unwrap_or_default();
     let (source, [conversion, decoding, null_bytes]) = if let Some(find) = entry.find {
-        let (name, conversion) = (find.name.map(|name| name.regexp), find.conversion_strategy.clone());
+        let name = find.name.map(|name| name.regexp);
+        let conversion = find.conversion_strategy.clone();
         let source = Source::Find(Find { path: find.path, name, tags: find.tags, conversion });
         (source, [find.conversion_strategy, find.decoding_strategy, find.null_byte_policy])
     } else if let Some(extract) = entry.extract {

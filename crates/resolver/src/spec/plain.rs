@@ -9,7 +9,8 @@ use serde_json::Value as Json;
 use super::{ExternalSecret, Spec};
 use crate::managed::Owned;
 
-/// A label of `templateFrom` could not be told from one that was removed, and an immutable target is not edited.
+/// Whether the target's labels and annotations can be updated without a refresh. They cannot if it is immutable, or
+/// if `templateFrom` writes to more than its data: a label from there would look like one that was removed.
 pub(crate) fn applies(template: Option<&Template>, is_immutable: bool) -> bool {
     let mut sources = template.iter().flat_map(|it| &it.template_from);
     !is_immutable && sources.all(|it| matches!(Section::parse(&it.target), Some(Section::Data)))
@@ -21,13 +22,15 @@ fn is_reserved(name: &str) -> bool {
     name.split_once('/').is_some_and(|(domain, _)| is_ours(domain))
 }
 
-/// The delimiters of a template can be configured, so only harmless characters count.
+/// Whether a label or annotation certainly has no template action, and is not reserved. A template's delimiters can
+/// be configured, so only a small set of characters is accepted.
 fn is_plain(name: &str, text: &str) -> bool {
     let is_harmless = |it: char| it.is_alphanumeric() || " -_./:,+=*@".contains(it);
     !is_reserved(name) && text.chars().all(is_harmless) && !text.contains("@@")
 }
 
-/// Removes them from the template of `target`, and a template that has had no other purpose.
+/// Removes the plain labels and annotations from the template of `target`, and the template itself if it then has no
+/// effect.
 pub(super) fn strip(target: &mut Json) {
     let Some(template) = target.get_mut("template").and_then(Json::as_object_mut) else { return };
     let Some(metadata) = template.get_mut("metadata").and_then(Json::as_object_mut) else { return };
@@ -40,13 +43,14 @@ pub(super) fn strip(target: &mut Json) {
     if metadata.is_empty() {
         template.remove("metadata");
     }
-    let is_idle = |(name, value): (&String, &Json)| {
+
+    let has_no_effect = |(name, value): (&String, &Json)| {
         matches!(
             (name.as_str(), value.as_str()),
             ("engineVersion", Some("v2")) | ("mergePolicy", Some("Replace" | "Merge"))
         )
     };
-    if template.iter().all(is_idle) {
+    if template.iter().all(has_no_effect) {
         target.as_object_mut().and_then(|it| it.remove("template"));
     }
 }
@@ -59,22 +63,24 @@ impl ExternalSecret {
         if !applies(template, spec.target.immutable) {
             return;
         }
-        let shares = spec.target.creation.keeps_foreign_keys();
-        let owned = if shares { Owned::exclusively(self, secret) } else { Owned::of(self, secret) };
+
+        let is_shared = spec.target.creation.keeps_foreign_keys();
+        let owned = if is_shared { Owned::exclusively(self, secret) } else { Owned::of(self, secret) };
         let (labels, annotations) = match template {
-            Some(it) => (it.metadata.labels.clone(), it.metadata.annotations.clone()),
+            Some(template) => (template.metadata.labels.clone(), template.metadata.annotations.clone()),
             None => (self.inherited_labels(), self.inherited_annotations()),
         };
-        let sets = |name: &str, text: &str| match template {
+
+        let may_set = |name: &str, text: &str| match template {
             Some(_) => is_plain(name, text),
             // The ExternalSecret's own metadata is no request to replace that of others.
-            None => !shares && !is_reserved(name),
+            None => !is_shared && !is_reserved(name),
         };
         let update = |present: &mut BTreeMap<String, String>,
                       owned: BTreeSet<String>,
                       wanted: BTreeMap<String, String>| {
             present.retain(|name, _| is_reserved(name) || !owned.contains(name) || wanted.contains_key(name));
-            present.extend(wanted.into_iter().filter(|(name, text)| sets(name, text)));
+            present.extend(wanted.into_iter().filter(|(name, text)| may_set(name, text)));
         };
         update(secret.metadata.labels.get_or_insert_default(), owned.labels, labels);
         update(secret.metadata.annotations.get_or_insert_default(), owned.annotations, annotations);

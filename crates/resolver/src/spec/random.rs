@@ -1,4 +1,4 @@
-//! Whether a template calls a function that makes a credential. A salted hash is none.
+//! Detects templates that generate a credential by calling a random function. A salted hash does not count.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ const PREFIXES: [&str; 9] = [
     "genSignedCert",
 ];
 
-/// Whether `template` makes a credential. Looks at the inline text. Any mention counts without an `engine`, which has
-/// the delimiters, and in a text that it cannot read.
+/// Whether the inline text of `template` calls a function that generates a credential. Without an `engine`, which
+/// knows the delimiters, or in a text that does not parse, any mention of such a function counts.
 pub fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bool {
     let literals = template.template_from.iter().filter_map(|from| from.literal.as_ref());
     let mut texts = template.data.values().chain(literals);
@@ -31,11 +31,14 @@ pub fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bo
 }
 
 impl Resolver {
-    /// Whether a ConfigMap or Secret of `template` makes a credential. `None` if that depends on a missing text.
+    /// Whether a text that `template` reads from a ConfigMap or Secret generates a credential. `None` if that depends
+    /// on a missing text.
     pub async fn has_random_text(&self, template: &Template, sources: &TemplateSources) -> Option<bool> {
         let texts: Vec<Option<&[u8]>> = sources.texts(template).collect();
         if texts.iter().flatten().any(|text| mentions_random_function(text)) {
-            let (template, sources, engine) = (template.clone(), sources.clone(), self.engine.clone());
+            let template = template.clone();
+            let sources = sources.clone();
+            let engine = self.engine.clone();
             let search = move |meter: &Meter| {
                 let engine = engine.with_meter(meter);
                 sources.texts(&template).flatten().any(|text| is_random(text, Some(&engine)))
@@ -47,19 +50,21 @@ impl Resolver {
         texts.iter().all(Option::is_some).then_some(false)
     }
 
-    /// Whether `template` or one of its `sources` may make a credential.
+    /// Whether `template` or one of its `sources` may generate a credential.
     pub async fn makes_credential(&self, template: &Template, sources: &TemplateSources) -> bool {
         calls_random_function(template, None) || self.has_random_text(template, sources).await == Some(true)
     }
 
-    /// [`Self::has_random_text`] for the texts in the cluster. Rendering them reports a read that fails.
+    /// Like [`Self::has_random_text`], but reads the texts from the cluster. A failed read gives `None`, and is
+    /// reported later, when the template is rendered.
     pub async fn reads_random_text(&self, namespace: &str, template: &Template) -> Option<bool> {
         let sources =
             Budget::current().for_rehearsal().scope(self.template_sources(namespace, Some(template)));
         self.has_random_text(template, &sources.await.ok()?).await
     }
 
-    /// `object` with [`Spec::renders_random`], if its [`Spec::unsearched_template`] makes a credential.
+    /// Returns a copy of `object` with [`Spec::renders_random`] set, if its [`Spec::unsearched_template`] generates a
+    /// credential.
     pub async fn with_random_texts(&self, object: &ExternalSecret) -> Option<ExternalSecret> {
         let spec = object.spec.as_deref().ok()?;
         let is_random = self.reads_random_text(&object.key.namespace, spec.unsearched_template()?).await?;

@@ -24,6 +24,7 @@ use crate::search::vacancy::Vacancy;
 pub(super) enum Cause<'a> {
     /// A rotation or a restart needs a person.
     StuckChange(&'a UnderWay),
+    /// The named ExternalSecret has a problem.
     Sync(&'a ObjectRef, SyncCause<'a>),
     Owner(OwnerCause<'a>),
     /// The Secret from which this one is copied differs from it. The search has described how.
@@ -128,7 +129,7 @@ pub(super) enum ObjectCause {
     Deleting,
 }
 
-/// What is wrong with the stored copy.
+/// What is wrong with the encryption of the copy in the API server's storage.
 pub(super) enum AtRestCause<'a> {
     Plaintext,
     /// The encryption configuration that the caller gave does not decrypt it.
@@ -161,7 +162,7 @@ pub(super) struct Uses<'a> {
 /// What will replace an old value in a pod, or why nothing will.
 #[derive(Clone, Copy)]
 pub(super) enum Replacement<'a> {
-    /// The remedy has the command.
+    /// A person has to restart the workload, with the command in the finding's remedy.
     RestartNeeded,
     RestartUnderWay,
     RestartOnHold,
@@ -270,7 +271,8 @@ impl SyncCause<'_> {
     }
 }
 
-/// Precedes the advice to force a refresh, which the operator does not block after an undo.
+/// Returns the warning to print before the advice to force a refresh, which the operator does not block after an
+/// undo.
 fn caution(follows_undo: bool) -> &'static str {
     if follows_undo {
         "; a rotation was undone, and a refresh delivers the undone value again if the store still has it"

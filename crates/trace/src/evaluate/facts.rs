@@ -13,7 +13,7 @@ use coffer_inventory::list::Search;
 use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::{Referrer, Usage};
-use coffer_inventory::secret::{Owner, Subject};
+use coffer_inventory::secret::{Owner, Subject, Timeline};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
@@ -39,24 +39,25 @@ use crate::search::vacancy::Vacancy;
 #[derive(Default)]
 pub(crate) struct Facts<'a> {
     pub(crate) secret: Option<SecretFacts>,
-    /// Whether it does not exist, and no pod or other object needs it.
+    /// Whether the Secret does not exist, and no pod or other object needs it.
     pub(crate) dispensable: bool,
     pub(crate) owner: Option<Owner>,
-    /// Of an owner that is a custom resource other than an ExternalSecret, if it could be read.
+    /// The status of an owner that is a custom resource other than an ExternalSecret, if it could be read.
     pub(crate) owner_status: Option<OwnerStatus>,
-    /// The ExternalSecrets that write it, its owner first.
+    /// The ExternalSecrets that write the Secret, its owner first.
     pub(crate) sources: Vec<(&'a External, Source)>,
     pub(crate) at_rest: AtRest,
     pub(crate) holders: Vec<Holder<'a>>,
-    /// `KIND/NAME` of the workloads that were failing before a rotation. They neither hold it nor prove its value.
+    /// `KIND/NAME` of the workloads that were failing before a rotation. They neither delay it nor prove that its
+    /// value works.
     pub(crate) broken: BTreeSet<String>,
-    /// One for each workload of `holders`, in the order of the workloads.
+    /// The restart decision for each workload of `holders`, sorted by workload.
     pub(crate) decisions: Vec<Decision<'a>>,
     pub(crate) under_way: Vec<UnderWay>,
     pub(crate) vacancies: Vec<Vacancy<'a>>,
-    /// Whether it is examined for the report on another Secret.
+    /// Whether the Secret is examined as a copy, for the report on another Secret.
     pub(crate) is_copy: bool,
-    /// By key.
+    /// The keys whose last change has lost all or part of their value.
     pub(crate) losses: BTreeMap<String, Loss>,
     pub(crate) referrers: Vec<Referrer<'a>>,
     /// The references that were found by a search, rather than known from the API.
@@ -70,14 +71,14 @@ pub(crate) struct Facts<'a> {
     pub(crate) copies: Vec<OtherCopy>,
     /// The Secret that a controller copies into this one, compared with it.
     pub(crate) origin: Option<(Verdict, String)>,
-    /// The lists of the searches for references and copies.
+    /// The list requests of the searches for references and copies.
     pub(crate) searched_widely: Vec<Search>,
     pub(crate) searched: Vec<Search>,
     /// The gaps that were noticed while gathering.
     pub(crate) not_checked: Vec<String>,
     /// Whether an old value from a file has been found nowhere.
     pub(crate) has_unfound_value: bool,
-    /// Whether reading the containers was requested, even if none could be read.
+    /// Whether the caller has requested that the values in containers be read, even if none could be.
     pub(crate) verify: bool,
 }
 
@@ -92,8 +93,8 @@ impl Facts<'_> {
         Some(&self.decisions[index])
     }
 
-    /// In progress if the stale pods of `workload` are being replaced or wait for their turn, and stale if their
-    /// restart is withheld. Nobody is advised to restart it in either case.
+    /// Returns `InProgress` if the stale pods of `workload` are being replaced or wait for their turn, and `Stale` if
+    /// their restart is withheld. In both cases, nobody is advised to restart it.
     pub(crate) fn restart_of(&self, workload: &ObjectRef) -> Option<Standing> {
         let is_rolling = |it: &Decision<'_>| it.action == Action::InProgress && it.obstacle.is_none();
         under_way::restart_of(&self.under_way, workload)
@@ -116,7 +117,7 @@ pub(crate) struct Conclusion {
     pub(crate) result: String,
 }
 
-/// What a caller may decide by, for which a [`Finding`] has only words.
+/// Typed facts about a [`Finding`], so that a caller need not parse its message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct FindingDetail {
@@ -127,12 +128,12 @@ pub struct FindingDetail {
     pub waiver: Option<Waiver>,
 }
 
-/// The findings that reports show in a way of their own.
+/// The kinds of finding that reports display specially.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum FindingKind {
-    /// It repeats an item of [`Trace::under_way`] that needs a person.
+    /// The finding repeats an item of [`Trace::under_way`] that needs a person.
     StuckChange,
     /// A pod holds an older value, or may.
     OldValue,
@@ -163,7 +164,7 @@ pub struct Trace {
     pub details: Vec<FindingDetail>,
     /// The start of `life.summary`, without the parts that were not checked.
     pub result: String,
-    /// Its unfinished rotations and restarts.
+    /// The unfinished rotations and restarts that concern the traced object.
     #[serde(rename = "underWay")]
     pub under_way: Vec<UnderWay>,
     /// The times of the consuming pods that have not finished, by name.
@@ -174,25 +175,27 @@ pub struct Trace {
     /// The objects that may hold the value, and that trace cannot evaluate.
     #[serde(rename = "uncheckedHolders")]
     pub unchecked_holders: Vec<UncheckedHolder>,
-    /// When its first credential expires unless it is renewed, in RFC 3339, or "".
+    /// When the Secret's first credential expires unless it is renewed, in RFC 3339, or "".
     #[serde(rename = "credentialExpires")]
     pub credential_expires: String,
-    /// The latest rotation of each ExternalSecret that has a companion.
+    /// The latest rotation of each ExternalSecret that keeps a rotation record in a companion Secret.
     pub rotations: Vec<Rotation>,
-    /// Whether it is not in use, and the pod template of a workload without a working pod names it.
+    /// Whether no pod has tried the value (see `is_in_use`), and the pod template of a workload without a working pod
+    /// names the Secret.
     #[serde(skip)]
     pub is_untried: bool,
-    /// Whether a pod that uses a changed key has succeeded since the change, or runs and is no Job's.
+    /// Whether a pod has tried the new value: it uses a changed key, and has either succeeded since the change or is
+    /// running outside a Job.
     #[serde(skip)]
     pub is_in_use: bool,
     /// For each use that is not current, the Unix times between which its pod has read the Secret. `None` unless all
     /// of them are stale variables, because a file can have been read at any time.
     #[serde(skip)]
     pub stale_reads: Option<Vec<RangeInclusive<i64>>>,
-    /// One for each item of `life.copies`.
+    /// The typed facts about each item of `life.copies`.
     #[serde(skip)]
     pub copies: Vec<TracedCopy>,
-    /// In a rotation, whether a deployment tool writes its values into other objects.
+    /// Whether a deployment tool writes the Secret's values into other objects. It is set only in a rotation.
     #[serde(skip)]
     pub is_rendered: bool,
     /// The kind of each item of `life.consumers`.
@@ -200,7 +203,7 @@ pub struct Trace {
     kinds: Vec<UseKind>,
     #[serde(skip)]
     verify: bool,
-    /// Whether it has a source whose value was not compared with it.
+    /// Whether the Secret has a source whose value was not compared with it.
     #[serde(skip)]
     pub(crate) has_unread_source: bool,
     /// Whether an old value from a file has been found nowhere.
@@ -209,6 +212,7 @@ pub struct Trace {
 }
 
 impl Trace {
+    /// Builds the report on a subject from the gathered `facts` and the `conclusion` that was drawn from them.
     pub(crate) fn new(
         Subject { kind, key, secret, timeline, .. }: &Subject,
         facts: Facts<'_>,
@@ -226,6 +230,7 @@ impl Trace {
             standing,
             result,
         } = conclusion;
+
         let summary = Summary::new(&result, &not_checked).to_string();
         let restarts = Vec::from_iter(facts.decisions.iter().map(|it| facts.restart_of(it.workload)));
         let lines = |severity: Severity| {
@@ -234,26 +239,8 @@ impl Trace {
         let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
         let starts = starts::of(&facts.holders);
         let stale_reads = starts::stale_reads(&facts.holders);
-        let changed = timeline.as_ref().and_then(|it| it.last_change());
-        let has_tried = |it: &Holder<'_>| {
-            // A Job that runs may be retrying its login, or may not have come to it.
-            let serves =
-                !(it.pod.finished || it.pod.terminating || it.pod.is_batch() || facts.was_broken(it.pod));
-            serves && it.pod.health.has_images() || it.pod.succeeded && changed < Some(it.pod.created)
-        };
-        let rotated = Vec::from_iter(timeline.iter().flat_map(|it| it.proven_changes()).map(|(key, _)| key));
-        let takes_change =
-            |it: &Holder<'_>| rotated.is_empty() || it.consumer.keys.iter().any(|key| rotated.contains(&key));
-        let is_in_use = facts.holders.iter().any(|it| has_tried(it) && takes_change(it));
-        let is_idle = |workload: &ObjectRef| {
-            let mut pods = facts.holders.iter().filter(|it| has_tried(it)).map(|it| it.pod);
-            !pods.any(|pod| pod.workload == *workload || pod.deployment.as_ref() == Some(workload))
-        };
-        let is_untried = !is_in_use
-            && facts
-                .referrers
-                .iter()
-                .any(|it| matches!(it.usage, Usage::PodTemplate(..)) && is_idle(it.object));
+        let Adoption { is_in_use, is_untried } = Adoption::of(&facts, timeline.as_ref());
+
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {
@@ -282,6 +269,7 @@ impl Trace {
             verdict,
             summary,
         };
+
         let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
         let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
         Self {
@@ -315,7 +303,9 @@ impl Trace {
 
     /// Hides the names of keys that contain a searched value, in every field that can quote one.
     pub(crate) fn concealed(mut self, search: Option<&ValueSearch>) -> Self {
-        let (Some(search), life) = (search, &mut self.life) else { return self };
+        let Some(search) = search else { return self };
+        let life = &mut self.life;
+
         #[expect(deprecated, reason = "released fields stay filled")]
         let lists = [&mut life.broken, &mut life.undetermined, &mut life.warnings, &mut life.not_checked];
         let mut texts =
@@ -325,21 +315,19 @@ impl Trace {
         texts.extend(self.details.iter_mut().filter_map(|it| Some(&mut it.waiver.as_mut()?.name)));
         texts.extend(self.under_way.iter_mut().flat_map(|it| [&mut it.message, &mut it.obstacle]));
         texts.extend(self.unchecked_holders.iter_mut().map(|it| &mut it.usage));
-        for it in &mut life.copies {
-            texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.fix]));
+        for copy in &mut life.copies {
+            texts.extend(copy.keys.iter_mut().chain([&mut copy.message, &mut copy.fix]));
         }
-        for it in &mut life.consumers {
-            texts.extend(it.keys.iter_mut().chain([&mut it.message, &mut it.place, &mut it.path]));
+        for Consumer { keys, message, place, path, .. } in &mut life.consumers {
+            texts.extend(keys.iter_mut().chain([message, place, path]));
         }
-        for it in life.source.iter_mut().chain(&mut life.other_sources) {
-            texts.extend(it.differing_keys.iter_mut().chain([
-                &mut it.message,
-                &mut it.evidence,
-                &mut it.not_asked,
-            ]));
-            texts.extend(it.entries.iter_mut().flat_map(|it| [&mut it.key, &mut it.remote]));
+        for source in life.source.iter_mut().chain(&mut life.other_sources) {
+            texts.extend(&mut source.differing_keys);
+            texts.extend([&mut source.message, &mut source.evidence, &mut source.not_asked]);
+            texts.extend(source.entries.iter_mut().flat_map(|it| [&mut it.key, &mut it.remote]));
         }
         search.conceal(texts);
+
         if let Some(SecretFacts { keys, changed, .. }) = &mut life.secret {
             let mut times = Vec::from_iter(std::mem::take(changed));
             search.conceal(keys.iter_mut().chain(times.iter_mut().map(|(key, _)| key)));
@@ -348,12 +336,12 @@ impl Trace {
         self
     }
 
-    /// The traced object.
+    /// Returns the kind and name of the traced object.
     pub fn input(&self) -> Input {
         Input::new(self.kind, &self.life.name)
     }
 
-    /// The consumers that use the Secret in this way.
+    /// Returns the consumers whose use of the Secret has this `kind`, such as a variable or a file.
     pub fn consumers_of(&self, kind: UseKind) -> impl Iterator<Item = &Consumer> {
         let consumers = self.life.consumers.iter().zip(&self.kinds);
         consumers.filter(move |(_, found)| **found == kind).map(|(consumer, _)| consumer)
@@ -368,7 +356,41 @@ impl Trace {
     }
 }
 
-/// The fields that a [`Life`] lacks are empty.
+/// Whether pods have tried a Secret's latest value. See [`Trace::is_in_use`] and [`Trace::is_untried`].
+struct Adoption {
+    is_in_use: bool,
+    is_untried: bool,
+}
+
+impl Adoption {
+    fn of(facts: &Facts<'_>, timeline: Option<&Timeline>) -> Self {
+        let changed = timeline.and_then(|it| it.last_change());
+        let has_tried = |holder: &Holder<'_>| {
+            let pod = holder.pod;
+            // A running Job may be retrying its login, or may not have reached it yet.
+            let is_serving = !(pod.finished || pod.terminating || pod.is_batch() || facts.was_broken(pod));
+            let has_succeeded_since = pod.succeeded && changed < Some(pod.created);
+            is_serving && pod.health.has_images() || has_succeeded_since
+        };
+
+        let rotated = Vec::from_iter(timeline.iter().flat_map(|it| it.proven_changes()).map(|(key, _)| key));
+        let uses_changed_key = |holder: &Holder<'_>| {
+            rotated.is_empty() || holder.consumer.keys.iter().any(|key| rotated.contains(&key))
+        };
+        let is_in_use = facts.holders.iter().any(|it| has_tried(it) && uses_changed_key(it));
+
+        let is_idle = |workload: &ObjectRef| {
+            let mut pods = facts.holders.iter().filter(|it| has_tried(it)).map(|it| it.pod);
+            !pods.any(|pod| pod.workload == *workload || pod.deployment.as_ref() == Some(workload))
+        };
+        let is_idle_template = |referrer: &Referrer<'_>| {
+            matches!(referrer.usage, Usage::PodTemplate(..)) && is_idle(referrer.object)
+        };
+        Self { is_in_use, is_untried: !is_in_use && facts.referrers.iter().any(is_idle_template) }
+    }
+}
+
+/// Converts a bare [`Life`]. The fields that cannot be derived from it stay empty.
 impl From<Life> for Trace {
     fn from(life: Life) -> Self {
         use UseKind::{File, PullCredential, SubPath, VolumeCredential};
@@ -395,7 +417,8 @@ impl From<Life> for Trace {
     }
 }
 
-/// `restarts` has [`Facts::restart_of`] for each decision.
+/// Builds the report's list of workloads, including those without pods. `restarts` has the result of
+/// [`Facts::restart_of`] for each decision.
 fn workloads(
     decisions: Vec<Decision<'_>>,
     restarts: Vec<Option<Standing>>,
@@ -409,6 +432,7 @@ fn workloads(
             listed.restarting = restart == Standing::InProgress && listed.verdict != Verdict::Current;
         }
     }
+
     for Vacancy { workload, .. } in vacancies {
         let listed = all
             .entry(*workload)

@@ -8,19 +8,19 @@ use crate::output::Row;
 use crate::output::standing::Standing;
 use crate::search::options::Options;
 
-/// One reason to look at a Secret.
+/// One reason for a person to inspect a listed Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Problem {
     /// What is wrong.
     pub kind: ProblemKind,
-    /// How certain that is. It is current for a warning.
+    /// How certain the problem is. A mere warning has the standing `Current`.
     pub standing: Standing,
-    /// `KIND/NAME` of the workload or other object that it concerns, or "".
+    /// `KIND/NAME` of the workload or other object that has the problem, or "".
     pub object: String,
-    /// When it began, in RFC 3339, or "".
+    /// When the problem began, in RFC 3339, or "".
     pub since: String,
-    /// For a failed sync, the start of what its operator has recorded, or "".
+    /// For a failed sync, the beginning of the message that its operator has recorded, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
     /// The command that fixes or examines it.
@@ -29,7 +29,7 @@ pub struct Problem {
     subject: Option<ObjectRef>,
 }
 
-/// The kind of a [`Problem`]. A cause comes before its effects.
+/// The kind of a [`Problem`]. The variants are ordered so that a cause comes before its effects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -42,7 +42,7 @@ pub enum ProblemKind {
     RestartBlocked,
     /// An ExternalSecret or a PushSecret is not ready.
     SyncFailed,
-    /// One is late, or has not delivered its last change.
+    /// An ExternalSecret or a PushSecret is late, or has not delivered its last change.
     SyncOverdue,
     /// The Secret differs from what its ExternalSecret wrote.
     Edited,
@@ -58,7 +58,7 @@ pub enum ProblemKind {
     Stale,
     /// A pod or a mirror is older than a write that may have changed nothing.
     PossiblyStale,
-    /// The evidence does not decide.
+    /// The evidence does not show whether the value is current.
     #[default]
     Unverified,
     /// A certificate expires soon.
@@ -66,7 +66,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// The words for people.
+    /// Returns the name of this kind for display, such as "sync failed".
     pub fn label(self) -> &'static str {
         match self {
             Self::RotationStuck => "rotation stuck",
@@ -88,7 +88,7 @@ impl ProblemKind {
 }
 
 impl Problem {
-    /// It has no `fix` yet, because the monitor needs none.
+    /// Creates a problem without a `fix`, which the monitor does not need. [`Self::advise`] adds it.
     pub(crate) fn new(kind: ProblemKind, subject: Option<&ObjectRef>, since: Option<i64>) -> Self {
         Self {
             kind,
@@ -106,14 +106,20 @@ impl Problem {
         }
     }
 
-    /// Sets the `fix`. Unless it `may_restart`, a restart could spread a bad value or disturb another restart.
+    /// Sets the `fix`. A restart is advised only with `may_restart`, since it could otherwise spread a bad value or
+    /// disturb another restart.
     pub(crate) fn advise(&mut self, row: &Row, may_restart: bool, options: &Options) {
         let secret = format!("secret/{}", row.name);
         let (kind, name) = self.subject.as_ref().map_or(("", ""), |it| (&*it.kind, &*it.name));
         let is_restartable = kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == kind);
+
         let mut arguments = vec![secret.as_str()];
-        arguments.extend(options.files_read_once.then_some("--files-read-once"));
-        arguments.extend(options.verify.then_some("--verify"));
+        if options.files_read_once {
+            arguments.push("--files-read-once");
+        }
+        if options.verify {
+            arguments.push("--verify");
+        }
 
         let command = |program, arguments: &[&str]| options.command(program, &row.namespace, arguments);
         self.fix = match self.kind {

@@ -7,7 +7,7 @@ use coffer_runtime::api::ObjectKey;
 use crate::output::waiver::Waiver;
 use crate::search::options::Options;
 
-/// The variants with a `command` take it from the part of the report that has worked it out.
+/// The next step for a finding. A variant with a `command` gets it from the part of the report that has built it.
 pub(super) enum Remedy<'a> {
     ContinueChange {
         command: &'a str,
@@ -39,7 +39,7 @@ impl Remedy<'_> {
         }
     }
 
-    /// The words that introduce the command.
+    /// Returns the phrase that introduces the command in a report, such as "restart it".
     pub(super) fn purpose(&self) -> &'static str {
         match self {
             Self::ContinueChange { .. } => "next",

@@ -15,7 +15,7 @@ impl Traces {
         self.summary_in_parts().to_string()
     }
 
-    /// The parts of that line.
+    /// Returns the result and the unchecked parts that make up [`Self::summary`].
     pub fn summary_in_parts(&self) -> Summary {
         let number = |kind| self.items.iter().filter(|trace| trace.kind == kind).count();
         let [secrets, maps] = InputKind::ALL.map(number);

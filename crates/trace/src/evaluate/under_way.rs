@@ -20,24 +20,25 @@ use crate::search::options::Options;
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct UnderWay {
-    /// In progress, or stale if it cannot go on without a person. Current for a stalled rotation that has finished.
+    /// `InProgress`, or `Stale` if the change cannot continue without a person. `Current` for a stalled rotation that
+    /// has finished.
     pub standing: Standing,
-    /// What it is.
+    /// Whether this is a rotation or a restart, and its state.
     pub kind: ChangeKind,
-    /// The same in words, such as "rotation in progress" or "restart halted".
+    /// The `kind` for display, such as "rotation in progress" or "restart halted".
     pub title: &'static str,
-    /// How far it has come, and what it waits for.
+    /// How far the change has come, and what it waits for.
     pub message: String,
-    /// What it waits for: `message` without a rotation's stage, unless that is all.
+    /// What the change waits for. This is `message` without a rotation's stage, unless there is nothing else.
     pub obstacle: String,
     /// `KIND/NAME` of the workloads that have failed with the value.
     #[serde(rename = "failedWorkloads")]
     pub failed_workloads: Vec<String>,
-    /// The command that shows the details and the way on, or "".
+    /// The command that shows the details and how to continue, or "".
     pub fix: String,
     #[serde(skip)]
     restarts: Restarts,
-    /// If it needs a person.
+    /// The problem to show in a listing, if the change needs a person.
     #[serde(skip)]
     pub(crate) problem: Option<Problem>,
 }
@@ -50,11 +51,11 @@ pub enum ChangeKind {
     /// The operator is at work on a stage.
     #[default]
     RotationInProgress,
-    /// A stage is left, and a person has paused the ExternalSecret.
+    /// The rotation is unfinished, and a person has paused the ExternalSecret.
     RotationPaused,
     /// A stage cannot end until a person acts.
     RotationStuck,
-    /// A person has to act on something that holds no stage.
+    /// A person has to act on something that does not block a stage.
     RotationStalled,
     /// Workloads are restarting, or wait for their turn.
     RestartInProgress,
@@ -83,13 +84,13 @@ impl ChangeKind {
 enum Restarts {
     #[default]
     None,
-    /// All that can be restarted.
+    /// Every workload that can be restarted.
     All,
-    /// By `KIND/NAME`.
+    /// The phase of each affected workload, by `KIND/NAME`.
     These(BTreeMap<String, Phase>),
 }
 
-/// The entry of a report's gaps if the status of restarts cannot be read.
+/// What a report lists as not checked if the status of restarts cannot be read.
 pub(crate) const UNREAD: &str = "the restarts under way";
 
 impl UnderWay {
@@ -106,6 +107,7 @@ impl UnderWay {
         } else {
             ProblemKind::RestartHalted
         };
+
         Self {
             problem: change.phase.needs_person().then(|| Problem::new(problem, None, None)),
             standing: standing(change.phase).unwrap_or(Standing::InProgress),
@@ -172,16 +174,16 @@ impl UnderWay {
     }
 }
 
-/// That of a workload in this phase, unless its restart is over.
+/// Returns the standing of a workload whose restart is in this `phase`, or `None` if the restart is over.
 pub(crate) fn standing(phase: Phase) -> Option<Standing> {
-    (phase != Phase::Done).then_some(if phase.needs_person() {
-        Standing::Stale
-    } else {
-        Standing::InProgress
-    })
+    match phase {
+        Phase::Done => None,
+        _ if phase.needs_person() => Some(Standing::Stale),
+        _ => Some(Standing::InProgress),
+    }
 }
 
-/// In progress if one of the `changes` restarts `workload`, and stale if one is withholding that restart.
+/// Returns `InProgress` if one of the `changes` restarts `workload`, and `Stale` if one is withholding that restart.
 pub(crate) fn restart_of(changes: &[UnderWay], workload: &ObjectRef) -> Option<Standing> {
     let is_restartable = || kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == workload.kind);
     let standings = changes.iter().filter_map(|change| match &change.restarts {

@@ -10,29 +10,42 @@ use serde::Serialize;
 use super::standing::Standing;
 use super::{AtRest, Life, Part, Severity};
 
-/// One object on a value's way.
+/// One object on a value's way from the store to the pods, with its state, for a diagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Link {
-    /// Its position on that way.
+    /// The object's position on that way.
     pub part: Part,
     /// `KIND/NAME`; for a pod its name, and for the stored copy "".
     pub object: String,
     /// The ExternalSecret of a store, the workload of a pod, or "".
     pub parent: String,
-    /// Its own state.
+    /// The verdict on the object itself.
     pub verdict: Verdict,
-    /// That state in a few words.
+    /// The object's state for display, such as "synced" or "not found".
     pub label: &'static str,
 }
 
 type Status = (Verdict, &'static str);
+
+/// How urgent the state of a use is, from least to most. A workload or pod shows its most urgent use.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    Current,
+    PresumedCurrent,
+    Unknown,
+    AwaitsSync,
+    PossiblyStale,
+    Stale,
+    Missing,
+}
 
 fn link(part: Part, object: &str, parent: &str, (verdict, label): Status) -> Link {
     Link { part, object: object.to_owned(), parent: parent.to_owned(), verdict, label }
 }
 
 impl Life {
-    /// The stores, ExternalSecrets, Secret, stored copy, workloads and pods. The last two are ordered worst first.
+    /// Returns the links of the diagram: the stores, ExternalSecrets, Secret, stored copy, workloads and pods.
+    /// Workloads and pods are ordered worst first.
     pub fn links(&self) -> Vec<Link> {
         let mut links = Vec::new();
         for source in self.sources() {
@@ -48,8 +61,10 @@ impl Life {
         } else if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
             links.push(link(Part::Sync, &self.owner, "", (Verdict::Unknown, "source not checked")));
         }
+
         links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));
         links.push(link(Part::AtRest, "", "", at_rest(&self.at_rest)));
+
         for (part, name) in [(Part::Workload, workload as fn(&Consumer) -> (&str, &str)), (Part::Pod, pod)] {
             let mut worst = BTreeMap::new();
             for consumer in &self.consumers {
@@ -57,16 +72,17 @@ impl Life {
                 let known = worst.entry(name(consumer)).or_insert(ranked);
                 *known = ranked.max(*known);
             }
+
             // Only a workload without live pods is worse than all its uses.
-            for it in
-                self.workloads.iter().filter(|it| part == Part::Workload && it.verdict == Verdict::Unknown)
-            {
-                let vacant = (2, (Verdict::Unknown, "no pod runs"));
-                let known = worst.entry((it.name.as_str(), "")).or_insert(vacant);
+            let unknown = self.workloads.iter().filter(|it| it.verdict == Verdict::Unknown);
+            for workload in unknown.filter(|_| part == Part::Workload) {
+                let vacant = (Urgency::Unknown, (Verdict::Unknown, "no pod runs"));
+                let known = worst.entry((workload.name.as_str(), "")).or_insert(vacant);
                 if known.0 < vacant.0 {
                     *known = vacant;
                 }
             }
+
             let mut worst = Vec::from_iter(worst);
             worst.sort_by_key(|(_, ranked)| std::cmp::Reverse(*ranked));
             links.extend(worst.into_iter().map(|((object, parent), (_, it))| link(part, object, parent, it)));
@@ -74,20 +90,20 @@ impl Life {
         links
     }
 
-    /// The state of a use, after its urgency. A use that matches a stale key of the Secret is stale too.
-    fn rank(&self, consumer: &Consumer) -> (u8, Status) {
+    /// Returns the urgency and the state of a use. A use that matches a stale key of the Secret is stale too.
+    fn rank(&self, consumer: &Consumer) -> (Urgency, Status) {
         let mut differing = self.sources().flat_map(|source| &source.differing_keys);
         let holds_nothing = consumer.evidence == Evidence::Pod;
         let urgency = match (consumer.verdict, consumer.certain) {
             (Verdict::Current, _) if !holds_nothing && differing.any(|key| consumer.keys.contains(key)) => {
-                return (3, (Verdict::Stale, "awaits the sync"));
+                return (Urgency::AwaitsSync, (Verdict::Stale, "awaits the sync"));
             }
-            (Verdict::Current, true) => 0,
-            (Verdict::Current, false) => 1,
-            (Verdict::Unknown, _) => 2,
-            (Verdict::Stale, _) if consumer.state == State::Missing => 6,
-            (Verdict::Stale, false) => 4,
-            (Verdict::Stale, true) => 5,
+            (Verdict::Current, true) => Urgency::Current,
+            (Verdict::Current, false) => Urgency::PresumedCurrent,
+            (Verdict::Unknown, _) => Urgency::Unknown,
+            (Verdict::Stale, _) if consumer.state == State::Missing => Urgency::Missing,
+            (Verdict::Stale, false) => Urgency::PossiblyStale,
+            (Verdict::Stale, true) => Urgency::Stale,
         };
         (urgency, (consumer.verdict, self.label_of(consumer)))
     }

@@ -21,7 +21,7 @@ use coffer_restart::Action;
 use coffer_restart::advice::Decision;
 use serde::Serialize;
 
-/// Everything that is known of one Secret. No value, and no digest of one.
+/// The report on one Secret, from its source to its consumers. It contains no value, and no digest of one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Life {
@@ -29,7 +29,7 @@ pub struct Life {
     pub namespace: String,
     /// The Secret's name.
     pub name: String,
-    /// `None` when it does not exist.
+    /// The Secret's metadata, or `None` if it does not exist.
     pub secret: Option<SecretFacts>,
     /// The ExternalSecret that writes it, if one was found.
     pub source: Option<Source>,
@@ -41,7 +41,7 @@ pub struct Life {
     pub at_rest: AtRest,
     /// Each use by a pod.
     pub consumers: Vec<Consumer>,
-    /// What is broken, first link first.
+    /// The problems, from source to consumer.
     #[deprecated(note = "use `findings_of(Severity::Problem)`")]
     pub broken: Vec<String>,
     /// The sources and consumers whose state could not be determined.
@@ -56,11 +56,11 @@ pub struct Life {
     pub not_checked: Vec<String>,
     /// The consuming pods, by controller.
     pub workloads: Vec<Workload>,
-    /// The other objects that name it.
+    /// The objects other than pods that refer to the Secret.
     pub references: Vec<Reference>,
-    /// Other locations of its values.
+    /// Other locations of the Secret's values.
     pub copies: Vec<ValueCopy>,
-    /// The list requests.
+    /// The list requests that the report is based on, with their results.
     pub searched: Vec<Search>,
     /// Stale if a finding is a problem, otherwise unknown if one is undetermined.
     pub verdict: Verdict,
@@ -88,9 +88,9 @@ impl Life {
 /// Something that needs attention.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Finding {
-    /// Its effect on the verdict.
+    /// The finding's effect on the verdict.
     pub severity: Severity,
-    /// The part that it concerns.
+    /// Where on the way from the store to the pods the finding lies.
     pub part: Part,
     /// The description, without the command.
     pub message: String,
@@ -121,7 +121,7 @@ pub enum Severity {
     /// The verdict is at best unknown.
     #[default]
     Undetermined,
-    /// None.
+    /// The verdict is not affected.
     Warning,
 }
 
@@ -136,7 +136,7 @@ pub enum Part {
     /// The Secret.
     #[default]
     Secret,
-    /// Its stored copy.
+    /// The Secret's copy in the API server's storage.
     AtRest,
     /// A controller of consuming pods, or a pod without one.
     Workload,
@@ -186,30 +186,30 @@ impl SecretFacts {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
 pub enum AtRest {
-    /// By a provider with a key.
+    /// The copy is encrypted with a provider's key.
     Encrypted {
         /// The encryption provider.
         provider: String,
         /// The key's name.
         key: String,
-        /// Whether a write would use another one now.
+        /// Whether a write would use another key now.
         stale: bool,
-        /// Whether the server holds a key that opens it.
+        /// Whether the server has a key that decrypts the copy.
         readable: bool,
         /// Whether that key is no longer in the server's configuration file.
         #[serde(rename = "onlyInMemory")]
         only_in_memory: bool,
     },
-    /// It has a provider's prefix, but there were no keys to decrypt it with.
+    /// The copy has a provider's prefix, but there were no keys to decrypt it with.
     Unverified {
         /// The encryption provider.
         provider: String,
         /// The key's name.
         key: String,
     },
-    /// Not at all.
+    /// The copy is not encrypted.
     Plaintext,
-    /// The server does not say; why.
+    /// The encryption could not be determined.
     Unknown {
         /// The reason.
         why: String,
@@ -225,7 +225,7 @@ impl Default for AtRest {
 /// The consuming pods of one controller, or a pod without one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Workload {
-    /// `KIND/NAME`.
+    /// The controller or pod, as `KIND/NAME`.
     pub name: String,
     /// The names of its consuming pods.
     pub pods: Vec<String>,
@@ -252,7 +252,7 @@ impl From<Decision<'_>> for Workload {
 /// Another location of the value, or of an earlier value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct ValueCopy {
-    /// `KIND/NAME`.
+    /// The object that has the copy, as `KIND/NAME`.
     pub object: String,
     /// That object's namespace.
     pub namespace: String,
@@ -262,7 +262,7 @@ pub struct ValueCopy {
     pub keys: Vec<String>,
     /// Whether the copy is current.
     pub verdict: Verdict,
-    /// The evidence.
+    /// The evidence for the verdict, as a sentence.
     pub message: String,
     /// The command that removes or examines it, or "".
     pub fix: String,
@@ -278,7 +278,7 @@ pub struct Overview {
     pub summary: String,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
-    /// The list requests.
+    /// The list requests that the overview is based on, with their results.
     pub searched: Vec<Search>,
     /// The Secrets that exist or are referenced, by namespace and name.
     pub secrets: Vec<Row>,
@@ -298,17 +298,17 @@ pub struct Row {
     pub exists: bool,
     /// The verdict on its consumers, references, sync and certificate.
     pub verdict: Verdict,
-    /// False for "possibly stale" and unknown.
+    /// Whether the verdict is proven. It is false for "possibly stale" and unknown.
     pub certain: bool,
     /// The number of pods that use it.
     pub pods: usize,
-    /// The number of those that are stale, possibly stale or failing, or lack a key.
+    /// The number of its pods that are stale, possibly stale or failing, or lack a key.
     pub stale_pods: usize,
-    /// The number of those that are undetermined or not ready.
+    /// The number of its pods that are undetermined or not ready.
     pub unknown_pods: usize,
     /// The number of references by other objects.
     pub references: usize,
-    /// `synced`, `failed`, `overdue`, `outdated` or `edited`; "" without an ExternalSecret.
+    /// The state of its sync: `synced`, `failed`, `overdue`, `outdated` or `edited`, or "" without an ExternalSecret.
     pub sync: &'static str,
     /// The expiry of the certificate in `tls.crt`, or "".
     pub certificate_expires: String,
@@ -320,11 +320,14 @@ pub struct Row {
 mod tests {
     use std::collections::BTreeSet;
 
+    use coffer_inventory::consumers::starts::PodStart;
+    use coffer_inventory::external::Entry;
+    use coffer_inventory::input::InputKind;
+    use coffer_restart::{Action, Report, Step};
     use serde_json::{Value, json};
 
     use super::*;
-    use coffer_inventory::external::Entry;
-    use coffer_restart::{Action, Report, Step};
+    use crate::{FindingDetail, Listing, OwnerCondition, Trace, UncheckedHolder, UnderWay};
 
     fn paths(prefix: &str, value: &Value, into: &mut BTreeSet<String>) {
         for (key, member) in value.as_object().into_iter().flatten() {
@@ -355,26 +358,24 @@ mod tests {
             searched: vec![Search::default()],
             ..Life::default()
         };
-        let overview = crate::report::row::Listing::from(Overview {
-            secrets: vec![Row::default()],
-            ..Overview::default()
-        });
+        let overview = Listing::from(Overview { secrets: vec![Row::default()], ..Overview::default() });
         let step = Step { name: text(), action: Action::Manual, message: text(), fix: text() };
         let restart =
             Report { namespace: text(), verdict: Verdict::Stale, workloads: vec![step], problems: vec![] };
+
         let mut found = BTreeSet::new();
-        for report in
-            [json!(life), json!(crate::evaluate::facts::Trace::default()), json!(overview), json!(restart)]
-        {
+        for report in [json!(life), json!(Trace::default()), json!(overview), json!(restart)] {
             paths("", &report, &mut found);
         }
-        let conditions = json!({"findingDetails": [crate::evaluate::facts::FindingDetail::default()], "underWay": [crate::evaluate::under_way::UnderWay::default()], "ownerConditions": [crate::search::owner::OwnerCondition::default()], "uncheckedHolders": [crate::search::holders::unchecked::UncheckedHolder::default()]});
-        paths("", &conditions, &mut found);
-        paths(
-            "",
-            &json!({"kind": coffer_inventory::input::InputKind::Secret, "starts": [coffer_inventory::consumers::starts::PodStart::default()]}),
-            &mut found,
-        );
+        let nested = json!({
+            "findingDetails": [FindingDetail::default()],
+            "underWay": [UnderWay::default()],
+            "ownerConditions": [OwnerCondition::default()],
+            "uncheckedHolders": [UncheckedHolder::default()],
+        });
+        paths("", &nested, &mut found);
+        paths("", &json!({"kind": InputKind::Secret, "starts": [PodStart::default()]}), &mut found);
+
         let page = include_str!("../../../../docs/reference/trace.md");
         let documented = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         assert_eq!(found, documented.map(str::to_owned).collect());

@@ -13,16 +13,16 @@ use super::Severity;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Standing {
-    /// It has the current value.
+    /// The object has the current value.
     Current,
     /// A restart, a rotation or the kubelet is delivering the value.
     InProgress,
-    /// The evidence does not decide.
+    /// The evidence does not show whether the value is current.
     #[default]
     Unknown,
-    /// It is older than a write that may have changed nothing.
+    /// The object is older than a write of the Secret that may have changed nothing.
     PossiblyStale,
-    /// It is known to be stale or broken, and stays so until a person acts.
+    /// The object is known to be stale or broken, and stays so until a person acts.
     Stale,
 }
 
@@ -30,20 +30,21 @@ pub enum Standing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Outlook {
-    /// A restart, a refresh or the kubelet ends it, even if that takes long.
+    /// A restart, a refresh or the kubelet will end the finding, even if that takes long.
     Passing,
-    /// It ends soon or not at all, like a failed request.
+    /// The finding ends soon or not at all, like a failed request.
     Open,
-    /// It lasts until a person acts.
+    /// The finding lasts until a person acts.
     NeedsPerson,
 }
 
 impl Standing {
-    /// From most to least urgent.
+    /// All standings, from most to least urgent.
     pub const ALL: &[Self] =
         &[Self::Stale, Self::PossiblyStale, Self::Unknown, Self::InProgress, Self::Current];
 
-    /// That of a verdict on which nothing is at work.
+    /// Returns the standing of a `verdict` while no restart or rotation is in progress. `certain` says whether a
+    /// stale verdict is proven.
     pub fn of(verdict: Verdict, certain: bool) -> Self {
         match verdict {
             Verdict::Current => Self::Current,
@@ -53,7 +54,7 @@ impl Standing {
         }
     }
 
-    /// As in JSON and in metrics.
+    /// Returns the name that JSON and metrics use, such as `possiblyStale`.
     pub fn name(self) -> &'static str {
         match self {
             Self::InProgress => "inProgress",
@@ -62,7 +63,7 @@ impl Standing {
         }
     }
 
-    /// The words for people.
+    /// Returns the name for display, such as "possibly stale".
     pub fn label(self) -> &'static str {
         match self {
             Self::Current => "current",

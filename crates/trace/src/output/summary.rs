@@ -6,13 +6,14 @@ use coffer_inventory::text::count;
 
 use super::standing::Standing;
 
-/// A finished rotation and a wrong file look the same, so this does not affect the verdict.
+/// The warning that a searched value was not found. A finished rotation and a wrong file look the same, so it does
+/// not affect the verdict.
 pub(crate) const OLD_VALUE_NOT_FOUND: &str = "the given old value was found nowhere";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
-/// No list of forms is complete, so every search for a given value names this as not checked.
+/// What every search for a given value lists as not checked, because no list of references or encodings is complete.
 pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";
 
-/// The result for one Secret, which has this `standing` and `findings` with those.
+/// Returns the result for one Secret, given its overall `standing` and the standing of each of its `findings`.
 pub(crate) fn of_one(standing: Standing, findings: &[Standing], is_fully_checked: bool) -> String {
     let number = |noun| count(findings.iter().filter(|it| **it == standing).count(), noun);
     match standing {
@@ -44,7 +45,7 @@ pub(crate) fn of_listing(standings: &[Standing]) -> String {
     of_several(&count(standings.len(), "Secret"), standings)
 }
 
-/// Keeps a wrong file from looking like a clean `result`.
+/// Adds a warning to `result` if a given value was found nowhere, so that a wrong file does not look like success.
 pub(crate) fn qualified(result: String, has_unfound_value: bool) -> String {
     if has_unfound_value { format!("{result}, but {OLD_VALUE_NOT_FOUND}. {CHECK_FILE}") } else { result }
 }
@@ -60,12 +61,13 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// `result` has no final period.
+    /// Creates a summary. `result` must not end with a period.
     pub fn new(result: &str, not_checked: &[String]) -> Self {
         Self { result: result.to_owned(), not_checked: not_checked.to_vec() }
     }
 
-    /// The line with the unchecked parts that fit into `width` bytes, and at least one.
+    /// Returns the line with as many unchecked parts as fit into `width` bytes, but at least one. The others are
+    /// counted, and followed by `hint`.
     pub fn shortened(&self, width: usize, hint: &str) -> String {
         let whole = self.to_string();
         let all = self.not_checked.len();

@@ -13,7 +13,7 @@ const FLAG: &str = "--acknowledge";
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Waiver {
-    /// `[NAMESPACE:]KIND/NAME`, quoted for a shell.
+    /// The argument of `--acknowledge`: `[NAMESPACE:]KIND/NAME`, quoted for a shell.
     pub name: String,
     /// What that name stands for.
     pub subject: Waived,
@@ -41,12 +41,12 @@ impl Waiver {
         Self { name: text::quote(&ObjectRef::new(LIST, "", resource).to_string()), subject }
     }
 
-    /// The flag of `coffer trace` that gives it.
+    /// Returns the flag of `coffer trace` that gives this acknowledgement.
     pub(crate) fn flag(&self) -> String {
         format!("{FLAG} {}", self.name)
     }
 
-    /// The reverse of [`Self::flag`], for a report that has lost its types.
+    /// Parses the result of [`Self::flag`], for a report that has only its strings.
     pub(crate) fn from_flag(flag: &str) -> Option<Self> {
         let name = flag.strip_prefix(FLAG)?.strip_prefix(' ')?;
         let list = name.trim_matches('\'').strip_prefix(LIST).and_then(|it| it.strip_prefix('/'));

@@ -41,7 +41,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The objects that require a key which the Secret lacks, unless one of their pods is reported for that.
+    /// Reports the objects that require a key which the Secret lacks, unless one of their pods is reported for that.
     fn references(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         for Referrer { object, usage, missing, .. } in &facts.referrers {
             let mut pods = facts.holders.iter().filter(|it| it.pod.workload == **object);
@@ -99,9 +99,12 @@ impl<'a> Judge<'a> {
         // Only an object with an interval ever becomes overdue.
         let later = self.inventory.now + jiff::SignedDuration::from_hours(30 * 24);
 
+        let is_pushed_periodically = |referrer: &Referrer<'_>| match referrer.usage {
+            Usage::Pushed(push) => push.ready && push.replaces && push.is_overdue(later),
+            _ => false,
+        };
         let mut pushers = facts.referrers.iter().filter(|it| *it.object == copy.object && !it.is_former);
-        let is_pushed =
-            pushers.any(|it| matches!(it.usage, Usage::Pushed(push) if push.ready && push.replaces && push.is_overdue(later)));
+        let is_pushed = pushers.any(is_pushed_periodically);
 
         let writers = self.inventory.writers(&ObjectKey::new(copy.namespace(), &copy.object.name));
         let has_store =
@@ -113,7 +116,7 @@ impl<'a> Judge<'a> {
         is_pushed || is_pulled
     }
 
-    /// The old values that normally nothing reads.
+    /// Warns about the objects that keep an old value where normally nothing reads it.
     fn records(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         let mut names = Vec::new();
         for Match { object, usage, .. } in &facts.records {
@@ -128,7 +131,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The holders and the incomplete lists that nobody has acknowledged.
+    /// Reports the possible holders and the incomplete lists that nobody has acknowledged.
     fn unchecked_holders(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         for holder in facts.unchecked.iter().filter(|it| !it.acknowledged) {
             let name = holder.name(&self.subject.key.namespace);

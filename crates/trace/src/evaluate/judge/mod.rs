@@ -25,13 +25,14 @@ use crate::search::options::Options;
 const SOURCE_VALUE: &str = "the source's value";
 pub(crate) const AT_REST: &str = "encryption at rest";
 
+/// Evaluates the [`Facts`] about one Secret or ConfigMap.
 pub(crate) struct Judge<'a> {
     pub(crate) subject: &'a Subject,
     pub(crate) inventory: &'a Inventory,
     pub(crate) options: &'a Options,
 }
 
-/// A finding before it is put into words.
+/// A finding before its message is rendered.
 struct TypedFinding<'a> {
     part: Part,
     severity: Severity,
@@ -52,7 +53,8 @@ struct Findings<'a> {
 }
 
 impl<'a> Findings<'a> {
-    /// The finding has no remedy, the standing of its severity and an open outlook, until the caller sets others.
+    /// Adds a finding without a remedy, with the standing of its severity and an open outlook. The caller may change
+    /// those.
     fn add(&mut self, severity: Severity, cause: Cause<'a>) -> &mut TypedFinding<'a> {
         let standing = severity.into();
         self.all.push_mut(TypedFinding {
@@ -74,6 +76,7 @@ impl<'a> Findings<'a> {
         self.skipped(SOURCE_VALUE);
     }
 
+    /// Adds `part` to the report's list of what was not checked, unless it is there already.
     fn skipped(&mut self, part: &str) {
         if !self.not_checked.iter().any(|known| known == part) {
             self.not_checked.push(part.to_owned());
@@ -133,7 +136,8 @@ impl<'a> Judge<'a> {
         found
     }
 
-    /// A stuck rotation or restart holds no wait, because a rotation waits for that very trace.
+    /// Reports the rotations and restarts that need a person. A wait leaves them out, because the rotation itself may
+    /// be waiting for this trace.
     fn stuck_changes(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         if self.options.mode().waits() {
             return;
@@ -146,7 +150,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A report is in progress while a change is, even without a finding.
+    /// Returns `InProgress` while a rotation or restart is under way, so that a report says so even without a
+    /// finding.
     fn standing_of_changes(&self, facts: &Facts<'_>) -> Standing {
         let is_changing = facts.under_way.iter().any(|it| it.standing != Standing::Current);
         if is_changing && !self.options.mode().waits() { Standing::InProgress } else { Standing::Current }

@@ -65,12 +65,13 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A value that the change has lost holds only a person's revocation, and is otherwise a warning.
+    /// Reports the keys whose value the change has lost. That blocks only a person's revocation, and is otherwise a
+    /// warning.
     fn losses(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         for (key, loss) in &facts.losses {
             let cause = Cause::Loss { key, loss: *loss };
 
-            // The longer name excuses no key of another object.
+            // `Key/SECRET.KEY` acknowledges the key of this Secret only, and `Key/KEY` that of any object.
             let of_this_object = ObjectRef::new("Key", "", format!("{}.{key}", self.subject.key.name));
             let of_any_object = ObjectRef::new("Key", "", key);
             let is_acknowledged =

@@ -28,7 +28,7 @@ impl<'a> Judge<'a> {
         self.origin(facts, found);
     }
 
-    /// What the comparison with the stores has shown.
+    /// Reports what the comparison of the Secret with the stores of `external` has shown.
     fn comparison(&self, external: &'a External, source: &'a Source, found: &mut Findings<'a>) {
         let exists = self.subject.secret.is_some();
         let evidence = source.evidence.as_str();
@@ -67,7 +67,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A pinned version, or a template, can keep an old value in use although the Secret is in sync.
+    /// Reports a pinned version or a template that can keep an old value in use although the Secret is in sync.
     fn pins(&self, external: &'a ObjectRef, source: &'a Source, facts: &Facts<'_>, found: &mut Findings<'a>) {
         for entry in source.entries.iter().filter(|entry| entry.pinned) {
             found.add(Warning, Cause::Sync(external, SyncCause::Pinned(entry)));
@@ -88,7 +88,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A Secret without a visible ExternalSecret can still have a source.
+    /// Reports the source of a Secret that no visible ExternalSecret writes, such as another controller or a CSI
+    /// driver.
     fn other_owner(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         let Some(secret) = &self.subject.secret else { return };
         let owner = facts.owner.as_ref().filter(|it| it.has_source).map(|it| &it.object);
@@ -120,7 +121,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The Secret from which a controller copies this one.
+    /// Reports the result of the comparison with the Secret from which this one is copied.
     fn origin(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         match &facts.origin {
             Some((Verdict::Stale, description)) => {
@@ -137,7 +138,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// What the status of an ExternalSecret says.
+/// Reports an ExternalSecret whose status shows a failed, late or outdated sync.
 fn sync_status<'a>(external: &'a External, source: &'a Source, found: &mut Findings<'a>) {
     let object = &external.object;
     if !source.ready {

@@ -38,7 +38,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The finding on the value in a `group` of pods, which have the same use and the same result.
+    /// Reports the value in a `group` of pods, which have the same use and the same result.
     fn values(&self, group: &[&'a Holder<'a>], facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         let first = group[0];
         let uses = Uses { first, pods: group.len() };
@@ -65,7 +65,7 @@ impl<'a> Judge<'a> {
                 let (replacement, remedy) = self.replacement(group, facts);
                 let finding = found.add(Problem, Cause::StaleUse(uses, replacement));
                 if matches!(replacement, Replacement::CachedOnNode(_) | Replacement::StatefulSetWaits) {
-                    // No restart ends these.
+                    // A restart does not help in these cases.
                     return;
                 }
                 finding.remedy = remedy;
@@ -112,7 +112,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// One finding for each workload and verdict, however many uses its pods have.
+/// Reports unhealthy pods, with one finding for each workload and verdict, however many uses the pods have.
 fn health<'a>(facts: &'a Facts<'a>, found: &mut Findings<'a>) {
     let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
     for holder in facts.holders.iter().filter(|it| it.consumer.is_unhealthy()) {
@@ -148,9 +148,9 @@ fn vacancies<'a>(facts: &'a Facts<'a>, found: &mut Findings<'a>) {
 fn groups<'a, T>(items: &'a [T], consumer: impl Fn(&'a T) -> &'a Consumer) -> Vec<Vec<&'a T>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for item in items {
-        let it = consumer(item);
-        let result = (it.state as u8, it.verdict, it.certain);
-        groups.entry((&it.workload, &it.kind, &it.place, result)).or_default().push(item);
+        let consumer = consumer(item);
+        let result = (consumer.state as u8, consumer.verdict, consumer.certain);
+        groups.entry((&consumer.workload, &consumer.kind, &consumer.place, result)).or_default().push(item);
     }
     groups.into_values().collect()
 }

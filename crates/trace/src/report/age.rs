@@ -8,16 +8,16 @@ use coffer_inventory::text;
 use coffer_inventory::words::names_credential;
 use serde::Serialize;
 
-/// By so many seconds, a record can follow the write that it describes.
+/// The seconds by which a rotation's record can be later than the write that it describes.
 const RECORDING_DELAY: i64 = 5;
 
 /// The age of the oldest credential in a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Age {
-    /// The key that has it.
+    /// The key that contains the credential.
     pub key: String,
-    /// In RFC 3339.
+    /// Since when the key has its value, in RFC 3339.
     pub since: String,
     /// Where that time comes from.
     pub basis: Basis,
@@ -27,7 +27,8 @@ pub struct Age {
 pub(crate) struct KeyDates(BTreeMap<String, (i64, Basis)>);
 
 impl KeyDates {
-    /// `rotated` is when a rotation has created the current values. After an undo, that precedes their write.
+    /// Dates each key by its last write. `rotated` is when a rotation created the current values, which after an undo
+    /// precedes their write.
     pub(crate) fn new(timeline: &Timeline, rotated: Option<(i64, Basis)>) -> Self {
         let proven = BTreeSet::from_iter(timeline.proven_changes().map(|(key, _)| key));
         let date = |key: &String, written: i64| match rotated {
@@ -39,7 +40,8 @@ impl KeyDates {
         Self(present.map(|(key, written)| (key.clone(), date(key, written))).collect())
     }
 
-    /// A version from after the key's last write has either changed another field, or not arrived.
+    /// Uses the store's creation time of each key's version where that is no later than the key's date. A later
+    /// version has either changed another field, or not arrived.
     pub(crate) fn add_versions(&mut self, version_of: impl Fn(&str) -> Option<i64>) {
         for (key, date) in &mut self.0 {
             if let Some(created) = version_of(key).filter(|created| *created <= date.0) {
@@ -48,7 +50,8 @@ impl KeyDates {
         }
     }
 
-    /// A user name never changes, so the oldest key counts only among those whose name suggests a credential.
+    /// Returns the age of the oldest key whose name suggests a credential, or else of the newest key. The oldest of
+    /// all keys would often be a user name, which never changes.
     pub(crate) fn age(&self) -> Option<Age> {
         let credentials = self.0.iter().filter(|(key, _)| names_credential(key));
         let oldest = credentials.min_by_key(|(_, date)| date.0);

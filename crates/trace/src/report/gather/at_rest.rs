@@ -9,7 +9,8 @@ use serde::Deserialize;
 use crate::output::AtRest;
 use crate::search::options::Options;
 
-/// Takes what the caller has read from a store, and otherwise queries the API server.
+/// Determines how `subject` is encrypted, from what the caller has read from the storage, or else by querying the API
+/// server.
 pub(super) async fn find(client: &Client, options: &Options, subject: &Subject) -> AtRest {
     if subject.is_absent() {
         return AtRest::default();

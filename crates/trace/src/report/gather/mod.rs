@@ -31,9 +31,9 @@ use crate::search::pass::Case;
 /// Whether [`life`] reads external stores.
 #[derive(Debug, Clone)]
 pub enum Ask {
-    /// It does, through these proxies.
+    /// The stores are read, through these proxies.
     Source(Box<Proxies>),
-    /// It does not.
+    /// No store is read.
     Nobody,
 }
 
@@ -88,7 +88,7 @@ pub fn report<'a>(
     })
 }
 
-/// Whether a pod that has not ended uses the Secret, which need not exist. A failed list counts as one.
+/// Whether a pod that has not ended uses the Secret, which need not exist. It is true if the pods cannot be listed.
 pub async fn has_users(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> bool {
     is_used(client, key, clock).await.unwrap_or(true)
 }
@@ -111,7 +111,10 @@ pub async fn report_on(
     options: &Options,
 ) -> Result<Traces, Error> {
     let names = |kind| Vec::from_iter(inputs.iter().filter(|it| it.kind == kind).map(|it| it.name.clone()));
-    let (secrets, maps, mut traces) = (names(InputKind::Secret), names(InputKind::ConfigMap), Vec::new());
+    let secrets = names(InputKind::Secret);
+    let maps = names(InputKind::ConfigMap);
+
+    let mut traces = Vec::new();
     if !secrets.is_empty() {
         traces = report(client, namespace, &secrets, options).await?.items;
     }
@@ -121,7 +124,7 @@ pub async fn report_on(
     Ok(Traces::new(traces))
 }
 
-/// A ConfigMap has consumers and pod templates. Nothing is searched for its values.
+/// Traces the pods and pod templates that use the named ConfigMaps. No search for copies of their values is made.
 async fn config_maps(
     client: &Client,
     namespace: &str,
@@ -130,15 +133,18 @@ async fn config_maps(
 ) -> Result<Vec<Trace>, Error> {
     let mut subjects = Vec::new();
     for name in &names {
-        let (key, recent) = (ObjectKey::new(namespace, name), options.recent_reads.as_deref());
+        let key = ObjectKey::new(namespace, name);
+        let recent = options.recent_reads.as_deref();
         subjects.push(Subject::read_as(client, InputKind::ConfigMap, key, recent).await?);
     }
     options.copies.date_all(&mut subjects);
-    // Each was named, so a wait does not take its absence as neutral.
+
+    // The caller has named each ConfigMap, so a wait does not excuse its absence.
     let options =
         &Options { awaited: if options.mode().waits() { names } else { Vec::new() }, ..options.clone() };
     let inventory =
         &Inventory::with_all_uses().fill(client, &*options.clock, namespace, &kinds::for_config_maps()).await;
+
     let tracer = Tracer { client, options, inventory };
     let mut traces = Vec::new();
     for subject in &subjects {

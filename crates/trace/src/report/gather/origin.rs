@@ -14,7 +14,7 @@ use super::tracer::Tracer;
 use crate::search::copies::{follow, remote, values};
 use crate::search::holders::unchecked::Acknowledged;
 
-/// The Secrets that are followed towards the source of a copy.
+/// The most Secrets that are followed towards the source of a copy.
 const MAX_SUPPLIERS: usize = 32;
 
 /// A Secret from which another one, its recipient, takes values.
@@ -111,8 +111,8 @@ impl Tracer<'_> {
 }
 
 impl Supplier {
-    /// A store of the `kubernetes` provider may be for another cluster. Only a common value shows that the Secret of
-    /// that name which was `read` here is the same one.
+    /// Whether the Secret that was `read` here may only share its name with the supplier. A store of the `kubernetes`
+    /// provider may be for another cluster, and only a common value shows that it is not.
     fn may_be_in_another_cluster(&self, read: &Result<Subject, Error>, root: &ObjectKey) -> bool {
         match read {
             _ if self.is_mirror => false,

@@ -15,36 +15,39 @@ use crate::evaluate::facts::Trace;
 use crate::search::options::Options;
 use crate::search::pass::Case;
 
-/// The traces of one pass. Each keeps its Secret and its earlier values in memory.
+/// The most traces in one pass. Each keeps its Secret and its earlier values in memory.
 const MAX_SHARED: usize = 256;
-/// The same in a limited search, where each can need the inventory of another namespace.
+/// The most traces in a pass that is limited to some namespaces, where each can need the inventory of another one.
 const MAX_LIMITED: usize = 16;
-/// A pass waits for further traces as long as the last one has taken, within these limits.
+/// The least and the most time for which a pass waits for further traces. Within these, it waits as long as the last
+/// pass took.
 const GATHERING: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
 type Request = ((ObjectKey, Options), oneshot::Sender<Result<Trace, ApiError>>);
 
-/// Makes one pass at a time, on a blocking thread, for all traces that are waiting.
+/// Runs one pass over the cluster at a time, on a blocking thread, for all traces that are waiting.
 #[derive(Clone)]
 pub struct Passes(mpsc::UnboundedSender<Request>);
 
 impl Passes {
-    /// Starts a task that ends with the last clone.
+    /// Starts the task that runs the passes. It ends when the last clone of the result is dropped.
     pub fn start(client: Client, clock: Arc<dyn Clock>) -> Self {
         let (sender, mut queue) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let mut taken = Duration::ZERO;
+            let mut last_duration = Duration::ZERO;
             while let Some(first) = queue.recv().await {
-                clock.sleep(taken.clamp(GATHERING.0, GATHERING.1)).await;
+                clock.sleep(last_duration.clamp(GATHERING.0, GATHERING.1)).await;
+
                 let ((_, options), _): &Request = &first;
                 let limit = if options.searched_namespaces.is_empty() { MAX_SHARED } else { MAX_LIMITED };
                 let waiting = [first].into_iter().chain(std::iter::from_fn(|| queue.try_recv().ok()));
                 let requests = waiting.take(limit).collect();
+
                 let client = client.clone();
                 let begun = clock.monotonic();
                 _ = tokio::task::spawn_blocking(move || Handle::current().block_on(serve(&client, requests)))
                     .await;
-                taken = clock.monotonic().saturating_sub(begun);
+                last_duration = clock.monotonic().saturating_sub(begun);
             }
         });
         Self(sender)
@@ -64,21 +67,24 @@ impl Passes {
     }
 }
 
-/// Ends early if no caller waits any more.
+/// Runs one pass for `requests`, and replies to each. It ends early if no caller waits any more.
 async fn serve(client: &Client, requests: Vec<Request>) {
     let (wanted, mut replies): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
     let work = async {
-        let (mut cases, mut reads) = (Vec::new(), Vec::new());
+        let mut cases = Vec::new();
+        let mut reads = Vec::new();
         for (key, options) in &wanted {
             reads.push(Case::read(client, key.clone(), options).await.map(|it| cases.push(it)));
         }
         (reads, tracer::trace_all(client, cases).await.into_iter())
     };
+
     let (reads, mut traces) = tokio::select! {
         biased;
         _ = join_all(replies.iter_mut().map(oneshot::Sender::closed)) => return,
         done = work => done,
     };
+
     for (reply, read) in replies.into_iter().zip(reads) {
         if let Some(result) = read.map(|()| traces.next()).transpose() {
             _ = reply.send(result.map_err(ApiError::from));

@@ -32,7 +32,8 @@ fn store(namespace: &str, remote: &str) -> Stored {
     ("secretstores", json!({"metadata": {"namespace": namespace, "name": "s"}, "spec": spec}))
 }
 
-/// It has generation 2, and its last sync before the change was of the generation `synced`.
+/// An ExternalSecret of generation 2 that reads the key `db`. Its last sync, before the change, was of the generation
+/// `synced`.
 fn reader(namespace: &str, synced: u8) -> Stored {
     let object = json!({"metadata": {"namespace": namespace, "name": "db", "generation": 2},
         "spec": {"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]},
@@ -129,7 +130,9 @@ async fn an_isolated_search_has_the_same_result_whatever_another_namespace_store
         ("record", json!({}), vec![], true),
     ] {
         let mut isolation = Isolation::new("ns");
-        isolation.known.extend((claim == "record").then(|| ObjectKey::new("far", "db")));
+        if claim == "record" {
+            isolation.known.push(ObjectKey::new("far", "db"));
+        }
         let objects = |value, written| {
             let secrets =
                 [secret("ns", NEW, CHANGE, annotations.clone()), secret("far", value, written, json!({}))];
@@ -207,7 +210,9 @@ async fn a_report_calls_no_absent_secret_stale_and_a_wait_still_holds_for_it() {
         target.1["metadata"]["name"] = "neighbour".into();
         let mut objects =
             vec![secret("ns", NEW, CHANGE, json!({})), store("ns", "source"), reader("ns", 2), neighbour];
-        objects.extend(exists.then_some(target));
+        if exists {
+            objects.push(target);
+        }
 
         let verdict = |trace: Trace| {
             trace.life.copies.iter().find(|it| it.object == "Secret/neighbour").map(|it| it.verdict)

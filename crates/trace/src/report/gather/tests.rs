@@ -26,10 +26,12 @@ fn object(path: &str) -> Option<Json> {
     path.contains("/pods?").then(|| json!({"metadata": {}, "items": [pod]}))
 }
 
-/// Answers one request. Every exec prints `output`.
+/// Responds to one request. Every exec prints `output`.
 async fn respond(stream: TcpStream, output: &str) -> io::Result<()> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while 2 < stream.read_line(&mut head).await? {}
+
     if let Some(key) = head.lines().find_map(|line| line.strip_prefix("sec-websocket-key: ")) {
         let accept = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes()));
         let mut response = format!(
@@ -45,6 +47,7 @@ async fn respond(stream: TcpStream, output: &str) -> io::Result<()> {
         stream.write_all(&response).await?;
         return io::copy(&mut stream, &mut io::sink()).await.map(drop);
     }
+
     let (code, body) = match head.split(' ').nth(1).and_then(object) {
         Some(object) => (200, object),
         None => (404, json!({"status": "Failure", "code": 404, "reason": "NotFound", "message": ""})),
@@ -63,6 +66,7 @@ async fn a_given_value_that_only_a_container_has_was_found() {
             }
         });
         let client = Client::try_from(kube::Config::new(url.parse().unwrap())).unwrap();
+
         for follow_copies in [false, true] {
             let value_search = Some(Arc::new(ValueSearch::new(Value::from_file(b"old-value-001").unwrap())));
             let defaults = Options::new(Arc::new(SystemClock::new()));
@@ -79,7 +83,8 @@ async fn a_given_value_that_only_a_container_has_was_found() {
 async fn waiting_traces_share_a_pass_and_a_later_one_gets_the_next() {
     let (lists, mut listing) = tokio::sync::mpsc::unbounded_channel();
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let (lists, path) = (lists.clone(), request.uri().path().to_owned());
+        let lists = lists.clone();
+        let path = request.uri().path().to_owned();
         async move {
             let secret = |name: &str, owner: &str| {
                 let data = json!({"a": STANDARD.encode(format!("value-of-{owner}"))});
@@ -101,6 +106,7 @@ async fn waiting_traces_share_a_pass_and_a_later_one_gets_the_next() {
                 .body(kube::client::Body::from(body.to_string().into_bytes()))
         }
     });
+
     let clock = Arc::new(SystemClock::new());
     let passes = Passes::start(Client::new(service, "ns"), clock.clone());
     let copies = |namespace: &str| {
@@ -109,6 +115,7 @@ async fn waiting_traces_share_a_pass_and_a_later_one_gets_the_next() {
             .trace(ObjectKey::new(namespace, "db"), options)
             .map(|it| it.ok().map(|it| it.life.copies.len()))
     };
+
     let late = async {
         let first = listing.recv().await.unwrap();
         let server = async {

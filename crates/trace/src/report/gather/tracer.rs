@@ -27,7 +27,7 @@ use crate::search::pass::{Case, Pass};
 use crate::search::pods::PodSearch;
 use crate::search::{comparison, losses, vacancy};
 
-/// Makes one pass over the cluster, and returns one report for each case.
+/// Runs one pass over the cluster, and returns one report for each case.
 pub(super) async fn trace_all(client: &Client, cases: Vec<Case<'_>>) -> Vec<Trace> {
     let Some(pass) = Pass::run(client, cases).boxed().await else { return Vec::new() };
 
@@ -52,12 +52,12 @@ pub(super) async fn trace_all(client: &Client, cases: Vec<Case<'_>>) -> Vec<Trac
 pub(super) struct Tracer<'a> {
     pub(super) client: &'a Client,
     pub(super) options: &'a Options,
-    /// That of the traced Secret. It has the ExternalSecrets and stores of all namespaces.
+    /// The inventory of the traced Secret. It has the ExternalSecrets and stores of all namespaces.
     pub(super) inventory: &'a Inventory,
 }
 
 impl<'a> Tracer<'a> {
-    /// Everything about the Secret that has this `index` in the pass.
+    /// Gathers all facts about the Secret that has this `index` in the pass.
     async fn gather(&self, pass: &Pass<'_>, index: usize) -> Facts<'a> {
         let Self { client, options, inventory } = *self;
         let case = &pass.cases[index];
@@ -92,7 +92,7 @@ impl<'a> Tracer<'a> {
         facts
     }
 
-    /// The way of a value from its source to the pods and references that `local` has.
+    /// Gathers the facts about a value's way from its source to the pods and references in the inventory `local`.
     pub(super) async fn delivery<'l>(&self, subject: &Subject, local: &'l Inventory) -> Facts<'l>
     where
         'a: 'l,
@@ -213,7 +213,7 @@ impl<'a> Tracer<'a> {
     ) -> Trace {
         let facts = Facts { acknowledged, is_copy: true, ..self.delivery(subject, local).await };
 
-        // The stored copies are those of the traced Secrets, which can have the same names.
+        // `at_rest` describes the traced Secrets by name, and a copy can have the same name.
         let options = &Options { at_rest: BTreeMap::new(), ..self.options.clone() };
         let conclusion = Judge { subject, inventory: local, options }.conclude(&facts);
         Trace::new(subject, facts, conclusion)

@@ -14,14 +14,14 @@ use serde_json::Value as Json;
 
 #[derive(Default)]
 pub(super) struct Births {
-    /// By UID.
+    /// The revision at which each pod was created, by its UID.
     revisions: HashMap<String, u64>,
     /// The result of [`are_comparable`], unless a watch has been interrupted since.
     pub(super) are_comparable: Option<bool>,
 }
 
 impl Births {
-    /// `is_event` is false for the items of a list.
+    /// Applies a change of a pod. `is_event` is true if a watch event brought it, and false for an item of a list.
     pub(super) fn replace(&mut self, old: Option<&Pod>, new: Option<&Pod>, is_event: bool) {
         let known = old.and_then(|old| self.revisions.remove(&old.uid));
         let Some(new) = new.filter(|it| !it.uses.is_empty()) else { return };
@@ -30,7 +30,9 @@ impl Births {
             Some(old) => known.filter(|it| old.uid == new.uid && Some(*it) <= new.revision),
             None => new.revision.filter(|_| is_event),
         };
-        self.revisions.extend(birth.map(|revision| (new.uid.clone(), revision)));
+        if let Some(revision) = birth {
+            self.revisions.insert(new.uid.clone(), revision);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -42,8 +44,8 @@ impl Births {
     }
 }
 
-/// Whether pods and Secrets take their revisions from one counter: that of pods lies between two readings of that of
-/// Secrets. `None` if a request fails.
+/// Whether pods and Secrets take their revisions from one counter, in which case the revision of a list of pods lies
+/// between those of two lists of Secrets. `None` if a request fails.
 pub(super) async fn are_comparable(client: &Client, namespace: &str) -> Option<bool> {
     // With a namespace and a name, a list reads one key.
     let namespace = if namespace.is_empty() { "default" } else { namespace };

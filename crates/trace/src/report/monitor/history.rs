@@ -9,10 +9,10 @@ use coffer_inventory::verdict::Evidence;
 
 use super::watched::{Fingerprint, Watched};
 
-/// The values that are kept of one key. A return to an earlier one than these counts as a change.
+/// The most values that are kept of one key. A return to a value that is older than these counts as a change.
 const MAX_VERSIONS: usize = 8;
 
-/// The versions of each key, newest first. It is empty until the Secret is written, which most never are.
+/// The versions of each key, newest first. It stays empty until the Secret changes, which most never do.
 #[derive(Default)]
 pub(super) struct History(BTreeMap<String, Vec<Version>>);
 
@@ -26,6 +26,8 @@ impl History {
     /// Adds a write or a deletion that has arrived at `now`.
     pub(super) fn note(&mut self, old: Option<&Watched>, new: Option<&Watched>, now: i64) {
         let time = |secret: &Watched, key: &str| secret.outline.timeline.periods.get(key)?.first()?.since;
+
+        // The first change that is seen starts the history with the values before it.
         if self.0.is_empty() {
             let Some(old) = old else { return };
             let first = |(key, value): (&String, _)| {
@@ -33,10 +35,12 @@ impl History {
             };
             self.0.extend(old.values().map(first));
         }
+
         let present = BTreeMap::from_iter(new.into_iter().flat_map(Watched::values));
         for key in present.keys() {
             self.0.entry((*key).clone()).or_insert_with(|| vec![Version { value: None, since: Some(0) }]);
         }
+
         let written = old.and_then(|it| it.outline.written);
         for (key, versions) in &mut self.0 {
             let value = present.get(key).copied();
@@ -50,7 +54,7 @@ impl History {
         }
     }
 
-    /// Replaces the times of the metadata with those of the comparisons.
+    /// Replaces the periods in `timeline`, which come from metadata, with the changes that the monitor has observed.
     pub(super) fn date(&self, timeline: &mut Timeline) {
         for (key, versions) in &self.0 {
             let period = |it: &Version| Period {
@@ -62,7 +66,7 @@ impl History {
         }
     }
 
-    /// Forgets the keys that were removed before `time`.
+    /// Drops the keys that were removed before `time`.
     pub(super) fn forget_removals(&mut self, time: i64) {
         self.0.retain(|_, versions| versions[0].value.is_some() || Some(time) <= versions[0].since);
     }

@@ -9,18 +9,19 @@ use coffer_runtime::api::ObjectKey;
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// By the Secrets that they use, write or name.
-    by_secret: Shelf,
+    /// Objects, by the Secrets that they use, write or name.
+    by_secret: ObjectsByKey,
     /// Nodes, events, ReplicaSets and pods, by the context that they describe.
-    describing: Shelf,
+    describing: ObjectsByKey,
     /// Pods and workloads, by the contexts that they depend on.
-    depending: Shelf,
+    depending: ObjectsByKey,
 }
 
 impl Index {
     /// Replaces one version of an object with the next. Returns the Secrets to evaluate, with repetitions.
     pub(super) fn replace(&mut self, old: Option<Arc<Reduced>>, new: Option<Arc<Reduced>>) -> Vec<ObjectKey> {
         let affects_pods = !old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| old.describes_as(new));
+
         let mut affected = Vec::new();
         for (object, is_present) in [(old, false), (new, true)] {
             let Some(object) = object else { continue };
@@ -31,12 +32,13 @@ impl Index {
             for context in object.depends_on() {
                 self.depending.set(&context, &object, is_present);
             }
+
             if let Some(context) = object.describes() {
                 self.describing.set(&context, &object, is_present);
                 if affects_pods {
                     let relayed = self.depending.get(&context).filter_map(|it| it.relays());
-                    let lenders = relayed.flat_map(|context| Vec::from_iter(self.depending.get(&context)));
-                    affected.extend(self.depending.get(&context).chain(lenders).flat_map(|it| it.secrets()));
+                    let indirect = relayed.flat_map(|context| Vec::from_iter(self.depending.get(&context)));
+                    affected.extend(self.depending.get(&context).chain(indirect).flat_map(|it| it.secrets()));
                 }
             }
         }
@@ -45,7 +47,9 @@ impl Index {
 
     /// Each object that the verdict on `secret` depends on.
     pub(super) fn concerning(&self, secret: &ObjectKey) -> Vec<&Reduced> {
-        let (mut found, mut pending) = (BTreeMap::new(), Vec::from_iter(self.by_secret.get(secret)));
+        let mut found = BTreeMap::new();
+        let mut pending = Vec::from_iter(self.by_secret.get(secret));
+        // An object that selects Secrets by label is indexed under the empty name.
         pending.extend(self.by_secret.get(&ObjectKey::new(&secret.namespace, "")));
         while let Some(object) = pending.pop() {
             if found.insert(address(object), &**object).is_none() {
@@ -57,25 +61,26 @@ impl Index {
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        [&self.by_secret, &self.describing, &self.depending].iter().all(|shelf| shelf.objects.is_empty())
+        [&self.by_secret, &self.describing, &self.depending].iter().all(|index| index.objects.is_empty())
     }
 }
 
 /// Objects by the hash of a key, which is far smaller than the key. A collision only adds an object that the
 /// evaluation ignores.
 #[derive(Default)]
-struct Shelf {
+struct ObjectsByKey {
     hasher: RandomState,
     objects: BTreeMap<(u64, usize), Arc<Reduced>>,
 }
 
-impl Shelf {
+impl ObjectsByKey {
     fn set(&mut self, key: &impl Hash, object: &Arc<Reduced>, is_present: bool) {
         let position = (self.hasher.hash_one(key), address(object));
-        match is_present {
-            true => self.objects.insert(position, object.clone()),
-            false => self.objects.remove(&position),
-        };
+        if is_present {
+            self.objects.insert(position, object.clone());
+        } else {
+            self.objects.remove(&position);
+        }
     }
 
     fn get<K: Hash>(&self, key: &K) -> impl Iterator<Item = &Arc<Reduced>> + use<'_, K> {

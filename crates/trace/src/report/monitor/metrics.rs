@@ -12,7 +12,7 @@ use super::state::State;
 use super::status::{CONSUMER_STATES, Status};
 use crate::output::standing::Standing;
 
-/// Stands for the namespaces beyond the limit. No namespace can have this name.
+/// The label value for all namespaces beyond the limit. No namespace can have this name.
 const OTHER_NAMESPACES: &str = "_other";
 
 pub(super) struct Families {
@@ -132,13 +132,19 @@ impl Families {
         self.omitted.set(&["secrets"], self.set_secrets(state, settings) as f64);
     }
 
-    /// Returns the number of omitted namespaces.
+    /// Sets the totals of each namespace, and returns the number of namespaces that have no series of their own.
     fn set_namespaces(&self, state: &State, settings: &Settings) -> usize {
-        let (is_complete, mut all) = (state.is_complete(), BTreeMap::<&str, Totals>::new());
+        let is_complete = state.is_complete();
         let best = if settings.metadata_only { "unchecked" } else { "current" };
-        let (mut seen, mut previous) = (0, None);
+
+        let mut all = BTreeMap::<&str, Totals>::new();
+        let mut seen = 0;
+        let mut previous = None;
         for (key, status) in state.statuses() {
-            seen += usize::from(previous.replace(&key.namespace) != Some(&key.namespace));
+            // The statuses are sorted by namespace.
+            if previous.replace(&key.namespace) != Some(&key.namespace) {
+                seen += 1;
+            }
             let name = if seen <= settings.max_namespaces { &key.namespace } else { OTHER_NAMESPACES };
             let totals = all.entry(name).or_insert_with(|| Totals {
                 verdicts: [(best, 0), ("unknown", 0), ("stale", 0)].into(),
@@ -150,6 +156,7 @@ impl Families {
             totals.sync_problems += usize::from(status.sync_problem.is_some());
             totals.expiring += usize::from(status.expiring.is_some());
         }
+
         let verdicts = all.iter().flat_map(|(name, totals)| {
             totals.verdicts.iter().map(|(verdict, number)| ([*name, *verdict], *number as f64))
         });
@@ -170,11 +177,11 @@ impl Families {
         seen.saturating_sub(settings.max_namespaces)
     }
 
-    /// Returns the number of omitted Secrets.
+    /// Sets the series of the Secrets that need attention, most urgent first, and returns how many exceed the limit.
     fn set_secrets(&self, state: &State, settings: &Settings) -> usize {
-        let needy =
+        let needing_attention =
             state.statuses().filter(|(_, it)| it.standing != Standing::Current || it.expiring.is_some());
-        let mut all: Vec<(&ObjectKey, &Status)> = needy.collect();
+        let mut all: Vec<(&ObjectKey, &Status)> = needing_attention.collect();
         all.sort_by_key(|(_, status)| {
             Reverse((
                 status.standing == Standing::Stale,
@@ -184,22 +191,31 @@ impl Families {
         });
         let omitted = all.len().saturating_sub(settings.max_secrets);
         all.truncate(settings.max_secrets);
+
         let shown = || all.iter().map(|(key, status)| (key.namespace.as_str(), key.name.as_str(), *status));
         let is_complete = state.is_complete();
         let labelled = |family: &Family, label: &dyn Fn(&Status) -> Option<&'static str>| {
-            replace(family, shown().filter_map(|(space, name, it)| Some(([space, name, label(it)?], 1.0))));
+            replace(
+                family,
+                shown().filter_map(|(namespace, name, it)| Some(([namespace, name, label(it)?], 1.0))),
+            );
         };
         labelled(&self.secret_verdict, &|status| Some(verdict(status, is_complete)));
         labelled(&self.secret_sync_problem, &|status| status.sync_problem);
+
         let number = |family: &Family, value: fn(&Status) -> Option<i64>| {
-            replace(family, shown().filter_map(|(space, name, it)| Some(([space, name], value(it)? as f64))));
+            replace(
+                family,
+                shown().filter_map(|(namespace, name, it)| Some(([namespace, name], value(it)? as f64))),
+            );
         };
         number(&self.secret_missing, |status| status.missing.then_some(1));
         number(&self.secret_changed, |status| status.changed);
         number(&self.secret_expiry, |status| status.expiring);
-        let consumers = shown().flat_map(|(space, name, status)| {
+
+        let consumers = shown().flat_map(|(namespace, name, status)| {
             let states = CONSUMER_STATES.into_iter().zip(status.consumers).filter(|(_, pods)| 0 < *pods);
-            states.map(move |(state, pods)| ([space, name, state], pods as f64))
+            states.map(move |(state, pods)| ([namespace, name, state], pods as f64))
         });
         replace(&self.secret_consumers, consumers);
         omitted

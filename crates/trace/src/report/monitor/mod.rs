@@ -67,12 +67,12 @@ impl Default for Settings {
     }
 }
 
-/// The watches and their verdicts.
+/// Watches Secrets and the objects that use them, and keeps a verdict on each Secret up to date.
 pub struct Monitor {
     client: Client,
     options: Options,
     settings: Settings,
-    /// Those besides Secrets.
+    /// The watched resources other than Secrets.
     resources: Vec<Resource>,
     state: Arc<Mutex<State>>,
     /// The milliseconds by which the API server's clock is ahead.
@@ -82,7 +82,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// A monitor that has seen nothing yet.
+    /// Creates a monitor, which watches nothing until [`Self::run`] is called.
     pub fn new(client: Client, options: Options, settings: Settings) -> Self {
         let mut resources = kinds::all();
         resources.retain(|resource| resource.namespaced || settings.namespace.is_empty());
@@ -110,15 +110,17 @@ impl Monitor {
 
     /// Adds the metrics to `registry`, and to `health` a readiness check that fails unless all watches are current.
     pub fn export(&self, registry: &Registry, health: &Health) {
-        let (state, settings) = (self.state.clone(), self.settings.clone());
+        let state = self.state.clone();
+        let settings = self.settings.clone();
         self.outages.export(registry);
         let families = metrics::Families::new(registry);
         registry.on_render(move || families.set(&state.lock(), &settings));
+
         let state = self.state.clone();
         health.add("watches", move || state.lock().is_complete());
     }
 
-    /// Runs until it is dropped.
+    /// Runs the watches and the evaluations until the future is dropped.
     pub fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let objects = join_all(self.resources.iter().map(|resource| self.watch_objects(*resource)));
@@ -157,7 +159,8 @@ impl Monitor {
             self.state.lock().replace_secret(change.key, change.new, self.now().as_second())
         };
         let report = |phase| self.report(SECRETS.plural, phase);
-        let (table, watch) = (&*self.options.reference_table, self.watch(SECRETS));
+        let table = &*self.options.reference_table;
+        let watch = self.watch(SECRETS);
         match self.settings.metadata_only {
             true => Box::pin(watch.run(|it| outline_metadata(it, &self.key, table), changed, report)),
             false => Box::pin(watch.run(|it| outline(it, &self.key, table), changed, report)),
@@ -170,7 +173,8 @@ impl Monitor {
         }
     }
 
-    /// Follows the clock that dates the objects, and notices a silent server long before a watch times out.
+    /// Polls the API server's time, which dates the objects. That also detects a silent server long before a watch
+    /// times out.
     async fn heartbeat(&self) {
         let clock = &self.options.clock;
         loop {

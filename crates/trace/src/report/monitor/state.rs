@@ -26,8 +26,8 @@ use crate::report::row::Records;
 use crate::search::copies::lag::{Lag, Mirrors};
 use crate::search::options::Options;
 
-/// After an evaluation, a Secret rests one second for so many of its objects. That bounds the work for a Secret
-/// that all pods share, however often they change.
+/// After an evaluation, a Secret's next one is delayed by one second for each this many objects that concern it. That
+/// bounds the work for a Secret that all pods share, however often they change.
 pub(super) const OBJECTS_PER_SECOND: usize = 1000;
 /// The seconds after the last write of a restart record for which its queues count. That covers a daily window, but a
 /// command that was interrupted leaves its queue behind for good.
@@ -38,14 +38,14 @@ const COMPARED: [&str; 2] = [SECRETS.plural, kinds::PODS.plural];
 
 #[derive(Default)]
 pub(super) struct State {
-    /// "" for all.
+    /// The watched namespace, or "" for all.
     namespace: String,
     pub(super) watches: BTreeMap<&'static str, Phase>,
     /// Whether the nodes have ever been listed.
     has_nodes: bool,
-    /// The same for the Secrets.
+    /// Whether the Secrets have ever been listed.
     has_secrets: bool,
-    /// The lowest revision in their first list.
+    /// The lowest revision in the first list of Secrets.
     oldest: Option<u64>,
     /// Whether the evaluations have caught up since a watch last changed its phase.
     caught_up: bool,
@@ -56,7 +56,7 @@ pub(super) struct State {
     companions: BTreeSet<(ObjectKey, String)>,
     /// The Secrets that exist or are expected, and those that wait for their first evaluation.
     entries: BTreeMap<Arc<ObjectKey>, Entry>,
-    /// Each entry, by its `due`.
+    /// The key of each entry, ordered by the time at which it is due.
     schedule: BTreeSet<(i64, Arc<ObjectKey>)>,
     pub(super) evaluations: u64,
 }
@@ -65,26 +65,29 @@ pub(super) struct State {
 struct Entry {
     secret: Option<Arc<Watched>>,
     history: History,
-    /// A time by which it was deleted, while it stays absent.
+    /// A time by which the Secret was deleted, while it stays absent.
     deleted: Option<i64>,
-    /// The same for each lost key that `history` lacks. No metadata has that time.
+    /// A time by which each key was removed, for the keys that `history` lacks. No metadata has that time.
     removed: BTreeMap<String, i64>,
     listed: Option<Listed>,
-    frozen: Frozen,
+    caching_nodes: CachingNodes,
     status: Option<Box<Status>>,
     due: i64,
     /// The earliest time of its next evaluation.
-    rested: i64,
+    not_before: i64,
 }
 
 impl Entry {
     fn replace(&mut self, secret: Option<Arc<Watched>>, now: i64) {
         self.history.note(self.secret.as_deref(), secret.as_deref(), now);
+
         let [old, new] = [&self.secret, &secret].map(|it| it.as_ref().map(|it| &it.outline.timeline));
-        let [was, is] = [old, new].map(|it| it.filter(|it| it.immutable).map(|it| it.created));
-        if was.is_some() && was != is {
-            self.frozen = Frozen::All;
+        let [immutable_before, immutable_now] =
+            [old, new].map(|it| it.filter(|it| it.immutable).map(|it| it.created));
+        if immutable_before.is_some() && immutable_before != immutable_now {
+            self.caching_nodes = CachingNodes::All;
         }
+
         if let Some((old, new)) = old.zip(new).filter(|it| it.0.metadata_only) {
             self.removed.extend(old.keys.difference(&new.keys).map(|key| (key.clone(), now)));
         }
@@ -93,7 +96,8 @@ impl Entry {
         self.secret = secret;
     }
 
-    /// The Secret with the times that the monitor has seen. It forgets the removals that concern none of its `users`.
+    /// Returns the Secret's outline with the times that the monitor has seen, and drops the removals that precede all
+    /// its `users`.
     fn outline(&mut self, users: &[&Pod], oldest_revision: Option<u64>) -> Option<Outline> {
         let mut outline = self.secret.as_ref()?.outline.clone();
         if let Some(time) =
@@ -102,6 +106,7 @@ impl Entry {
             let known = self.removed.entry(undated::KEY.to_owned()).or_default();
             *known = time.max(*known);
         }
+
         let first = users.iter().map(|pod| pod.created).min().unwrap_or(i64::MAX);
         self.removed.retain(|_, time| first <= *time);
         self.history.forget_removals(first);
@@ -113,17 +118,19 @@ impl Entry {
 
 /// The nodes that may cache an immutable predecessor of a Secret.
 #[derive(Default)]
-enum Frozen {
+enum CachingNodes {
     #[default]
     None,
-    /// The predecessor has just gone, so all that have a pod which uses the Secret.
+    /// The predecessor has just gone, so every node with a pod that uses the Secret may cache it.
     All,
     Nodes(BTreeSet<String>),
 }
 
-impl Frozen {
-    /// A kubelet drops its copy with the last pod that uses the Secret. A pod that ran with it before an immutable
-    /// Secret was created shows a predecessor that the monitor has not seen.
+impl CachingNodes {
+    /// Returns the nodes that may still cache a predecessor.
+    ///
+    /// A kubelet drops its copy with the last pod that uses the Secret. A pod that ran with the Secret before an
+    /// immutable one was created shows that there was a predecessor, even if the monitor has not seen it.
     fn among(self, inventory: &Inventory, key: &ObjectKey, secret: Option<&Outline>) -> BTreeSet<String> {
         let created = secret.filter(|it| it.timeline.immutable).map(|it| it.timeline.created);
         let had_predecessor = |pod: &Pod| {
@@ -146,7 +153,7 @@ impl State {
         Self { namespace: namespace.to_owned(), watches, ..Self::default() }
     }
 
-    /// Whether the statuses rest on all objects.
+    /// Whether the statuses are based on all objects: every watch is current, and the evaluations have caught up.
     pub(super) fn is_complete(&self) -> bool {
         self.caught_up && self.watches.values().all(|phase| phase.is_complete())
     }
@@ -155,7 +162,7 @@ impl State {
         self.entries.iter().filter_map(|(key, entry)| Some((&**key, entry.status.as_deref()?)))
     }
 
-    /// Returns whether the phase has changed.
+    /// Records the phase of a watch, and returns whether it has changed.
     pub(super) fn set_phase(&mut self, watch: &'static str, phase: Phase) -> bool {
         if COMPARED.contains(&watch) {
             self.births.are_comparable = None;
@@ -168,7 +175,7 @@ impl State {
         if watch == kinds::NODES.plural && phase == Phase::Watching && !self.has_nodes {
             // From now on, a pod's node can be known not to exist.
             self.has_nodes = true;
-            self.touch_all();
+            self.schedule_all();
         }
         true
     }
@@ -181,17 +188,20 @@ impl State {
     pub(super) fn set_comparable(&mut self, are_comparable: bool) {
         self.births.are_comparable = Some(are_comparable);
         if !self.births.is_empty() {
-            self.touch_all();
+            self.schedule_all();
         }
     }
 
-    fn touch_all(&mut self) {
-        Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.touch(key));
+    fn schedule_all(&mut self) {
+        Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.schedule_soon(key));
     }
 
+    /// Applies a write or deletion of a Secret, and schedules the evaluation of every Secret that it affects.
     pub(super) fn replace_secret(&mut self, key: &ObjectKey, mut secret: Option<Arc<Watched>>, now: i64) {
-        self.touch(key);
+        self.schedule_soon(key);
         let old = self.entries.get(key).and_then(|it| it.secret.clone());
+
+        // Without values, the times of changes that the new metadata no longer shows have to be carried over.
         if let Some((old, new)) =
             old.as_ref().zip(secret.as_mut()).filter(|it| it.0.outline.timeline.metadata_only)
         {
@@ -199,28 +209,24 @@ impl State {
                 Arc::make_mut(new).outline.timeline.note_change(name, time);
             }
         }
+
         if let Some(companion) = old.as_ref().and_then(|it| it.companion.as_ref()) {
             self.companions.remove(&(companion.target.clone(), key.name.clone()));
-            self.touch(&companion.target);
+            self.schedule_soon(&companion.target);
         }
         if let Some(companion) = secret.as_ref().and_then(|it| it.companion.as_ref()) {
             self.companions.insert((companion.target.clone(), key.name.clone()));
-            self.touch(&companion.target);
+            self.schedule_soon(&companion.target);
         }
+
         if key.name == RECORD {
-            // A record mostly excuses or confirms what is not current. The periodic evaluations cover the rest.
-            let near = self
-                .entries
-                .range::<ObjectKey, _>(ObjectKey::new(&key.namespace, "")..)
-                .take_while(|it| it.0.namespace == key.namespace);
-            let open =
-                near.filter(|(_, it)| it.status.as_ref().is_some_and(|it| it.standing != Standing::Current));
-            Vec::from_iter(open.map(|it| it.0.clone())).iter().for_each(|key| self.touch(key));
+            self.schedule_not_current(&key.namespace);
         }
+
         let mut timeline = secret.as_ref().map(|it| it.outline.timeline.clone());
         if let Some(entry) = self.entries.get_mut(key) {
-            if let Some(listed) =
-                secret.as_ref().filter(|_| !self.has_secrets).and_then(|it| Listed::new(&it.outline))
+            if !self.has_secrets
+                && let Some(listed) = secret.as_ref().and_then(|it| Listed::new(&it.outline))
             {
                 self.oldest = self.oldest.into_iter().chain([listed.revision]).min();
                 entry.listed = Some(listed);
@@ -228,17 +234,31 @@ impl State {
             entry.replace(secret.clone(), now);
             timeline.iter_mut().for_each(|it| entry.history.date(it));
         }
+
         let mut mirrors = self.mirrors.followers(key);
         self.mirrors.replace(key, secret.as_ref().and_then(|it| it.mirroring.as_deref()), timeline.as_ref());
         mirrors.extend(self.mirrors.followers(key));
-        mirrors.iter().for_each(|mirror| self.touch(mirror));
+        mirrors.iter().for_each(|mirror| self.schedule_soon(mirror));
+    }
+
+    /// Schedules the Secrets of `namespace` that are not current, after a write of its restart record. A record
+    /// mostly excuses or confirms those, and the periodic evaluations cover the rest.
+    fn schedule_not_current(&mut self, namespace: &str) {
+        let entries = self.entries.range::<ObjectKey, _>(ObjectKey::new(namespace, "")..);
+        let not_current = entries
+            .take_while(|(key, _)| key.namespace == namespace)
+            .filter(|(_, entry)| entry.status.as_ref().is_some_and(|it| it.standing != Standing::Current));
+        for key in Vec::from_iter(not_current.map(|(key, _)| key.clone())) {
+            self.schedule_soon(&key);
+        }
     }
 
     fn secret(&self, key: &ObjectKey) -> Option<&Watched> {
         self.entries.get(key)?.secret.as_deref()
     }
 
-    /// `old` is the very `new` of the object's previous change.
+    /// Applies a change of an object other than a Secret. `old` must be the same `Arc` that was `new` in its previous
+    /// change.
     pub(super) fn replace_object(
         &mut self,
         old: Option<Arc<Reduced>>,
@@ -252,29 +272,32 @@ impl State {
         );
         for key in self.index.replace(old.clone(), new.clone()) {
             if !key.name.is_empty() {
-                self.touch(&key);
+                self.schedule_soon(&key);
                 continue;
             }
+
+            // An empty name stands for the Secrets that the object selects by label.
             let is_selected =
                 |it: &Watched| old.iter().chain(&new).any(|by| by.selects(&it.outline.timeline.labels));
-            let near =
+            let in_namespace =
                 self.entries.range::<ObjectKey, _>(&key..).take_while(|it| it.0.namespace == key.namespace);
-            let selected = near.filter(|(_, it)| it.secret.as_deref().is_some_and(is_selected));
-            Vec::from_iter(selected.map(|it| it.0.clone())).iter().for_each(|key| self.touch(key));
+            let selected = in_namespace.filter(|(_, it)| it.secret.as_deref().is_some_and(is_selected));
+            Vec::from_iter(selected.map(|it| it.0.clone())).iter().for_each(|key| self.schedule_soon(key));
         }
     }
 
-    /// Schedules an evaluation.
-    fn touch(&mut self, key: &ObjectKey) {
+    /// Schedules an evaluation of the Secret `key` for the earliest time that its rate limit allows.
+    fn schedule_soon(&mut self, key: &ObjectKey) {
         if !self.namespace.is_empty() && key.namespace != self.namespace {
             return;
         }
+
         let known = self.entries.get_key_value(key);
         let key = known.map_or_else(|| Arc::new(key.clone()), |(key, _)| key.clone());
-        let new = Entry { due: AT_ONCE, rested: AT_ONCE, ..Entry::default() };
+        let new = Entry { due: AT_ONCE, not_before: AT_ONCE, ..Entry::default() };
         let entry = self.entries.entry(key.clone()).or_insert(new);
         self.schedule.remove(&(entry.due, key.clone()));
-        entry.due = entry.due.min(entry.rested);
+        entry.due = entry.due.min(entry.not_before);
         self.schedule.insert((entry.due, key));
     }
 
@@ -284,11 +307,13 @@ impl State {
         if self.watches.get(SECRETS.plural) != Some(&Phase::Watching) {
             return false;
         }
+
         let is_due = self.schedule.first().is_some_and(|(due, _)| *due <= now);
         let Some((_, key)) = is_due.then(|| self.schedule.pop_first()).flatten() else {
             self.caught_up = true;
             return false;
         };
+
         let mut entry = self.entries.remove(&key).unwrap_or_default();
         if entry.secret.as_ref().is_some_and(|it| it.is_hidden) {
             self.entries.insert(key, Entry { secret: entry.secret, ..Entry::default() });
@@ -299,7 +324,8 @@ impl State {
         true
     }
 
-    /// Its status with the time of its next evaluation, or `None` if it neither exists nor is expected.
+    /// Returns the Secret's status and the time of its next evaluation, or `None` if it neither exists nor is
+    /// expected.
     fn evaluate(
         &mut self,
         key: &ObjectKey,
@@ -309,26 +335,31 @@ impl State {
     ) -> Option<(Status, i64)> {
         self.evaluations += 1;
         let objects = self.index.concerning(key);
-        entry.rested = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
+        entry.not_before = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
             Ok(rest @ 1..) => now + rest,
             _ => AT_ONCE,
         };
+
         let mut inventory = Inventory::of(key, objects.into_iter(), self.has_nodes);
         inventory.presumes_no_overrides = true;
         inventory.pods.iter_mut().for_each(|pod| pod.birth = self.births.of(pod));
         inventory.deletions.extend(entry.deleted.map(|time| (key.clone(), time)));
+
         let mut outline = entry.outline(&inventory.users(key), self.oldest);
-        let nodes = std::mem::take(&mut entry.frozen).among(&inventory, key, outline.as_ref());
+        let nodes = std::mem::take(&mut entry.caching_nodes).among(&inventory, key, outline.as_ref());
         if !nodes.is_empty() {
-            entry.frozen = Frozen::Nodes(nodes.clone());
+            entry.caching_nodes = CachingNodes::Nodes(nodes.clone());
             inventory.frozen_nodes.insert(key.clone(), nodes);
         }
+
         let mut records = Records::default();
         for (_, name) in self.companions.range((key.clone(), String::new())..).take_while(|it| it.0 == *key) {
             let companion =
                 self.secret(&ObjectKey::new(&key.namespace, name)).and_then(|it| it.companion.as_ref());
             companion.into_iter().for_each(|it| records.add(it, options));
         }
+
+        // The restart record dates the values more exactly, and shows which workloads are queued.
         if let Some(stored) = self.secret(&ObjectKey::new(&key.namespace, RECORD))
             && let (Some(record), Some(outline)) = (&stored.record, &mut outline)
             && let Some(content) = entry.secret.as_ref().and_then(|it| it.content.as_ref())
@@ -343,6 +374,8 @@ impl State {
             }
         }
         outline.iter_mut().for_each(|it| it.timeline.merge_earlier_values());
+
+        // A mirror that is older than its source is not behind if both have the same values.
         let is_equal = |source| {
             self.secret(source).zip(entry.secret.as_ref()).is_some_and(|(it, own)| it.has_same_values(own))
         };

@@ -14,7 +14,7 @@ use crate::search::options::Options;
 
 /// The seconds that a forecast covers. Only a sync window can change a status and change it back within them.
 pub(super) const HORIZON: i64 = 300;
-/// The label of each of [`Status::consumers`].
+/// The metric label for each element of [`Status::consumers`].
 pub(super) const CONSUMER_STATES: [&str; 6] =
     ["stale", "possiblyStale", "inProgress", "failing", "unready", "unknown"];
 
@@ -50,11 +50,19 @@ impl Status {
             lag.iter().for_each(|lag| listed.note_lag(lag));
             Self::new(listed, &inventory, options, secret, records)
         };
-        let (status, mut holds, mut due) = (at(now), now, now + HORIZON);
+        let status = at(now);
+
+        // Bisect for the first second at which the status differs.
+        let mut unchanged_at = now;
+        let mut due = now + HORIZON;
         if at(due) != status {
-            while holds + 1 < due {
-                let middle = holds.midpoint(due);
-                *(if at(middle) == status { &mut holds } else { &mut due }) = middle;
+            while unchanged_at + 1 < due {
+                let middle = unchanged_at.midpoint(due);
+                if at(middle) == status {
+                    unchanged_at = middle;
+                } else {
+                    due = middle;
+                }
             }
         }
         (status, due)
@@ -78,6 +86,7 @@ impl Status {
             updating_pods: updating,
             ..
         } = listed;
+
         let expiry = secret
             .filter(|it| !it.awaits_renewal(inventory.now, options.expiry_warning))
             .and_then(|it| it.certificate_expiry);
@@ -86,6 +95,7 @@ impl Status {
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
         let mut expiries = secret.and_then(|it| it.credential_expiry).into_iter().chain(records.expires);
         let has_expired = expiries.any(|it| lifetimes::finding(it, inventory.now).is_some());
+
         Self {
             standing,
             metadata_only: secret.is_some_and(|secret| secret.timeline.metadata_only),

@@ -15,6 +15,7 @@ use super::*;
 const NOW: i64 = 10_000;
 const NODE: &str = "n";
 
+/// A monitor's state, with the objects that the watches have delivered to it.
 struct Cluster {
     state: State,
     settings: Settings,
@@ -62,18 +63,20 @@ impl Cluster {
         self.state.replace_secret(&key, Some(Arc::new(object)), NOW);
     }
 
-    /// Returns the number of evaluations.
+    /// Runs the evaluations that are due at `now`, and returns their number.
     fn evaluate(&mut self, now: i64) -> usize {
         let options = Options::new(Arc::new(SystemClock::new()));
         (0..).take_while(|_| self.state.evaluate_next(&options, now)).count()
     }
 
-    /// The series of one metric that are not 0, without the names of their labels.
+    /// Evaluates, and returns the series of `metric` that are not 0. Each is written as the values of its labels and
+    /// then its own value, as in `ns db stale=1`.
     fn series(&mut self, now: i64, metric: &str) -> Vec<String> {
         self.evaluate(now);
         let registry = Registry::default();
         metrics::Families::new(&registry).set(&self.state, &self.settings);
-        let (text, prefix) = (registry.render(), format!("coffer_monitor_{metric}{{"));
+        let text = registry.render();
+        let prefix = format!("coffer_monitor_{metric}{{");
         let lines = text.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once("} "));
         let labels = |text: &str| text.split('"').skip(1).step_by(2).collect::<Vec<_>>().join(" ");
         lines
@@ -165,6 +168,7 @@ fn verdicts_change_with_time_alone_at_the_right_second() {
             ["unknown", "current"],
         ),
     ];
+
     for (case, changed, objects, seconds, [before, after]) in cases {
         let mut cluster = Cluster::new(Settings::default());
         cluster.put_secret("ns", "db", secret(changed));
@@ -179,7 +183,8 @@ fn verdicts_change_with_time_alone_at_the_right_second() {
 #[test]
 fn a_pod_fails_whatever_its_value() {
     for (case, changed, key) in [("current", 0, "a"), ("stale", NOW, "a"), ("missing", 0, "absent")] {
-        let (mut cluster, mut pod) = (Cluster::new(Settings::default()), with_variable("db", key));
+        let mut cluster = Cluster::new(Settings::default());
+        let mut pod = with_variable("db", key);
         let crashing = json!({"name": "other", "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
         pod["status"]["containerStatuses"].as_array_mut().unwrap().push(crashing);
         cluster.put_secret("ns", "db", secret(changed));
@@ -190,7 +195,8 @@ fn a_pod_fails_whatever_its_value() {
 
 #[test]
 fn a_certificate_is_reported_as_it_nears_and_passes_its_expiry() {
-    let (mut cluster, expiry) = (Cluster::new(Settings::default()), NOW + 31 * 86_400);
+    let mut cluster = Cluster::new(Settings::default());
+    let expiry = NOW + 31 * 86_400;
     let mut watched =
         Watched::new(Default::default(), Some(Default::default()), &cluster.key, &ReferenceTable::built_in());
     watched.outline.certificate_expiry = Some(expiry);
@@ -203,7 +209,8 @@ fn a_certificate_is_reported_as_it_nears_and_passes_its_expiry() {
 
 #[test]
 fn an_expired_credential_is_a_problem_even_if_no_operator_reports_it() {
-    let (mut cluster, expiry) = (Cluster::new(Settings::default()), NOW + 100);
+    let mut cluster = Cluster::new(Settings::default());
+    let expiry = NOW + 100;
     let mut watched =
         Watched::new(Default::default(), Some(Default::default()), &cluster.key, &ReferenceTable::built_in());
     watched.outline.credential_expiry = Some(expiry);
@@ -224,6 +231,7 @@ fn nodes_events_and_replica_sets_reach_the_secrets_of_their_pods() {
     let lost = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
     let set = json!({"metadata": {"ownerReferences": owned_by("Deployment", "web")}});
     assert_eq!(cluster.series(NOW, "secrets"), ["ns unknown=1"]);
+
     for (resource, name, object, expected) in [
         (REPLICA_SETS, "set", Some(set), "current"),
         (NODES, NODE, Some(lost), "unknown"),
@@ -248,6 +256,7 @@ fn a_change_evaluates_only_its_own_secret_in_a_crowded_namespace() {
         cluster.put(&PODS, &name, with_variable(&name, "a"));
     }
     assert_eq!(cluster.evaluate(NOW), 300);
+
     cluster.put(&NODES, NODE, json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
     cluster.put(&PODS, "app-1", with_variable("app-1", "a"));
     cluster.put_secret("ns", "app-2", secret(NOW));
@@ -282,7 +291,8 @@ fn a_key_stays_changed_when_it_passes_to_a_manager_with_an_older_time() {
 
 #[test]
 fn pods_are_unknown_while_a_restart_has_marked_their_secret_as_unverified() {
-    let (mut cluster, mut pod) = (Cluster::new(Settings::default()), with_variable("db", "a"));
+    let mut cluster = Cluster::new(Settings::default());
+    let mut pod = with_variable("db", "a");
     pod["metadata"]["ownerReferences"] = json!([{"kind": "StatefulSet", "name": "s", "controller": true}]);
     cluster.put_secret("ns", "db", secret(0));
     cluster.put(&PODS, "s-0", pod.clone());
@@ -313,17 +323,22 @@ fn deleted_objects_leave_nothing_behind() {
 
 #[test]
 fn pods_that_outlive_an_optional_secret_are_unknown() {
-    let (mut cluster, mut pod) = (Cluster::new(Settings::default()), with_variable("db", "a"));
+    let mut cluster = Cluster::new(Settings::default());
+    let mut pod = with_variable("db", "a");
     pod["spec"]["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"]["optional"] = true.into();
     cluster.put(&PODS, "old", pod.clone());
     assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"], "it never existed");
+
     cluster.put_secret("ns", "db", secret(NOW));
     assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db possiblyStale=1"]);
+
     cluster.state.replace_secret(&ObjectKey::new("ns", "db"), None, NOW);
     assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db unknown=1"]);
+
     pod["metadata"]["creationTimestamp"] = time(NOW + 1).into();
     cluster.put(&PODS, "new", pod);
     assert_eq!(cluster.series(NOW + HORIZON, "secret_consumers"), ["ns db unknown=1"]);
+
     cluster.delete(&PODS, "old");
     assert_eq!(cluster.series(NOW + HORIZON, "secrets"), ["ns current=1"]);
 }
@@ -331,20 +346,24 @@ fn pods_that_outlive_an_optional_secret_are_unknown() {
 #[test]
 fn pods_are_unknown_while_their_node_may_cache_an_immutable_predecessor() {
     for (immutable, expected) in [(true, "ns unknown=1"), (false, "ns current=1")] {
-        let (mut cluster, mut first, mut second) =
-            (Cluster::new(Settings::default()), secret(0), secret(500));
+        let mut cluster = Cluster::new(Settings::default());
+        let mut first = secret(0);
+        let mut second = secret(500);
         first["immutable"] = immutable.into();
         second["metadata"]["creationTimestamp"] = time(500).into();
         let mut new = with_file();
         new["metadata"]["creationTimestamp"] = time(600).into();
+
         cluster.put_secret("ns", "db", first);
         cluster.put(&PODS, "old", with_file());
         cluster.state.replace_secret(&ObjectKey::new("ns", "db"), None, 499);
         cluster.put_secret("ns", "db", second);
         assert_eq!(cluster.series(NOW, "secrets"), [expected]);
+
         cluster.put(&PODS, "new", new.clone());
         cluster.delete(&PODS, "old");
         assert_eq!(cluster.series(NOW, "secrets"), [expected], "a rolling update keeps the cache");
+
         cluster.delete(&PODS, "new");
         cluster.evaluate(NOW);
         cluster.put(&PODS, "new", new);
@@ -355,13 +374,16 @@ fn pods_are_unknown_while_their_node_may_cache_an_immutable_predecessor() {
 #[test]
 fn an_older_pod_shows_a_new_monitor_that_an_immutable_secret_had_a_predecessor() {
     for (started, expected) in [(100, "ns unknown=1"), (510, "ns current=1")] {
-        let (mut cluster, mut second) = (Cluster::new(Settings::default()), secret(500));
+        let mut cluster = Cluster::new(Settings::default());
+        let mut second = secret(500);
         second["immutable"] = true.into();
         second["metadata"]["creationTimestamp"] = time(500).into();
-        let (mut old, mut new) = (with_file(), with_file());
+        let mut old = with_file();
+        let mut new = with_file();
         old["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(started).into();
         new["metadata"]["creationTimestamp"] = time(600).into();
         new["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(601).into();
+
         cluster.put_secret("ns", "db", second);
         cluster.evaluate(NOW);
         cluster.put(&PODS, "old", old);
@@ -374,19 +396,23 @@ fn an_older_pod_shows_a_new_monitor_that_an_immutable_secret_had_a_predecessor()
 
 #[test]
 fn a_pod_that_has_imported_a_removed_key_is_stale() {
-    let (mut cluster, mut first) = (Cluster::new(Settings::default()), secret(0));
+    let mut cluster = Cluster::new(Settings::default());
+    let mut first = secret(0);
     first["data"]["b"] = "b2xk".into();
     first["metadata"]["managedFields"][0]["fieldsV1"]["f:data"]["f:b"] = json!({});
     let imports = json!([{"secretRef": {"name": "db"}}, {"configMapRef": {"name": "settings"}}]);
     let mut whole = pod(json!({"name": "c", "envFrom": imports}), json!([]));
+
     cluster.put_secret("ns", "db", first);
     cluster.put(&PODS, "whole", whole.clone());
     cluster.put(&PODS, "one", with_variable("db", "a"));
     assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"]);
+
     for now in [NOW, NOW + HORIZON] {
         cluster.put_secret("ns", "db", secret(0));
         assert_eq!(cluster.series(now, "secret_consumers"), ["ns db stale=1"]);
     }
+
     whole["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] = time(NOW + 10).into();
     cluster.put(&PODS, "whole", whole);
     assert_eq!(cluster.series(NOW + HORIZON, "secrets"), ["ns current=1"]);
@@ -399,9 +425,11 @@ fn nothing_is_current_or_newly_missing_while_a_watch_is_not() {
         cluster.put_secret("ns", "db", secret(0));
         cluster.state.set_phase(PODS.plural, phase);
         assert_eq!(cluster.series(NOW, "secrets"), ["ns unknown=1"]);
+
         cluster.state.set_phase(PODS.plural, Phase::Watching);
         assert!(!cluster.state.is_complete(), "before the evaluations");
         assert_eq!(cluster.series(NOW, "secrets"), ["ns current=1"]);
+
         cluster.state.set_phase(SECRETS.plural, phase);
         cluster.put(&PODS, "p", with_variable("unseen", "a"));
         assert_eq!(cluster.series(NOW, "secrets"), ["ns unknown=1"]);
@@ -418,7 +446,8 @@ fn series_beyond_the_limits_are_counted_and_stale_secrets_come_first() {
     assert_eq!(cluster.series(NOW, "secret_verdict"), ["ns later stale=1"]);
     assert_eq!(cluster.series(NOW, "secrets"), ["_other current=2", "ns inProgress=1", "ns stale=1"]);
     assert_eq!(cluster.series(NOW, "omitted"), ["namespaces=2", "secrets=1"]);
-    (cluster.settings.max_secrets, cluster.settings.max_namespaces) = (2, 3);
+    cluster.settings.max_secrets = 2;
+    cluster.settings.max_namespaces = 3;
     assert_eq!(cluster.series(NOW, "omitted"), [""; 0]);
 }
 
@@ -467,6 +496,7 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
                 cluster.put(&PODS, pod, object);
             }
             assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"]);
+
             let spec = json!({"replicas": 2, "template": with_variable(name, key)});
             let metadata = json!({"ownerReferences": owned_by("argoproj.io/v1alpha1", "Rollout", "web")});
             if workload == kinds::ROLLOUTS {
@@ -481,6 +511,7 @@ fn pods_of_an_earlier_template_are_unknown_for_the_secret_or_key_that_it_lacked(
                 let spec = if workload == CRON_JOBS { json!({"jobTemplate": {"spec": spec}}) } else { spec };
                 cluster.put(&workload, "web", json!({"spec": spec}));
             }
+
             let kind = workload.kind;
             assert_eq!(cluster.series(NOW, "secret_consumers"), [format!("ns {name} unknown=1")], "{kind}");
             cluster.delete(&PODS, "old");
@@ -502,6 +533,7 @@ fn the_pods_of_a_rollout_are_compared_with_the_template_that_it_refers_to() {
     cluster.put(&PODS, "old", old);
     cluster.put(&DEPLOYMENTS, "web", json!({"spec": {"replicas": 0, "template": with_variable("db2", "a")}}));
     assert_eq!(cluster.series(NOW, "secrets"), ["ns current=2"]);
+
     let reference = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
     cluster.put(&kinds::ROLLOUTS, "canary", json!({"spec": {"workloadRef": reference}}));
     assert_eq!(cluster.series(NOW, "secret_consumers"), ["ns db2 unknown=1"]);
@@ -521,6 +553,7 @@ fn a_pod_is_behind_if_its_template_has_swapped_two_keys() {
             json!([{"kind": "StatefulSet", "name": "s", "controller": true}]);
         pod
     };
+
     let mut cluster = Cluster::new(Settings::default());
     cluster.put_secret("ns", "db", two_keys());
     cluster.put(&PODS, "s-0", swapped(["a", "b"]));
@@ -532,7 +565,8 @@ fn a_pod_is_behind_if_its_template_has_swapped_two_keys() {
 
 #[test]
 fn a_mirror_is_outdated_from_a_change_of_its_source_to_its_next_write() {
-    let (reflector, replicator) = ("reflector.v1.k8s.emberstack.com", "replicator.v1.mittwald.de");
+    let reflector = "reflector.v1.k8s.emberstack.com";
+    let replicator = "replicator.v1.mittwald.de";
     for (controller, on_source, on_copy, value) in [
         (reflector, "reflection-allowed", "reflects", "hub/db"),
         (replicator, "replicate-to", "replicated-from-version", "1"),
@@ -545,6 +579,7 @@ fn a_mirror_is_outdated_from_a_change_of_its_source_to_its_next_write() {
                 cluster.put_secret(namespace, "db", object);
                 cluster.series(NOW, "secret_sync_problem")
             };
+
             assert_eq!(write("hub", 10, on_source), [""; 0]);
             assert_eq!(write("ns", 10, on_copy), [""; 0]);
             assert_eq!(write("hub", 20, on_source), ["ns db outdated=1"]);
@@ -586,7 +621,8 @@ fn a_label_does_not_bring_a_mirror_up_to_date() {
 
 #[test]
 fn a_secret_that_has_lost_its_external_secret_is_a_sync_problem() {
-    let (mut cluster, mut orphan) = (Cluster::new(Settings::default()), secret(0));
+    let mut cluster = Cluster::new(Settings::default());
+    let mut orphan = secret(0);
     orphan["metadata"]["labels"][coffer_model::annotations::MANAGED_LABEL] = "true".into();
     orphan["metadata"]["annotations"][coffer_model::annotations::HASH_ANNOTATION] = "0".repeat(56).into();
     cluster.put_secret("ns", "pushed", orphan.clone());
@@ -622,6 +658,7 @@ fn a_failed_push_is_a_sync_problem_of_the_secrets_with_its_label() {
         for (namespace, name, value) in [("ns", "db", "yes"), ("ns", "own", "no"), ("other", "db", "yes")] {
             label(&mut cluster, namespace, name, value);
         }
+
         for (ready, expected) in [("True", &[][..]), ("False", &["ns db failed=1"])] {
             let push = json!({"spec": {"selector": {"secret": {"selector": {"matchLabels": {"push": "yes"}}}}},
                 "status": {"conditions": [{"type": "Ready", "status": ready}]}});
@@ -691,6 +728,7 @@ fn a_container_is_behind_although_another_has_its_new_secret() {
             json!([{"kind": "StatefulSet", "name": "s", "controller": true}]);
         pod
     };
+
     let mut cluster = Cluster::new(Settings::default());
     ["db", "db2"].iter().for_each(|name| cluster.put_secret("ns", name, secret(0)));
     cluster.put(&PODS, "s-0", with("db"));
@@ -702,7 +740,8 @@ fn a_container_is_behind_although_another_has_its_new_secret() {
 
 #[test]
 fn an_immutable_target_that_lacks_the_stores_values_is_outdated() {
-    let (mut cluster, mut kept) = (Cluster::new(Settings::default()), external("True"));
+    let mut cluster = Cluster::new(Settings::default());
+    let mut kept = external("True");
     kept["status"]["conditions"][0]["message"] = coffer_model::eso::external_secret::IMMUTABLE_KEPT.into();
     cluster.put_secret("ns", "db", secret(0));
     cluster.put(&EXTERNAL_SECRETS, "db", kept.clone());
@@ -730,6 +769,7 @@ fn a_new_monitor_finds_the_pods_that_a_removal_has_followed() {
             cluster.put(&PODS, "p", at(revision, user.clone()));
             assert_eq!(cluster.series(NOW, "secret_consumers"), expected, "{case}");
         }
+
         let mut successor = at(50, user);
         successor["metadata"]["creationTimestamp"] = time(NOW).into();
         cluster.put(&PODS, "p", successor);
@@ -758,8 +798,10 @@ fn revisions_order_a_change_and_a_pod_of_the_same_second() {
         cluster.evaluate(NOW);
         are_comparable.into_iter().for_each(|it| cluster.state.set_comparable(it));
         assert_eq!(cluster.series(NOW, "secrets"), [format!("ns {expected}=1")], "{case}");
+
         cluster.put_secret("ns", "db", at(25, secret(100)));
         assert_eq!(cluster.series(NOW, "secrets"), ["ns possiblyStale=1"], "{case}, and a second change");
+
         cluster.state.set_phase(PODS.plural, Phase::Watching);
         assert!(cluster.state.needs_comparison(), "{case}, and a new list");
         cluster.delete(&PODS, "p");
@@ -790,7 +832,8 @@ fn only_another_value_makes_a_pod_stale() {
 
 #[test]
 fn an_older_mirror_with_the_values_of_its_source_is_not_outdated() {
-    let (mut cluster, mut copy) = (Cluster::new(Settings::default()), secret(10));
+    let mut cluster = Cluster::new(Settings::default());
+    let mut copy = secret(10);
     copy["metadata"]["annotations"] = json!({"reflector.v1.k8s.emberstack.com/reflects": "hub/db"});
     cluster.put_secret("hub", "db", written(20, copy["data"].clone()));
     cluster.put_secret("ns", "db", copy);
@@ -808,7 +851,8 @@ fn a_queued_workload_is_in_progress_until_a_halt_or_for_a_day() {
         cluster.put(&PODS, "p", with_variable("db", "a"));
         [0, 500].into_iter().for_each(|changed| cluster.put_secret("ns", "db", secret(changed)));
         cluster.evaluate(NOW);
-        // That of the second value, under a key of zeros.
+
+        // The fingerprint of the second value, under a key of zeros.
         let version = json!({"since": time(500), "fingerprints": ["b2cbcfc013da80f6"]});
         let record = json!({"inputs": {"secret/db": {"keys": {"a": [version]}}}, "attempts": [], "queues": {"secret/db": {"Pod/p": {"phase": phase}}}});
         let [key, record] = [vec![0; 32], record.to_string().into_bytes()].map(k8s_openapi::ByteString);
@@ -817,6 +861,7 @@ fn a_queued_workload_is_in_progress_until_a_halt_or_for_a_day() {
         stored["metadata"]["labels"] = json!({"coffer.dev/internal": "restarts"});
         cluster.put_secret("ns", coffer_restart::store::RECORD, stored);
         assert_eq!(cluster.series(NOW + age, "secrets"), [expected], "{phase} {age}");
+
         cluster.put_secret("ns", "db", secret(900));
         assert_eq!(cluster.series(NOW + age, "secrets"), ["ns stale=1"], "a later value is in no queue");
     }
@@ -827,7 +872,8 @@ fn a_short_lived_certificate_is_reported_only_in_its_last_quarter() {
     let mut cluster = Cluster::new(Settings::default());
     let mut watched =
         Watched::new(Default::default(), Some(Default::default()), &cluster.key, &ReferenceTable::built_in());
-    (watched.outline.certificate_start, watched.outline.certificate_expiry) = (Some(NOW), Some(NOW + 4000));
+    watched.outline.certificate_start = Some(NOW);
+    watched.outline.certificate_expiry = Some(NOW + 4000);
     cluster.state.replace_secret(&ObjectKey::new("ns", "tls"), Some(Arc::new(watched)), NOW);
     assert_eq!(cluster.series(NOW + 2999, "expiring_certificates"), [""; 0]);
     assert_eq!(cluster.series(NOW + 3000, "expiring_certificates"), ["ns=1"]);

@@ -5,10 +5,10 @@
 use coffer_inventory::pod::Pod;
 use coffer_inventory::secret::Outline;
 
-/// Stands for the removed keys, whose names are unknown. No key has this name.
+/// A placeholder for the removed keys, whose names are unknown. No real key has this name.
 pub(super) const KEY: &str = "?";
 
-/// A Secret as the first list had it.
+/// The revision and the last write of a Secret, as they were in the monitor's first list.
 #[derive(Clone, Copy)]
 pub(super) struct Listed {
     pub(super) revision: u64,
@@ -20,7 +20,7 @@ impl Listed {
         Some(Self { revision: secret.timeline.version.parse().ok()?, written: secret.written? })
     }
 
-    /// A time after the start of each of its `users` that an undated write has followed.
+    /// Returns a time just after the start of the latest of the Secret's `users` that an undated write has followed.
     ///
     /// A migration to another encryption key is such a write, but to every Secret. So a pod counts only if it is
     /// newer than the `oldest` revision of any Secret.

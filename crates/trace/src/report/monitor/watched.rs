@@ -22,20 +22,20 @@ pub(super) struct Fingerprint(u64);
 #[derive(Clone)]
 pub(super) struct Watched {
     pub(super) outline: Outline,
-    /// One for each key in order, or none if only the metadata was read.
+    /// A fingerprint for each key, in the order of the keys, or none if only the metadata was read.
     fingerprints: Box<[Fingerprint]>,
-    /// For the comparison with a restart record, which has its own key and can arrive later.
+    /// The content for the comparison with a restart record, which has its own fingerprint key and can arrive later.
     pub(super) content: Option<Content>,
-    /// If it is a restart record.
+    /// The parsed record, if this Secret is a restart record.
     pub(super) record: Option<Box<Record>>,
     pub(super) mirroring: Option<Box<Mirroring>>,
     pub(super) companion: Option<Box<Companion>>,
-    /// Whether it is Coffer's own, and so has no status.
+    /// Whether this is one of Coffer's own Secrets, which get no status.
     pub(super) is_hidden: bool,
 }
 
 impl Watched {
-    /// `content` has no metadata.
+    /// Reduces a Secret that is given as its `metadata` and, if that was requested, its `content` without metadata.
     pub(super) fn new(
         metadata: ObjectMeta,
         content: Option<Secret>,
@@ -44,7 +44,7 @@ impl Watched {
     ) -> Self {
         let has_content = content.is_some();
         let secret = Secret { metadata, ..content.unwrap_or_default() };
-        // The type is no part of the metadata.
+        // The type is not part of the metadata, so it can be checked only with the content.
         let companion = Companion::of(&secret).filter(|_| secret.is_companion() || !has_content);
         Self {
             fingerprints: secret.data.values().map(|it| Fingerprint(key.0.hash_one(it.expose()))).collect(),

@@ -1,4 +1,5 @@
-//! The rows of a listing that need requests of their own: to doubtful containers, or to stores for an age.
+//! The rows of a listing that need requests of their own: to containers whose value is uncertain, or to stores for an
+//! age.
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::Evaluator;
@@ -13,20 +14,20 @@ use crate::report::row::{ListedSecret, Records, row};
 use crate::search::comparison;
 use crate::search::options::Options;
 
-/// The Secrets that are examined at once.
+/// The most Secrets that are examined at once.
 const CONCURRENT: usize = 8;
 
-/// An existing Secret, before its row is made.
+/// What is known of an existing Secret before its row is built.
 pub(super) struct Draft {
     key: ObjectKey,
     outline: Outline,
     records: Records,
     dates: KeyDates,
     /// The indexes of the uses to verify.
-    doubtful: Vec<usize>,
-    /// It is kept only for those.
+    uncertain: Vec<usize>,
+    /// The Secret with its values, which is kept only if there are uses to verify.
     secret: Option<Secret>,
-    asks_stores: bool,
+    queries_stores: bool,
 }
 
 impl Draft {
@@ -38,29 +39,30 @@ impl Draft {
         options: &Options,
     ) -> Self {
         let key = secret.key();
-        let mut doubtful = Vec::new();
+        let mut uncertain = Vec::new();
         if options.verify {
             let evaluator = Evaluator::new(inventory, options.for_consumers(), &key, Some(&outline.timeline));
             for (index, (pod, usage)) in evaluator.uses.iter().enumerate() {
                 let consumer = evaluator.infer(pod, usage).with_mark(inventory).consumer;
                 if !consumer.certain && matches!(consumer.state, State::Stale | State::Unknown) {
-                    doubtful.push(index);
+                    uncertain.push(index);
                 }
             }
         }
+
         Self {
-            asks_stores: options.dates_versions && !inventory.writers(&key).is_empty(),
+            queries_stores: options.dates_versions && !inventory.writers(&key).is_empty(),
             dates: KeyDates::new(&outline.timeline, records.rotated),
-            secret: Some(secret).filter(|_| !doubtful.is_empty()),
+            secret: Some(secret).filter(|_| !uncertain.is_empty()),
             key,
             outline,
             records,
-            doubtful,
+            uncertain,
         }
     }
 
     pub(super) fn needs_requests(&self) -> bool {
-        self.asks_stores || !self.doubtful.is_empty()
+        self.queries_stores || !self.uncertain.is_empty()
     }
 
     pub(super) fn row(&self, inventory: &Inventory, options: &Options) -> ListedSecret {
@@ -72,7 +74,7 @@ impl Draft {
     async fn verify(&mut self, client: &Client, inventory: &Inventory, options: &Options) {
         let evaluator =
             Evaluator::new(inventory, options.for_consumers(), &self.key, Some(&self.outline.timeline));
-        for &index in &self.doubtful {
+        for &index in &self.uncertain {
             let (pod, usage) = evaluator.uses[index];
             let awaits_kubelet = evaluator.infer(pod, usage).consumer.evidence == Evidence::SyncPeriod;
             let verified = evaluator.verified(client, self.secret.as_ref(), index).await.consumer;
@@ -82,11 +84,11 @@ impl Draft {
         }
     }
 
-    /// Returns whether all were read.
-    async fn ask_stores(&mut self, client: &Client, inventory: &Inventory, options: &Options) -> bool {
+    /// Dates the keys by their versions in the stores, and returns whether all stores could be read.
+    async fn query_stores(&mut self, client: &Client, inventory: &Inventory, options: &Options) -> bool {
         let mut is_complete = true;
         for external in inventory.writers(&self.key) {
-            // The Secret then has other values than its spec describes.
+            // The Secret has other values than the spec describes, so the store's dates do not apply.
             if external.source.outdated || external.was_edited(Some(&self.outline)) {
                 continue;
             }
@@ -101,7 +103,7 @@ impl Draft {
     }
 }
 
-/// The rows of `drafts`, and the number of those whose stores were not read.
+/// Sends the requests for `drafts`. Returns their rows, and the number of Secrets whose stores could not be read.
 pub(super) async fn rows(
     drafts: Vec<Draft>,
     client: &Client,
@@ -112,7 +114,7 @@ pub(super) async fn rows(
     let examine = |mut draft: Draft| {
         async move {
             draft.verify(client, inventory, options).await;
-            let is_unread = draft.asks_stores && !draft.ask_stores(client, inventory, options).await;
+            let is_unread = draft.queries_stores && !draft.query_stores(client, inventory, options).await;
             (draft.row(inventory, options), is_unread)
         }
         .boxed()

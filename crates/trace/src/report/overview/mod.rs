@@ -1,4 +1,4 @@
-//! One row for each Secret of a cluster. Only `closer_look` makes requests for single objects.
+//! Builds one row for each Secret of a cluster. Only `closer_look` sends requests for single objects.
 
 mod closer_look;
 
@@ -53,17 +53,23 @@ pub fn listing<'a>(
 ) -> BoxFuture<'a, Result<Listing, Error>> {
     Box::pin(async move {
         let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
-        let (mut rows, mut absent, mut own) = (Vec::new(), inventory.expected(), BTreeMap::new());
-        let mut drafts = Vec::new();
-        let mut mirrors = Mirrors::default();
+        let mut absent = inventory.expected();
         let OwnSecrets { mut records, restarts, is_partial } =
             OwnSecrets::read(client, namespace, options).await?;
+
+        // Each Secret becomes a row as it is listed, unless that takes further requests.
+        let mut rows = Vec::new();
+        let mut drafts = Vec::new();
+        let mut mirrors = Mirrors::default();
+        let mut from_metadata = BTreeMap::new();
         let mut visit = |secret: Secret| {
             absent.remove(&secret.key());
             if secret.is_internal() || secret.is_companion() {
                 return;
             }
-            let (key, mut outline) = (secret.key(), secret.outline());
+
+            let key = secret.key();
+            let mut outline = secret.outline();
             if options.mode().waits() {
                 options.copies.date(&key, &mut outline.timeline);
             }
@@ -71,17 +77,21 @@ pub fn listing<'a>(
                 record.date(&secret, &mut outline.timeline);
                 outline.timeline.merge_earlier_values();
             }
-            let part = Mirroring::of(&secret, &options.reference_table);
-            mirrors.replace(&key, part.as_deref(), Some(&outline.timeline));
+
+            let mirroring = Mirroring::of(&secret, &options.reference_table);
+            mirrors.replace(&key, mirroring.as_deref(), Some(&outline.timeline));
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
             let records = records.remove(&key).unwrap_or_default();
-            own.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
+            from_metadata.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
+
             let draft = Draft::new(secret, outline, records, &inventory, options);
-            match draft.needs_requests() {
-                true => drafts.push(draft),
-                false => rows.push(draft.row(&inventory, options)),
+            if draft.needs_requests() {
+                drafts.push(draft);
+            } else {
+                rows.push(draft.row(&inventory, options));
             }
         };
+
         let mut path = format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED);
         if let Some(selector) = &options.selector {
             path.push_str("&labelSelector=");
@@ -90,6 +100,7 @@ pub fn listing<'a>(
         list::each(client, &path, &mut visit).await?;
         let (examined, unread) = closer_look::rows(drafts, client, &inventory, options).await;
         rows.extend(examined);
+
         // A list in a misspelt namespace is empty rather than an error.
         if rows.is_empty()
             && !namespace.is_empty()
@@ -99,32 +110,37 @@ pub fn listing<'a>(
         {
             return Err(Error::Api(status));
         }
+
+        // The Secrets that are referenced and do not exist get rows too.
         absent
             .retain(|key| options.selector.is_none() && (namespace.is_empty() || key.namespace == namespace));
         rows.extend(absent.iter().map(|key| row(&inventory, options, key, None, &Records::default())));
         rows.sort_by(|one, other| {
             (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))
         });
-        let mut matches = holders::search(
-            client,
-            &Scope::new([namespace], &options.searched_namespaces),
-            options,
-            &own.keys().cloned().collect(),
-            &[],
-        )
-        .await;
-        matches.gaps.extend(is_partial.then(|| under_way::UNREAD.to_owned()));
+
+        // The search for references and the mirrors need all Secrets, so their results are added last.
+        let scope = Scope::new([namespace], &options.searched_namespaces);
+        let wanted = from_metadata.keys().cloned().collect();
+        let mut matches = holders::search(client, &scope, options, &wanted, &[]).await;
+        if is_partial {
+            matches.gaps.push(under_way::UNREAD.to_owned());
+        }
         for listed in &mut rows {
             let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
-            let Some((implied, acknowledged)) = own.remove(&key) else { continue };
+            let Some((implied, acknowledged)) = from_metadata.remove(&key) else { continue };
             let whole = options.selector.is_none().then_some(namespace);
-            mirrors.lag(&key, whole).iter().for_each(|lag| listed.note_lag(lag));
+            if let Some(lag) = mirrors.lag(&key, whole) {
+                listed.note_lag(&lag);
+            }
+
             let found = matches.of(&key, implied, inventory.has_consumer(&key));
             listed.row.references += found.len();
             listed.unchecked_holders =
                 acknowledged.holders(unchecked::among(&inventory.references(&key, None)).chain(found));
             listed.note_holders(&inventory, options);
         }
+
         rows.iter_mut().for_each(|listed| listed.advise(options));
         Ok(Listing { unread_stores: unread, ..conclude(rows, inventory, matches, options, namespace) })
     })
@@ -134,7 +150,7 @@ pub fn listing<'a>(
 #[derive(Default)]
 struct OwnSecrets {
     records: BTreeMap<ObjectKey, Records>,
-    /// By namespace.
+    /// The restart record of each namespace.
     restarts: BTreeMap<String, Record>,
     /// Whether the status of some restarts could not be read.
     is_partial: bool,
@@ -149,16 +165,17 @@ impl OwnSecrets {
             }
         };
         list::each(client, &secrets_with(namespace, "type", COMPANION_TYPE), &mut add_companion).await?;
+
         let mut add_record = |secret: Secret| {
             own.restarts.extend(Record::parse(&secret).map(|it| (secret.key().namespace, it)))
         };
         list::each(client, &secrets_with(namespace, "metadata.name", RECORD), &mut add_record).await?;
+
         for (namespace, record) in &own.restarts {
-            let changes = if record.is_active() {
-                coffer_restart::status(client, namespace, &options.for_restarts()).await
-            } else {
+            if !record.is_active() {
                 continue;
-            };
+            }
+            let changes = coffer_restart::status(client, namespace, &options.for_restarts()).await;
             own.is_partial |= changes.is_err();
             for change in changes.into_iter().flatten().filter(|it| it.input.kind == InputKind::Secret) {
                 let records = own.records.entry(ObjectKey::new(namespace, &change.input.name)).or_default();
@@ -169,13 +186,14 @@ impl OwnSecrets {
     }
 }
 
-/// The list of the Secrets whose `field` has this value.
+/// Returns the path that lists the Secrets whose `field` has this `value`.
 fn secrets_with(namespace: &str, field: &str, value: &str) -> String {
     let mut path = format!("{}?{}&fieldSelector={field}%3D", SECRETS.path(namespace, "", ""), list::PAGED);
     percent_encode(value, &mut path);
     path
 }
 
+/// Derives the overall verdict and summary from the rows and from the lists that were incomplete.
 fn conclude(
     secrets: Vec<ListedSecret>,
     inventory: Inventory,
@@ -192,6 +210,7 @@ fn conclude(
     let holders = secrets.iter().flat_map(|it| &it.unchecked_holders).map(|it| it.name(namespace));
     not_checked.extend(unchecked::phrase(holders.collect::<BTreeSet<_>>()));
     not_checked.extend(list::unsearched(&searched).into_iter().chain(matches.gaps));
+
     let mut verdict = secrets.iter().map(|it| it.row.verdict).max().unwrap_or(Verdict::Current);
     let mut result = summary::of_listing(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)));
     let acknowledged = Acknowledged::new(options, namespace, None);
@@ -207,6 +226,7 @@ fn conclude(
         verdict = verdict.max(Verdict::Unknown);
         result = format!("Unknown: {cause}{remedy}. {result}");
     }
+
     searched.extend(matches.searched);
     let summary = Summary::new(&result, &not_checked).to_string();
     Listing { verdict, summary, result, not_checked, searched, secrets, unread_stores: 0 }

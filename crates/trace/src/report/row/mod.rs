@@ -23,15 +23,15 @@ use serde::Serialize;
 use super::age::Age;
 use crate::evaluate::judge;
 use crate::evaluate::problem::{Problem, ProblemKind};
-use crate::evaluate::under_way::UnderWay;
+use crate::evaluate::under_way::{self, UnderWay};
 use crate::output::standing::Standing;
 use crate::output::{Overview, Row};
 use crate::search::copies::lag::Lag;
 use crate::search::holders::unchecked::{self, UncheckedHolder};
 use crate::search::options::Options;
-use crate::search::vacancy;
+use crate::search::vacancy::{self, Vacancy};
 
-/// The characters of a failed sync's message in a row. The report on one Secret has all.
+/// The most characters of a failed sync's message that a row shows. The report on one Secret has the whole message.
 const MAX_CAUSE: usize = 300;
 
 /// The types of Secrets that are used without being named by an object.
@@ -52,7 +52,7 @@ pub struct Listing {
     pub result: String,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
-    /// The list requests.
+    /// The list requests that the listing is based on, with their results.
     pub searched: Vec<Search>,
     /// The Secrets that exist or are referenced, by namespace and name.
     pub secrets: Vec<ListedSecret>,
@@ -75,7 +75,7 @@ pub struct ListedSecret {
     pub changed: String,
     /// `KIND/NAME` of the object that manages it, or "".
     pub owner: String,
-    /// Whether an object requires the Secret or a key, and it does not exist.
+    /// Whether the Secret or one of its keys is required and does not exist.
     pub missing: bool,
     /// The number of the stale pods that fail, whatever the value that they hold.
     pub failing_pods: usize,
@@ -87,7 +87,7 @@ pub struct ListedSecret {
     pub credential_expires: String,
     /// Its unfinished rotations and restarts.
     pub under_way: Vec<UnderWay>,
-    /// Its latest rotation, also a finished one.
+    /// The Secret's latest rotation, even if that has finished.
     pub rotation: Option<Box<ListedRotation>>,
     /// The number of the stale pods that are only possibly stale.
     pub possibly_stale_pods: usize,
@@ -97,9 +97,9 @@ pub struct ListedSecret {
     pub updating_pods: usize,
     /// The subject of each item of `row.findings`.
     pub finding_subjects: Vec<FindingSubject>,
-    /// What a person has to look at, with the causes first.
+    /// The problems that a person has to inspect, with causes before their effects.
     pub problems: Vec<Problem>,
-    /// `None` if no key has a date.
+    /// The age of the Secret's oldest credential, or `None` if no key has a date.
     pub age: Option<Age>,
     /// `None` unless this crate has built the row.
     standing: Option<Standing>,
@@ -110,11 +110,11 @@ pub struct ListedSecret {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum FindingSubject {
-    /// It is the title of a change that needs a person.
+    /// The finding is the title of a rotation or restart that needs a person.
     StuckChange,
     /// The certificate is about to expire.
     ExpiringCertificate,
-    /// It describes the problem of this object, which is given as `KIND/NAME`.
+    /// The finding describes the problem of this object, which is given as `KIND/NAME`.
     Object(String),
     /// Anything else.
     #[default]
@@ -127,7 +127,7 @@ pub enum FindingSubject {
 pub struct ListedRotation {
     /// The first stage that has not ended.
     pub stage: Stage,
-    /// Whether it needs a person.
+    /// Whether the rotation needs a person.
     pub stuck: bool,
     /// The number of the current generation. The first has replaced nothing.
     pub generation: u64,
@@ -152,11 +152,12 @@ impl ListedRotation {
 pub(crate) struct Records {
     pub(crate) under_way: Vec<UnderWay>,
     rotation: Option<ListedRotation>,
-    /// For a caller that makes no requests, where the last round of a restart has left each workload.
+    /// The standing in which the last round of a restart has left each workload. Only the monitor, which sends no
+    /// requests, fills it.
     pub(crate) queued: BTreeMap<ObjectRef, Standing>,
     /// The first expiry of a lease that is renewed.
     pub(crate) expires: Option<i64>,
-    /// When a rotation has created its current values.
+    /// When a rotation created the Secret's current values, and how that is known.
     pub(crate) rotated: Option<(i64, Basis)>,
     /// What the containers have shown, by the index of the use.
     pub(crate) verified: BTreeMap<usize, Consumer>,
@@ -192,6 +193,7 @@ impl From<Overview> for Listing {
     }
 }
 
+/// Evaluates the Secret `key` into a row. `secret` is `None` if it does not exist.
 pub(crate) fn row(
     inventory: &Inventory,
     options: &Options,
@@ -221,82 +223,32 @@ pub(crate) fn row(
         standing: Some(Standing::Current),
         ..ListedSecret::default()
     };
-    for change in &records.under_way {
-        listed.problems.extend(change.problem.clone());
-        let counts = change.standing == Standing::Stale && !options.mode().waits();
-        listed.note_as(
-            if counts { Verdict::Stale } else { Verdict::Current },
-            true,
-            change.standing,
-            change.title,
-        );
-        if change.standing == Standing::Stale {
-            listed.set_subject(FindingSubject::StuckChange);
-        }
-    }
+
+    listed.check_changes(records, options);
     let sync = listed.check_sync(inventory, key, secret);
     listed.row.sync = sync.map_or("", SyncState::name);
-    for referrer in references.iter().filter(|_| secret.is_some()) {
-        let (state, problem) = match referrer.usage {
-            _ if referrer.is_former => continue,
-            Usage::Pushed(push) if push.failed => (SyncState::Failed, "failed to push it"),
-            Usage::Pushed(push) if push.is_overdue(inventory.now) => (SyncState::Overdue, "is overdue"),
-            Usage::Pushed(push) if timeline.is_some_and(|it| push.may_be_behind(it)) => {
-                listed.row.sync = if ["", SyncState::Synced.name()].contains(&listed.row.sync) {
-                    SyncState::Outdated.name()
-                } else {
-                    listed.row.sync
-                };
-                listed.note(
-                    Verdict::Unknown,
-                    format!("{} has no interval, and may not have pushed the last change", referrer.object),
-                );
-                continue;
-            }
-            _ => continue,
-        };
-        listed.row.sync =
-            if listed.row.sync == SyncState::Failed.name() { listed.row.sync } else { state.name() };
-        listed.note(Verdict::Stale, format!("{} {problem}", referrer.object));
-        listed.set_subject(FindingSubject::Object(referrer.object.to_string()));
-        listed.report(state.problem(), Some(referrer.object), None);
+    if let Some(timeline) = timeline {
+        listed.check_pushes(&references, timeline, inventory);
     }
+
     let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
     let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
     listed.check_missing(references, &evaluator, timeline, sync.is_some());
     let behind = BTreeSet::from_iter(vacancies.iter().flat_map(|it| &it.behind).map(|pod| pod.name.as_str()));
     listed.check_pods(&evaluator, behind, records, inventory, options);
-    for vacancy in &vacancies {
-        if crate::evaluate::under_way::restart_of(&records.under_way, vacancy.workload)
-            == Some(Standing::InProgress)
-        {
-            listed.note_as(Verdict::Unknown, false, Standing::InProgress, vacancy.to_string());
-        } else {
-            listed.note(Verdict::Unknown, vacancy.to_string());
-            listed.report(ProblemKind::Unverified, Some(vacancy.workload), None);
-        }
-        listed.set_subject(FindingSubject::Object(vacancy.workload.to_string()));
-    }
-    if let Some(expiry) = secret.and_then(|secret| secret.certificate_expiry) {
-        listed.row.certificate_expires = text::time(expiry);
-        if let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) {
-            listed.note(verdict, finding);
-            if verdict == Verdict::Current {
-                listed.set_subject(FindingSubject::ExpiringCertificate);
-            }
-            match verdict {
-                Verdict::Stale => listed.report(ProblemKind::Expired, None, Some(expiry)),
-                _ if secret.is_some_and(|it| it.awaits_renewal(inventory.now, options.expiry_warning)) => {}
-                _ => listed.report(ProblemKind::Expiring, None, None),
-            }
-        }
+    listed.check_vacancies(&vacancies, records);
+
+    if let Some(secret) = secret {
+        listed.check_certificate(secret, inventory, options);
     }
     let credential_expiry =
         secret.and_then(|secret| secret.credential_expiry).into_iter().chain(records.expires).min();
+    listed.credential_expires = credential_expiry.map(text::time).unwrap_or_default();
     if let Some(finding) = credential_expiry.and_then(|it| lifetimes::finding(it, inventory.now)) {
         listed.note(Verdict::Stale, finding);
         listed.report(ProblemKind::Expired, None, credential_expiry);
     }
+
     if secret.is_some_and(|secret| secret.deleting) {
         listed.note(Verdict::Stale, "being deleted");
         listed.report(ProblemKind::Deleting, None, None);
@@ -304,29 +256,23 @@ pub(crate) fn row(
     if inventory.failure(&kinds::PODS).is_some() {
         listed.note(Verdict::Unknown, "pods cannot be listed");
     }
-    listed.credential_expires = credential_expiry.map(text::time).unwrap_or_default();
     listed
 }
 
 impl ListedSecret {
-    /// Whether a person has to act.
+    /// Returns the Secret's standing, which says whether a person has to act.
     pub fn standing(&self) -> Standing {
         self.standing.unwrap_or(Standing::of(self.row.verdict, self.row.certain))
     }
 
     /// Completes the row of an existing Secret after the search for references.
     pub(crate) fn note_holders(&mut self, inventory: &Inventory, options: &Options) {
-        let open = self
-            .unchecked_holders
-            .iter()
-            .filter(|it| !it.acknowledged)
-            .map(|it| it.name(&self.row.namespace));
-        if let Some(phrase) = unchecked::phrase(open) {
-            self.note(
-                if options.mode().waits() { Verdict::Unknown } else { Verdict::Current },
-                format!("not checked: {phrase}"),
-            );
+        let unacknowledged = self.unchecked_holders.iter().filter(|it| !it.acknowledged);
+        if let Some(phrase) = unchecked::phrase(unacknowledged.map(|it| it.name(&self.row.namespace))) {
+            let verdict = if options.mode().waits() { Verdict::Unknown } else { Verdict::Current };
+            self.note(verdict, format!("not checked: {phrase}"));
         }
+
         if inventory.failure(&kinds::PODS).is_none()
             && self.row.pods + self.row.references == 0
             && !SELF_CONTAINED.contains(&self.row.secret_type.as_str())
@@ -371,6 +317,7 @@ impl ListedSecret {
         self.note_as(verdict, verdict != Verdict::Unknown, Standing::of(verdict, true), finding);
     }
 
+    /// Adds a finding. The row's verdict and standing can only get worse by it.
     fn note_as(&mut self, verdict: Verdict, certain: bool, standing: Standing, finding: impl Into<String>) {
         let row = &mut self.row;
         (row.verdict, row.certain) = (row.verdict, row.certain).max((verdict, certain));
@@ -379,7 +326,7 @@ impl ListedSecret {
         self.standing = self.standing.max(Some(standing));
     }
 
-    /// Says what the last finding is about.
+    /// Sets the subject of the finding that was added last.
     fn set_subject(&mut self, subject: FindingSubject) {
         if let Some(last) = self.finding_subjects.last_mut() {
             *last = subject;
@@ -390,17 +337,17 @@ impl ListedSecret {
         self.problems.push(Problem::new(kind, subject, since));
     }
 
-    /// Keeps the first problem of each object, and gives each its command. Call it last.
+    /// Keeps the first problem of each object, and gives each problem its command. Call it after all checks.
     pub(crate) fn advise(&mut self, options: &Options) {
         let standing = self.standing();
         if Standing::Unknown <= standing && self.problems.is_empty() {
-            let is_possible = standing == Standing::PossiblyStale;
-            self.report(
-                if is_possible { ProblemKind::PossiblyStale } else { ProblemKind::Unverified },
-                None,
-                None,
-            );
+            let kind = match standing {
+                Standing::PossiblyStale => ProblemKind::PossiblyStale,
+                _ => ProblemKind::Unverified,
+            };
+            self.report(kind, None, None);
         }
+
         self.problems.sort_by(|a, b| (a.kind, &a.object).cmp(&(b.kind, &b.object)));
         let mut named = BTreeSet::new();
         self.problems.retain(|it| it.object.is_empty() || named.insert(it.object.clone()));
@@ -409,6 +356,85 @@ impl ListedSecret {
         let may_restart = !is_changing && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
         for problem in &mut self.problems {
             problem.advise(&self.row, may_restart, options);
+        }
+    }
+
+    /// Notes the rotations and restarts under way. One that needs a person makes the row stale, except in a wait.
+    fn check_changes(&mut self, records: &Records, options: &Options) {
+        for change in &records.under_way {
+            self.problems.extend(change.problem.clone());
+
+            let is_stuck = change.standing == Standing::Stale;
+            let verdict = if is_stuck && !options.mode().waits() { Verdict::Stale } else { Verdict::Current };
+            self.note_as(verdict, true, change.standing, change.title);
+            if is_stuck {
+                self.set_subject(FindingSubject::StuckChange);
+            }
+        }
+    }
+
+    /// Notes the PushSecrets of an existing Secret that have failed, are overdue, or may have missed its last change.
+    fn check_pushes(&mut self, references: &[Referrer<'_>], timeline: &Timeline, inventory: &Inventory) {
+        for referrer in references.iter().filter(|it| !it.is_former) {
+            let Usage::Pushed(push) = referrer.usage else { continue };
+            let object = referrer.object;
+
+            if push.failed {
+                self.note_push_problem(object, SyncState::Failed, "failed to push it");
+            } else if push.is_overdue(inventory.now) {
+                self.note_push_problem(object, SyncState::Overdue, "is overdue");
+            } else if push.may_be_behind(timeline) {
+                self.mark_outdated();
+                let finding = format!("{object} has no interval, and may not have pushed the last change");
+                self.note(Verdict::Unknown, finding);
+            }
+        }
+    }
+
+    fn note_push_problem(&mut self, pusher: &ObjectRef, state: SyncState, problem: &str) {
+        if self.row.sync != SyncState::Failed.name() {
+            self.row.sync = state.name();
+        }
+        self.note(Verdict::Stale, format!("{pusher} {problem}"));
+        self.set_subject(FindingSubject::Object(pusher.to_string()));
+        self.report(state.problem(), Some(pusher), None);
+    }
+
+    /// Sets the state of the sync to outdated, unless it has another problem already.
+    fn mark_outdated(&mut self) {
+        if ["", SyncState::Synced.name()].contains(&self.row.sync) {
+            self.row.sync = SyncState::Outdated.name();
+        }
+    }
+
+    /// Notes the workloads that lack pods with the Secret. That is no problem while they are being restarted.
+    fn check_vacancies(&mut self, vacancies: &[Vacancy<'_>], records: &Records) {
+        for vacancy in vacancies {
+            if under_way::restart_of(&records.under_way, vacancy.workload) == Some(Standing::InProgress) {
+                self.note_as(Verdict::Unknown, false, Standing::InProgress, vacancy.to_string());
+            } else {
+                self.note(Verdict::Unknown, vacancy.to_string());
+                self.report(ProblemKind::Unverified, Some(vacancy.workload), None);
+            }
+            self.set_subject(FindingSubject::Object(vacancy.workload.to_string()));
+        }
+    }
+
+    /// Notes a certificate that has expired or expires soon. One that still awaits its regular renewal is no problem.
+    fn check_certificate(&mut self, secret: &Outline, inventory: &Inventory, options: &Options) {
+        let Some(expiry) = secret.certificate_expiry else { return };
+        self.row.certificate_expires = text::time(expiry);
+
+        let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) else { return };
+        self.note(verdict, finding);
+        if verdict == Verdict::Current {
+            self.set_subject(FindingSubject::ExpiringCertificate);
+        }
+
+        if verdict == Verdict::Stale {
+            self.report(ProblemKind::Expired, None, Some(expiry));
+        } else if !secret.awaits_renewal(inventory.now, options.expiry_warning) {
+            self.report(ProblemKind::Expiring, None, None);
         }
     }
 
@@ -462,7 +488,8 @@ impl ListedSecret {
         }
     }
 
-    /// Returns `None` without an ExternalSecret.
+    /// Notes the problems of the ExternalSecrets that write the Secret, and returns their state. `None` if there is
+    /// none.
     fn check_sync(
         &mut self,
         inventory: &Inventory,
@@ -511,6 +538,7 @@ impl ListedSecret {
                 }
             }
         }
+
         if sync.is_none() && secret.is_some_and(|secret| secret.edited.is_some()) {
             self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
         }
@@ -535,18 +563,13 @@ impl ListedSecret {
         self.problems.push(problem);
     }
 
+    /// Notes that the Secret is a mirror that may be behind its source.
     pub(crate) fn note_lag(&mut self, lag: &Lag) {
-        if ["", SyncState::Synced.name()].contains(&self.row.sync) {
-            self.row.sync = SyncState::Outdated.name();
-        }
+        self.mark_outdated();
         match lag {
             Lag::Older(source) => {
-                self.note_as(
-                    Verdict::Stale,
-                    false,
-                    Standing::PossiblyStale,
-                    format!("it mirrors {source}, which may have changed since"),
-                );
+                let finding = format!("it mirrors {source}, which may have changed since");
+                self.note_as(Verdict::Stale, false, Standing::PossiblyStale, finding);
             }
             Lag::Orphaned(source) => {
                 self.note(Verdict::Unknown, format!("it mirrors {source}, which does not exist"))

@@ -21,7 +21,7 @@ pub(super) fn needs(pod: &Pod, usage: &Use) -> bool {
     usage.kind != UseKind::PullCredential || pod.health.lacks_image()
 }
 
-/// One for each use, with what its container has shown.
+/// Evaluates each use. The result of a read in its container, if there was one, replaces the inferred result.
 fn holders<'a>(evaluator: &Evaluator<'a, '_>, records: &Records) -> impl Iterator<Item = Holder<'a>> {
     evaluator.uses.iter().enumerate().map(|(index, (pod, usage))| {
         let mut holder = evaluator.infer(pod, usage);
@@ -36,7 +36,8 @@ fn holders<'a>(evaluator: &Evaluator<'a, '_>, records: &Records) -> impl Iterato
 }
 
 impl ListedSecret {
-    /// The pods that are `behind` their template count as unknown, unless they have a verdict of their own.
+    /// Counts the pods by their worst use, and notes those that are not current. The pods that are `behind` their
+    /// template count as unknown, unless they have a verdict of their own.
     pub(super) fn check_pods(
         &mut self,
         evaluator: &Evaluator<'_, '_>,
@@ -53,6 +54,7 @@ impl ListedSecret {
             let is_failing = holders.iter().any(|it| it.is_failing(inventory, options.probation));
             let pod = uses[0].0;
             let workload = &pod.workload;
+
             let restart = under_way::restart_of(&records.under_way, workload)
                 .max(records.queued.get(workload).copied());
             let holders = holders
@@ -64,10 +66,12 @@ impl ListedSecret {
             else {
                 continue;
             };
+
             if worst.verdict == Verdict::Current && behind.contains(worst.pod.as_str()) {
                 continue;
             }
             behind.remove(worst.pod.as_str());
+
             self.row.pods += 1;
             self.row.stale_pods += usize::from(worst.verdict == Verdict::Stale);
             self.row.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
@@ -79,18 +83,21 @@ impl ListedSecret {
                 (_, Standing::PossiblyStale) => self.possibly_stale_pods += 1,
                 _ => {}
             }
+
             let standing = if is_failing { Standing::Stale } else { standing };
             let is_noted = worst.state == State::Missing && self.row.verdict == Verdict::Stale;
             if worst.verdict != Verdict::Current && !is_noted {
-                match is_failing {
-                    true => self.report(ProblemKind::Failing, Some(workload), pod.readiness_changed),
-                    false => self.report_pod(pod, &worst, standing, evaluator),
+                if is_failing {
+                    self.report(ProblemKind::Failing, Some(workload), pod.readiness_changed);
+                } else {
+                    self.report_pod(pod, &worst, standing, evaluator);
                 }
                 let health = is_failing.then_some("failing").or(worst.is_unhealthy().then(|| worst.label()));
                 let group = groups.entry((Reverse(standing), worst.verdict, health)).or_insert((0, true));
                 *group = (group.0 + 1, group.1 && worst.certain);
             }
         }
+
         self.row.pods += behind.len();
         self.row.unknown_pods += behind.len();
         for ((Reverse(standing), verdict, health), (number, certain)) in groups {

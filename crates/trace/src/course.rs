@@ -10,22 +10,23 @@ use parking_lot::Mutex;
 
 use crate::search::options::Options;
 
-/// Every Secret and ConfigMap that some targets have stood for.
+/// Tracks every Secret and ConfigMap that the targets of a wait have used since it began.
 pub struct Course {
     namespace: String,
     tracks: Vec<(Target, Mutex<Track>)>,
 }
 
-/// The Secrets of one target.
+/// The Secrets that one target has used.
 #[derive(Default)]
 struct Track {
-    /// Each one so far, with those that a pod spec has had beside it.
-    companions: BTreeMap<String, BTreeSet<String>>,
+    /// Each Secret that the target has used so far, with the Secrets that were in the same pod spec.
+    used_with: BTreeMap<String, BTreeSet<String>>,
+    /// The Secrets that the target uses now.
     present: BTreeSet<String>,
 }
 
 impl Course {
-    /// Reads what the targets stand for now.
+    /// Reads the Secrets that each of the `targets` uses now.
     ///
     /// # Errors
     /// If an object other than a Secret or ConfigMap cannot be read, or a workload's pods cannot be listed.
@@ -33,13 +34,13 @@ impl Course {
         let mut tracks = Vec::new();
         for target in targets {
             let mut track = Track::default();
-            track.note(&target.secret_groups(client, namespace).await?);
+            track.record(&target.secret_groups(client, namespace).await?);
             tracks.push((target.clone(), Mutex::new(track)));
         }
         Ok(Self { namespace: namespace.to_owned(), tracks })
     }
 
-    /// Reads the targets again, and notes in `options` the Secrets that they have left.
+    /// Reads the targets again, and sets `options.departed` to the Secrets that none of them uses any more.
     ///
     /// # Errors
     /// As [`Self::start`], except for a target that has been deleted.
@@ -49,8 +50,9 @@ impl Course {
                 Err(Error::Api(status)) if status.code == 404 => Vec::new(),
                 groups => groups?,
             };
-            track.lock().note(&groups);
+            track.lock().record(&groups);
         }
+
         let tracks = Vec::from_iter(self.tracks.iter().map(|(_, track)| track.lock()));
         options.departed.clear();
         for (name, successors) in tracks.iter().flat_map(|track| track.departed()) {
@@ -61,28 +63,29 @@ impl Course {
         Ok(())
     }
 
-    /// All of them, sorted.
+    /// Returns every Secret and ConfigMap that a target has used so far, sorted.
     pub fn inputs(&self) -> Vec<Input> {
         let mut all = BTreeSet::new();
         for (target, track) in &self.tracks {
             all.extend(target.input());
-            all.extend(track.lock().companions.keys().map(|name| Input::new(InputKind::Secret, name)));
+            all.extend(track.lock().used_with.keys().map(|name| Input::new(InputKind::Secret, name)));
         }
         all.into_iter().collect()
     }
 }
 
 impl Track {
-    fn note(&mut self, groups: &[BTreeSet<String>]) {
+    fn record(&mut self, groups: &[BTreeSet<String>]) {
         self.present = groups.iter().flatten().cloned().collect();
         for (name, group) in groups.iter().flat_map(|group| group.iter().map(move |name| (name, group))) {
-            self.companions.entry(name.clone()).or_default().extend(group.iter().cloned());
+            self.used_with.entry(name.clone()).or_default().extend(group.iter().cloned());
         }
     }
 
-    /// A Secret that was used beside another one has not replaced it.
+    /// Returns each Secret that the target no longer uses, with its possible successors. A Secret that was used
+    /// alongside it has not replaced it.
     fn departed(&self) -> impl Iterator<Item = (&String, impl Iterator<Item = String>)> {
-        let left = self.companions.iter().filter(|(name, _)| !self.present.contains(*name));
-        left.map(|(name, companions)| (name, self.present.difference(companions).cloned()))
+        let left = self.used_with.iter().filter(|(name, _)| !self.present.contains(*name));
+        left.map(|(name, used_with)| (name, self.present.difference(used_with).cloned()))
     }
 }

@@ -22,11 +22,11 @@ use crate::search::options::Options;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Mount {
-    /// `SecretProviderClass/NAME`.
+    /// The class, as `SecretProviderClass/NAME`.
     pub object: String,
     /// Stale if the pods have different versions.
     pub verdict: Verdict,
-    /// The evidence.
+    /// The evidence for the verdict, as a sentence.
     pub message: String,
 }
 
@@ -49,18 +49,14 @@ pub async fn classes(
     let mut classes = BTreeSet::new();
     for target in targets.iter().filter(|target| !target.is_one_secret() && target.input().is_none()) {
         let specs = target.pod_specs(client, namespace).await?;
-        classes.extend(
-            specs
-                .iter()
-                .flat_map(|spec| items(&spec["volumes"]))
-                .filter_map(uses::csi_class)
-                .map(str::to_owned),
-        );
+        let volumes = specs.iter().flat_map(|spec| items(&spec["volumes"]));
+        classes.extend(volumes.filter_map(uses::csi_class).map(str::to_owned));
     }
     Ok(classes)
 }
 
-/// One result for each of `classes`. Failures are part of the result.
+/// Compares the versions that pods have mounted, for each of the SecretProviderClasses `classes`. A failed request
+/// gives an unknown verdict.
 pub async fn mounts(
     client: &Client,
     namespace: &str,
@@ -72,15 +68,17 @@ pub async fn mounts(
     if classes.is_empty() {
         return Vec::new();
     }
+
     // The status of a finished pod stays until the pod is deleted. If this list fails, all statuses count.
     let mut finished = BTreeSet::new();
-    let mut note = |pod: Object| {
+    let mut note_finished = |pod: Object| {
         if matches!(string(&pod.status["phase"]), "Succeeded" | "Failed") {
             finished.insert(pod.metadata.name);
         }
     };
-    _ = list::each(client, &format!("{}?{}", kinds::PODS.path(namespace, "", ""), list::PAGED), &mut note)
-        .await;
+    let pods_path = format!("{}?{}", kinds::PODS.path(namespace, "", ""), list::PAGED);
+    _ = list::each(client, &pods_path, &mut note_finished).await;
+
     let mut add = |Object { status, .. }| {
         if let Some(statuses) = classes.get_mut(string(&status["secretProviderClassName"]))
             && !finished.contains(string(&status["podName"]))
@@ -91,6 +89,7 @@ pub async fn mounts(
     let path = format!("{}?{}", kinds::CSI_POD_STATUSES.path(namespace, "", ""), list::PAGED);
     let listed = list::each(client, &path, &mut add).await.map_err(ApiError::from);
     let failure = listed.err().filter(|error| !error.is_not_found());
+
     let mounts = classes.into_iter().map(|(name, statuses)| {
         let (verdict, message) = match &failure {
             Some(error) => (Verdict::Unknown, error.message.clone()),
@@ -110,6 +109,7 @@ fn compare(statuses: &[Json], options: &Options) -> (Verdict, String) {
     }
     let differing = Vec::from_iter(versions.iter().filter(|(_, all)| 1 < all.len()).map(|(id, _)| *id));
     let pods = count(statuses.len(), "pod");
+
     if versions.is_empty() {
         (Verdict::Unknown, "no pod reports the versions that it mounts".to_owned())
     } else if !differing.is_empty() {

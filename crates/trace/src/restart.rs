@@ -75,7 +75,7 @@ pub mod automatic {
         coffer_restart::automatic::run(client, options.for_restarts(), settings, stop)
     }
 
-    /// Runs until `stop`.
+    /// Runs the controller until `stop` is cancelled.
     pub fn run_with(
         client: Client,
         options: Options,

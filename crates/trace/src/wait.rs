@@ -58,7 +58,8 @@ pub async fn until_current<E>(
     describe: impl Fn(E) -> String,
     mut notify: impl FnMut(&str),
 ) -> Result<(), E> {
-    let (mut pause, mut notified) = (Duration::ZERO, String::new());
+    let mut pause = Duration::ZERO;
+    let mut notified = String::new();
     loop {
         let started = clock.monotonic();
         let obstacle = match attempt().await {
@@ -71,6 +72,7 @@ pub async fn until_current<E>(
             notify(&obstacle);
             notified = obstacle;
         }
+
         pause = LONGEST_PAUSE.min(pause + Duration::from_secs(1));
         // An attempt lists much of the cluster, so a slow one is followed by a longer pause.
         let rest = clock.monotonic().saturating_sub(started) * 2;

@@ -27,9 +27,12 @@ pub(crate) async fn check<'a>(
     inventory: &'a Inventory,
     subject: &Subject,
 ) -> Vec<(&'a External, Source)> {
-    let (key, secret) = (&subject.key, subject.secret.as_ref());
+    let key = &subject.key;
+    let secret = subject.secret.as_ref();
+    let outline = secret.map(Secret::outline);
     let hides_stores = |search: &Search| search.resource.ends_with("secretstores") && search.is_incomplete();
-    let (mut sources, outline) = (Vec::new(), secret.map(Secret::outline));
+
+    let mut sources = Vec::new();
     for external in inventory.writers(key) {
         let mut source = Source { edited: external.was_edited(outline.as_ref()), ..external.source.clone() };
         source.provider = match external.store.as_ref().and_then(|store| inventory.stores.get(store)) {
@@ -38,11 +41,11 @@ pub(crate) async fn check<'a>(
             None if inventory.searched.iter().any(hides_stores) => "not visible".to_owned(),
             None => STORE_NOT_FOUND.to_owned(),
         };
-        let outcome = match subject.unreadable {
-            true => Arc::new((options.clock.now(), Err("the Secret is unreadable".to_owned()))),
-            false => {
-                recent(client, options, &external.checked, "", secret.unwrap_or(&Secret::default())).await
-            }
+
+        let outcome = if subject.unreadable {
+            Arc::new((options.clock.now(), Err("the Secret is unreadable".to_owned())))
+        } else {
+            recent(client, options, &external.checked, "", secret.unwrap_or(&Secret::default())).await
         };
         match &*outcome {
             (time, Ok(comparison)) => {
@@ -61,6 +64,8 @@ pub(crate) async fn check<'a>(
         if let Some(absent) = absent_optional_entries(&external.source) {
             source.evidence += &format!("; the last sync reported {absent}");
         }
+
+        // A wait also compares the Secret with the newest versions of the values that the spec pins.
         if let Some((unpinned, secret)) = external.unpinned.as_deref().zip(secret)
             && options.mode().waits()
             && source.verdict == Verdict::Current
@@ -74,6 +79,7 @@ pub(crate) async fn check<'a>(
         }
         sources.push((external, source));
     }
+
     let owner = secret.and_then(Secret::owner).map(|owner| owner.object);
     sources.sort_by_key(|(external, _)| Some(&external.object) != owner.as_ref());
     sources
@@ -84,7 +90,8 @@ fn absent_optional_entries(source: &Source) -> Option<&str> {
     source.message.split("; ").find(|part| part.starts_with("absent optional entries"))
 }
 
-/// `variant` distinguishes the specs that are derived from one generation.
+/// Compares `secret` with the stores of `external`, or reuses a recent comparison. `variant` distinguishes the specs
+/// that are derived from one generation.
 async fn recent(
     client: &Client,
     options: &Options,
@@ -122,6 +129,7 @@ fn resolver_config(client: &Client, options: &Options) -> Option<Config> {
     Some(config)
 }
 
+/// Writes the result of `comparison` into `source`, as a verdict with its evidence.
 fn apply(source: &mut Source, comparison: &Comparison) {
     for entry in &mut source.entries {
         entry.gone = entry.position.is_some_and(|position| comparison.absent_entries.contains(&position));
@@ -130,6 +138,7 @@ fn apply(source: &mut Source, comparison: &Comparison) {
     }
     source.differing_keys = comparison.differing.iter().cloned().collect();
     let incomparable = Vec::from_iter(comparison.incomparable.iter().cloned());
+
     (source.verdict, source.evidence) = if comparison.blocked {
         let name =
             |it: &Entry| if it.path.is_empty() { "a match for a find".to_owned() } else { it.remote.clone() };

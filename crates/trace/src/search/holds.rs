@@ -69,8 +69,11 @@ pub(crate) enum CopyEffect {
 
 pub(crate) fn effect_of_copy(copy: &OtherCopy, mode: Mode, acknowledged: &Acknowledged) -> CopyEffect {
     let is_record = copy.kind.is_record();
-    let is_acknowledged =
-        if copy.is_flawed { acknowledged.waives(&copy.object) } else { acknowledged.covers(&copy.object) };
+    let is_acknowledged = if copy.has_new_doubt {
+        acknowledged.waives(&copy.object)
+    } else {
+        acknowledged.covers(&copy.object)
+    };
 
     match copy.verdict {
         Verdict::Current => CopyEffect::Nothing,

@@ -24,11 +24,11 @@ const BLANKS: [&[u8]; 4] = [b"", b"null", b"undefined", b"<no value>"];
 pub(crate) enum Loss {
     Emptied,
     Removed,
-    /// A URL or a file lacks a credential.
+    /// A URL or a file has lost a credential that was inside it.
     Inner,
-    /// It has gained a line end or a blank, as from `echo`.
+    /// The value has gained a line end or a blank, as from `echo`.
     Padded,
-    /// It has gained quotes, as from `jq` without `-r`.
+    /// The value has gained quotes, as from `jq` without `-r`.
     Quoted,
 }
 
@@ -44,12 +44,13 @@ impl Loss {
     }
 }
 
-/// What the present version of `subject` lacks, by key. If a person `revokes` a value, that includes the empty
-/// credentials that can have had one.
+/// Returns what the present version of `subject` has lost, by key. If a person `revokes` a value and the history is
+/// incomplete, any empty credential counts too.
 fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, Loss> {
     let Some(Versions { present, earlier }) = memory.versions(subject, revokes) else {
         return BTreeMap::new();
     };
+
     let filled = earlier.iter().flatten().filter(|(_, old)| !is_blank(old));
     let seen = filled.filter_map(|(key, old)| match present.get(key) {
         None => Some((key, Loss::Removed)),
@@ -59,17 +60,20 @@ fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, L
         Some(new) if is_quoted(new) && !is_quoted(old) => Some((key, Loss::Quoted)),
         Some(new) => has_fewer(key, old, new).then_some((key, Loss::Inner)),
     });
-    // One that was never updated may have replaced another.
+
+    // A Secret that was never updated may have replaced a deleted one, so its history proves nothing.
     let is_known = subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !subject.earlier.is_empty();
-    let presumed =
-        present.iter().filter(|_| revokes && !is_known).filter_map(|(key, value)| match is_blank(value) {
-            true => names_credential(key).then_some((key, Loss::Emptied)),
-            false => has_empty_login(value.expose()).then_some((key, Loss::Inner)),
-        });
+    let presumed = present.iter().filter(|_| revokes && !is_known).filter_map(|(key, value)| {
+        if is_blank(value) {
+            names_credential(key).then_some((key, Loss::Emptied))
+        } else {
+            has_empty_login(value.expose()).then_some((key, Loss::Inner))
+        }
+    });
     presumed.chain(seen).map(|(key, loss)| (key.clone(), loss)).collect()
 }
 
-/// Whether it is one word with white space around it.
+/// Whether `value` is one word with white space around it.
 fn is_padded(value: &SecretBytes) -> bool {
     let word = value.expose().trim_ascii();
     word.len() < value.len() && word.iter().all(u8::is_ascii_graphic)
@@ -79,7 +83,7 @@ fn is_quoted(value: &SecretBytes) -> bool {
     matches!(value.expose().trim_ascii(), [b'"', .., b'"'] | [b'\'', .., b'\''])
 }
 
-/// Whether it stands for no value, or is a variable that nothing has expanded.
+/// Whether `value` is empty, a placeholder such as `null`, or a variable that nothing has expanded.
 pub(crate) fn is_blank(value: &SecretBytes) -> bool {
     let is_name = |name: &[u8]| name.iter().all(|it| it.is_ascii_alphanumeric() || b"_. ".contains(it));
     match value.expose().trim_ascii() {
@@ -95,7 +99,8 @@ fn has_fewer(key: &str, old: &SecretBytes, new: &SecretBytes) -> bool {
     new.len() < old.len() || certain(&new) < certain(&old)
 }
 
-/// A random password can look like a login by chance.
+/// Returns a clue for each credential inside `value`. A password is not searched unless it has a URL, because a
+/// random one can look like a login.
 fn inner(key: &str, value: &SecretBytes) -> Vec<Clue> {
     if names_credential(key) && memmem::find(value.expose(), b"://").is_none() {
         return Vec::new();
@@ -103,7 +108,7 @@ fn inner(key: &str, value: &SecretBytes) -> Vec<Clue> {
     credentials::within(value.expose()).into_iter().filter(|(_, it)| !is_blank(it)).map(|it| it.0).collect()
 }
 
-/// Whether it has a URL with `USER:@`.
+/// Whether `text` has a URL with an empty password, as in `USER:@`.
 pub(crate) fn has_empty_login(text: &[u8]) -> bool {
     memmem::find_iter(text, b"://").any(|at| {
         let mut authorities = text[at + 3..].split(|it| *it == b'/' || it.is_ascii_whitespace());
@@ -111,7 +116,7 @@ pub(crate) fn has_empty_login(text: &[u8]) -> bool {
     })
 }
 
-/// The losses that get a finding. Only a revocation makes more than an emptied Secret worth one.
+/// Returns the losses that get a finding. Unless a person gave an old value, only an emptied key of a Secret does.
 pub(crate) fn worth_reporting(
     subject: &Subject,
     options: &Options,

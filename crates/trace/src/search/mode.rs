@@ -6,8 +6,8 @@ use super::options::Options;
 pub(crate) enum Mode {
     /// Copies are listed, but their consumers and the holders that cannot be checked do not count.
     Report { has_given_value: bool },
-    /// Those count too, and each copy stays tracked from one attempt to the next. The operator's rotations revoke after
-    /// such a wait, with the old values from the companion.
+    /// The consumers of copies and the unchecked holders count too, and each copy stays tracked from one attempt to
+    /// the next. The operator's rotations revoke after such a wait, with the old values from the companion Secret.
     Wait,
     /// A wait after which a person revokes the value that they have given.
     Revoke,

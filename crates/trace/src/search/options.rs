@@ -1,4 +1,4 @@
-//! The settings of a trace. They also remember what earlier attempts of the same wait have found.
+//! The settings of a trace. They also keep what earlier attempts of the same wait have found.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::output::AtRest;
 /// The Secrets that no target uses any more, each with the names of those that may have replaced it.
 pub(crate) type Departed = BTreeMap<ObjectKey, BTreeSet<String>>;
 
-/// Receives the number of Secrets that are done, and that of all.
+/// A callback that receives the number of Secrets that are done, and their total number.
 pub type ProgressListener = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
 /// The settings of a trace.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// For timeouts. The current time is taken from the API server where possible.
+    /// The clock for timeouts. The current time is taken from the API server where possible.
     pub clock: Arc<dyn Clock>,
     /// The network and environment for reading external stores. With `None`, the source is not checked.
     pub source: Option<Ambient>,
@@ -47,8 +47,8 @@ pub struct Options {
     pub searched_namespaces: Vec<String>,
     /// Keeps the result independent of the values in other namespaces, unless they name the Secret as their source.
     pub isolation: Option<Isolation>,
-    /// Whether a Secret of another namespace needs more than its own claim to count as a copy. For a search that knows
-    /// the earlier values, and so finds a true copy by them.
+    /// Whether a Secret of another namespace needs more than its own claim to count as a copy. Set it for a search
+    /// that knows the earlier values, and so finds a true copy by them.
     pub doubts_claims: bool,
     /// When a rotation delivered the value, for its own restarts and traces. A workload or an aggregated API that was
     /// broken by then says nothing about the credential, and does not count.
@@ -57,8 +57,8 @@ pub struct Options {
     pub reference_table: Arc<ReferenceTable>,
     /// The holders, copies and lists that do not count towards the verdict while they cannot be evaluated.
     pub acknowledged: Vec<Acknowledgement>,
-    /// Whether an item of the Secret's annotation that has no wildcard also passes an object in which an old value was
-    /// found. For a caller that has no flag for `acknowledged`.
+    /// Whether an item of the Secret's annotation that has no wildcard also passes an object in which an old value
+    /// was found. Set it if the caller has no flag that fills `acknowledged`.
     pub annotation_passes_old_values: bool,
     /// The copies that do not count towards the verdict, even if they are stale.
     pub ignored_copies: Vec<Acknowledgement>,
@@ -66,7 +66,7 @@ pub struct Options {
     pub files_read_once: bool,
     /// How long a container without a readiness probe must have run before its pod counts as ready.
     pub probation: Duration,
-    /// The names of the Secrets that are known to have existed, so that their absence is not neutral.
+    /// The names of the Secrets that are known to have existed, so that their absence is not excused as optional.
     pub awaited: Vec<String>,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
@@ -75,7 +75,8 @@ pub struct Options {
     /// Stored copies that the caller looked up in a store, with their revisions, by Secret name. `None` if the
     /// store has none. For other Secrets, the API server is queried.
     pub at_rest: BTreeMap<String, Option<(i64, AtRest)>>,
-    /// Whether the API server is asked about the stored copy. Only Coffer's knows, and kube-apiserver denies it.
+    /// Whether the API server is queried about the stored copy. Only Coffer's server supports that, and
+    /// kube-apiserver denies it.
     pub queries_at_rest: bool,
     /// A Secret that was deleted on purpose. Only the holders of its values are findings, and its absence is none.
     pub deleted: Option<ObjectKey>,
@@ -83,11 +84,11 @@ pub struct Options {
     pub selector: Option<String>,
     /// Flags that suggested commands need to reach the same cluster, such as `--context`.
     pub connection_flags: Vec<String>,
-    /// Whether a listing asks the stores for the dates of their versions. It needs `source`.
+    /// Whether a listing queries the stores for the dates of their versions. That needs `source`.
     pub dates_versions: bool,
-    /// Follows a listing while it reads containers or stores.
+    /// Receives the progress of a listing while it reads containers or stores.
     pub on_progress: Option<ProgressListener>,
-    /// Follows the restarts of `restart::roll`.
+    /// Receives the progress of the restarts of `restart::roll`.
     pub on_restart: Option<RestartListener>,
     /// The copies that earlier traces with `follow_copies` have found.
     pub(crate) copies: Arc<Memory>,
@@ -139,7 +140,7 @@ impl Options {
         Self { source: Some(Ambient { network, environment }), ..self }
     }
 
-    /// `connection_flags` for a shell, each after a space.
+    /// Returns `connection_flags` quoted for a shell, each after a space.
     pub fn quoted_connection_flags(&self) -> String {
         self.connection_flags.iter().fold(String::new(), |line, word| line + " " + &text::quote(word))
     }

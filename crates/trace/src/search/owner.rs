@@ -11,9 +11,9 @@ use kube::Client;
 use serde::Serialize;
 use serde_json::Value as Json;
 
-/// The types that report a failure when they are false.
+/// The condition types that report a failure when they are false.
 const GOOD: [&str; 5] = ["Ready", "Synced", "Available", "Healthy", "Reconciled"];
-/// The types that report a failure when they are true.
+/// The condition types that report a failure when they are true.
 const BAD: [&str; 4] = ["Failed", "Error", "Degraded", "Stalled"];
 
 /// One condition in the status of a Secret's owner.
@@ -23,7 +23,7 @@ pub struct OwnerCondition {
     /// Its `type`.
     #[serde(rename = "type")]
     pub condition_type: String,
-    /// `True`, `False` or `Unknown`.
+    /// Its `status`: `True`, `False` or `Unknown`.
     pub status: String,
     /// Its reason, or "".
     pub reason: String,
@@ -58,7 +58,7 @@ pub(crate) struct OwnerStatus {
 }
 
 impl OwnerStatus {
-    /// Returns `None` if the owner or its API cannot be read.
+    /// Reads the conditions of `owner`. Returns `None` if it or its API cannot be read.
     pub(crate) async fn read(client: &Client, owner: &Owner) -> Option<Self> {
         let (group, version) = owner.custom_api.as_ref()?;
         let api = path(&["apis", group, version])?;
@@ -66,12 +66,16 @@ impl OwnerStatus {
         let resource = items(&discovery["resources"])
             .iter()
             .find(|it| it["kind"] == owner.object.kind && !string(&it["name"]).contains('/'))?;
-        let (plural, name) = (filled(&resource["name"])?, owner.object.name.as_str());
-        let location = match resource["namespaced"] == true {
-            true => path(&["namespaces", owner.object.namespace.as_deref()?, plural, name])?,
-            false => path(&[plural, name])?,
+
+        let plural = filled(&resource["name"])?;
+        let name = owner.object.name.as_str();
+        let location = if resource["namespaced"] == true {
+            path(&["namespaces", owner.object.namespace.as_deref()?, plural, name])?
+        } else {
+            path(&[plural, name])?
         };
         let object: Object = list::get(client, &(api + &location)).await.ok()?;
+
         let conditions = items(&object.status["conditions"]).iter().map(|it| OwnerCondition {
             condition_type: string(&it["type"]).to_owned(),
             status: string(&it["status"]).to_owned(),
@@ -81,7 +85,8 @@ impl OwnerStatus {
     }
 }
 
-/// The segments come from an owner reference, which whoever writes the Secret chooses.
+/// Joins `segments` into a URL path, or returns `None` if one could escape it. They come from an owner reference,
+/// which whoever writes the Secret chooses.
 fn path(segments: &[&str]) -> Option<String> {
     let mut path = String::new();
     for segment in segments {

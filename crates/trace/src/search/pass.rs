@@ -21,7 +21,8 @@ use super::holders::{self, Match, Matches};
 use super::mode::Mode;
 use super::options::Options;
 
-/// Each inventory lists some kinds in the whole cluster, so more namespaces than this share one of all namespaces.
+/// The most namespaces that get an inventory each. Every inventory lists some kinds in the whole cluster, so more
+/// namespaces share a single one.
 const MAX_INVENTORIES: usize = 4;
 
 /// A Secret with the options of its trace, which remember what earlier passes have found for it.
@@ -54,7 +55,7 @@ impl<'a> Case<'a> {
 /// What one pass has read.
 pub(crate) struct Pass<'a> {
     pub(crate) cases: Vec<Case<'a>>,
-    /// By namespace, or one for all namespaces under "".
+    /// The inventory of each namespace, or one for all namespaces under "".
     inventories: BTreeMap<String, Inventory>,
     /// The values that were searched for: one item for each case, or none without a search by value.
     pub(crate) needles: Vec<Needles>,
@@ -65,7 +66,8 @@ pub(crate) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// The options of the first case decide what is searched. Returns `None` if there is no case.
+    /// Reads the cluster for `cases`, of which the first one's options decide what is searched. Returns `None` if
+    /// there is no case.
     pub(crate) async fn run(client: &Client, cases: Vec<Case<'a>>) -> Option<Self> {
         let options = cases.first()?.options;
         let homes = BTreeSet::from_iter(cases.iter().map(|it| it.subject.key.namespace.clone()));
@@ -127,14 +129,14 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// A pod that was deleted by force has left the API, but its containers may still run.
+    /// Looks for the pods that were deleted by force. They have left the API, but their containers may still run.
     async fn read_deleted_pods(&mut self, client: &Client, options: &Options) {
         let subjects = Vec::from_iter(self.cases.iter().map(|it| &it.subject));
         let now = self.inventory(&self.cases[0]).now.as_second();
         self.scan.read_deletions(client, &subjects[0].key.namespace, options, &subjects, now).boxed().await;
     }
 
-    /// A wait also searches for the names of the copies.
+    /// Searches for references to the traced Secrets and, in a wait, to their copies.
     async fn search_names(&self, client: &Client, scope: &Scope<'_>, options: &Options) -> Matches {
         let mut subjects = Vec::from_iter(self.cases.iter().map(|it| &it.subject));
         if options.mode().waits() {
@@ -194,12 +196,14 @@ async fn add_owner(client: &Client, subject: &Subject, inventory: &mut Inventory
     }
 }
 
-/// One item for each case, or none without a search by value.
+/// Returns the values to search for: one item for each case, or none without a search by value.
 fn needles(cases: &[Case<'_>]) -> Vec<Needles> {
     let own = cases.iter().map(|Case { subject, options, .. }| {
         Some(options.value_search.as_ref()?.needles(subject, &options.reference_table))
     });
     let Some(mut needles) = own.collect::<Option<Vec<_>>>() else { return Vec::new() };
+
+    // The values that a deleted Secret has passed unchanged to its successors are not old.
     for (index, case) in cases.iter().enumerate().filter(|(_, it)| it.subject.is_absent()) {
         let names = case.options.departed.get(&case.subject.key);
         let successors = cases.iter().zip(&needles).filter_map(|(Case { subject, .. }, needles)| {

@@ -85,7 +85,7 @@ impl<'a> PodSearch<'a, '_> {
         }
     }
 
-    /// The limits of an evaluation by times alone.
+    /// Describes what could not be checked because only times show which value a pod has.
     fn gaps(&self, evaluator: &Evaluator<'_, '_>, uses: &[Holder<'_>]) -> Vec<String> {
         let mut gaps = Vec::new();
 

@@ -41,7 +41,7 @@ impl fmt::Display for Vacancy<'_> {
     }
 }
 
-/// The vacancies among the `referrers` of the input with this `name`.
+/// Finds the workloads among `referrers` that lack pods with the Secret or ConfigMap of this `kind` and `name`.
 pub(crate) fn find<'a>(
     kind: InputKind,
     name: &str,
@@ -52,10 +52,12 @@ pub(crate) fn find<'a>(
     if inventory.failure(&kinds::PODS).is_some() {
         return Vec::new();
     }
+
     let mut templates = BTreeMap::<_, Vec<_>>::new();
     for referrer in referrers.iter().filter(|it| matches!(it.usage, Usage::PodTemplate(..))) {
         templates.entry(inventory.workload(referrer.object)).or_default().push(referrer);
     }
+
     let vacancy = |(workload, stated): (&'a ObjectRef, Vec<&Referrer<'a>>)| {
         let wanted = stated.iter().map(|it| it.wanted).max().unwrap_or_default();
         let has_arrived = |pod: &&Pod| {

@@ -22,12 +22,12 @@ use crate::search::holders::unchecked::Acknowledged;
 use crate::search::holders::{Holds, Match};
 use crate::search::options::Options;
 
-/// The copies that are traced at once.
+/// The most copies that are traced at once.
 const CONCURRENT: usize = 4;
 
 /// Gives the search the verdict on a copy's own source and pods, by the same rules as for a traced Secret.
 pub(crate) trait EvaluateCopy: Sync {
-    /// `local` has the objects of the copy's namespace.
+    /// Traces `copy`. `local` has the objects of its namespace.
     fn evaluate<'a>(
         &'a self,
         copy: &'a Subject,
@@ -68,7 +68,7 @@ async fn complete(context: &Context<'_>, followed: &Followed) -> OtherCopy {
     copy
 }
 
-/// The objects that may use a copy. It is empty outside a wait, where the pods of copies do not count.
+/// Lists the objects that may use a copy. The result is empty outside a wait, where the pods of copies do not count.
 async fn read_namespace(context: &Context<'_>, copy: &Subject) -> Inventory {
     let options = context.options();
     let is_secret = copy.kind == InputKind::Secret;
@@ -132,7 +132,8 @@ impl CopyInNamespace<'_> {
             && list::failed(&self.local.searched).next().is_none()
     }
 
-    /// A person who has replaced the old value in a copy by hand may have mistyped the new one.
+    /// Makes the verdict unknown if a key of the copy has lost an old value without getting a current one. A person
+    /// who replaced it by hand may have mistyped the new value.
     fn doubt_key_without_successor(&self, copy: &mut OtherCopy) {
         let options = self.context.options();
         if options.mode().has_given_value()
@@ -140,7 +141,7 @@ impl CopyInNamespace<'_> {
             && copy.verdict != Verdict::Stale
             && let Some(key) = versions.key_without_successor(&self.context.pass.needles)
         {
-            copy.is_flawed = true;
+            copy.has_new_doubt = true;
             copy.add(Verdict::Unknown, &format!("key {key} had an old value, and lacks a current one"));
         }
     }
@@ -159,8 +160,8 @@ impl CopyInNamespace<'_> {
         }
     }
 
-    /// An object that writes a deleted Secret or passes its name on may bring it back, or start a pod with it. The
-    /// other objects that name it are holders already.
+    /// Makes the verdict on a deleted Secret unknown if an object still writes it or passes its name on. That object
+    /// may bring it back, or start a pod with it. The other objects that name it are holders already.
     fn doubt_remaining_reference(&self, copy: &mut OtherCopy) {
         if self.is_config_map() {
             return;
@@ -171,8 +172,8 @@ impl CopyInNamespace<'_> {
         }
     }
 
-    /// No search covers the objects that name a ConfigMap. That is no evidence, so it holds no rotation, but a person
-    /// who revokes by hand can check them.
+    /// Notes that no pod uses a ConfigMap. No search covers its other readers. That is no evidence, so it holds no
+    /// rotation, but a person who revokes by hand can check them.
     fn note_unused_config_map(&self, copy: &mut OtherCopy) {
         if self.is_config_map() && self.has_no_pods() && !self.subject.is_absent() {
             let has_given_value = self.context.options().mode().has_given_value();

@@ -148,12 +148,12 @@ impl<'a> Context<'a> {
         self.pass.needles.get(self.index)
     }
 
-    /// The copies that nobody has asked to ignore.
+    /// Returns the copies that the caller has not chosen to ignore.
     fn heeded_copies(&self) -> impl Iterator<Item = &'a Followed> {
         self.case().copies.iter().filter(|it| !self.acknowledged.ignores(&it.copy.object))
     }
 
-    /// The Secrets among those copies that still exist.
+    /// Returns the Secrets among [`Self::heeded_copies`] that still exist.
     fn existing_copies(&self) -> impl Iterator<Item = &'a Subject> {
         self.heeded_copies().filter_map(|it| it.subject.as_ref()).filter(|it| !it.is_absent())
     }
@@ -162,7 +162,7 @@ impl<'a> Context<'a> {
 /// The result of one check.
 #[derive(Default)]
 struct Found {
-    /// Objects whose value trace cannot evaluate. Each says how strongly it [`Holds`].
+    /// The objects whose value trace cannot evaluate, each with how strongly it [`Holds`] a revocation.
     holders: Vec<Match>,
     /// Other locations of the values, each with a verdict.
     copies: Vec<OtherCopy>,
@@ -239,8 +239,8 @@ pub(crate) async fn run(context: &Context<'_>) -> Outcome {
     Outcome { unchecked, records, is_rendered, copies, gaps, lists, wide_lists: wide_lists(context) }
 }
 
-/// The finds in records, apart from those in objects that the report names for another old value. The Secret's own
-/// annotation is among its copies.
+/// Returns the matches of old values in records, such as a status, except in objects that the report names for
+/// another old value. The Secret itself is left out, because its annotation is listed among its copies.
 fn records_among(holders: &[Match], context: &Context<'_>) -> Vec<Match> {
     let own = context.object();
     let with_old_value = holders.iter().filter(|it| it.holds == Holds::OldValue).map(|it| &it.object);
@@ -250,8 +250,9 @@ fn records_among(holders: &[Match], context: &Context<'_>) -> Vec<Match> {
     holders.iter().filter(|it| it.holds == Holds::Record && is_new(&it.object)).cloned().collect()
 }
 
-/// A tool such as Flux, which writes the values into other objects, does not itself hold a rotation that searches
-/// everywhere. That rotation knows the old values, so it finds what the tool has written. Returns whether there is one.
+/// Removes the deployment tools, such as Flux, from the `holders` of a rotation that searches everywhere, and returns
+/// whether there were any. That rotation knows the old values, so it finds the objects into which a tool has written
+/// them.
 fn excuse_deployment_tools(holders: &mut Vec<Match>, options: &Options) -> bool {
     let searches_everywhere = options.searched_namespaces.is_empty() && options.isolation.is_none();
     if options.rotation_start.is_none() || !searches_everywhere {
@@ -267,7 +268,7 @@ fn with_workloads(mut copies: Vec<OtherCopy>, workloads: Vec<OtherCopy>) -> Vec<
         match copies.iter_mut().find(|it| it.object == workload.object) {
             Some(copy) => {
                 copy.add(workload.verdict, &workload.message);
-                copy.is_flawed = true;
+                copy.has_new_doubt = true;
             }
             None => copies.push(workload),
         }
@@ -275,7 +276,8 @@ fn with_workloads(mut copies: Vec<OtherCopy>, workloads: Vec<OtherCopy>) -> Vec<
     copies
 }
 
-/// An aggregated API that was already down when a rotation began does not hold that rotation.
+/// Returns the list requests of the searches by name and by value. An aggregated API that was already down when a
+/// rotation began is left out, so that it does not hold that rotation.
 fn wide_lists(context: &Context<'_>) -> Vec<Search> {
     let Pass { matches, scan, .. } = context.pass;
     let mut lists = [matches.searched.as_slice(), &scan.searched].concat();

@@ -5,9 +5,9 @@ use super::{Context, Found};
 use crate::search::copies::follow::Followed;
 use crate::search::holders::{Match, unchecked};
 
-/// An Ingress or a Gateway with its certificate or password, a store or generator with its login, and a volume or
-/// storage class with its credential. A pod template, a ServiceAccount's pull secret, an ExternalSecret's target and a
-/// PushSecret's source are no such references.
+/// Finds the references in fields whose meaning is known: an Ingress or a Gateway with its certificate or password, a
+/// store or generator with its login, and a volume or storage class with its credential. A pod template, a
+/// ServiceAccount's pull secret, an ExternalSecret's target and a PushSecret's source do not count.
 pub(super) fn in_known_fields(context: &Context<'_>) -> Found {
     Found::holders(unchecked::among(context.referrers))
 }
@@ -26,7 +26,7 @@ pub(super) fn found_by_search(context: &Context<'_>) -> Found {
     Found::holders(context.pass.references_to(context.case(), context.subject()))
 }
 
-/// Both kinds of reference, to each Secret that is or was a copy.
+/// Finds the references, in known fields and from the search, to each Secret that is or was a copy.
 pub(super) fn to_copies(context: &Context<'_>) -> Found {
     let mut holders = Vec::new();
     for Followed { copy, subject } in context.heeded_copies() {

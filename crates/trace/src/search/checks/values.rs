@@ -10,18 +10,19 @@ use crate::search::copies::manifests;
 use crate::search::copies::values::{Needles, replaces_weak};
 use crate::search::holders::{Holds, Match};
 
-/// An object whose gzipped values exceed the limits of the search may contain anything.
+/// Finds the objects whose gzipped values exceed the limits of the search, and that may therefore contain anything.
 pub(super) fn too_large_to_search(context: &Context<'_>) -> Found {
     let objects = context.pass.scan.unsearched();
     Found::holders(objects.filter(|it| context.options().may_compare(&it.object)))
 }
 
-/// The deployed or the newest revision of a Helm release has an old value, which the next upgrade can bring back.
+/// Finds the Helm releases whose deployed or newest revision has an old value, which the next upgrade can bring back.
 pub(super) fn helm_revisions_in_use(context: &Context<'_>) -> Found {
     Found::holders(context.pass.scan.releases(context.index))
 }
 
-/// A rotation has replaced a credential that is too short or too plain to search for, so it may have unseen copies.
+/// Finds the keys whose replaced credential is too short or too plain to search for, so that it may have unseen
+/// copies.
 pub(super) fn too_weak_to_search(context: &Context<'_>) -> Found {
     let (Some(secret), Some(_)) = (&context.subject().secret, context.needles()) else {
         return Found::default();
@@ -37,7 +38,7 @@ pub(super) fn too_weak_to_search(context: &Context<'_>) -> Found {
     }))
 }
 
-/// The file that a person gave has parts that are not searched for alone, so a copy of one part would be missed.
+/// Reports a given file with parts that are not searched for alone, since a copy of one such part would be missed.
 pub(super) fn file_with_several_fields(context: &Context<'_>) -> Found {
     if !context.needles().is_some_and(Needles::has_unclear_value) {
         return Found::default();
@@ -52,12 +53,12 @@ pub(super) fn file_with_several_fields(context: &Context<'_>) -> Found {
     }])
 }
 
-/// An old value in the status of a built-in object, or in its last-applied annotation.
+/// Finds old values in the status of built-in objects, and in their last-applied annotations.
 pub(super) fn in_records(context: &Context<'_>) -> Found {
     Found::holders(context.pass.scan.records(context.index))
 }
 
-/// The Secret's own last-applied annotation, and the Helm revisions that have a manifest of it.
+/// Finds the Secret's values in its own last-applied annotation, and in the Helm revisions that have its manifest.
 pub(super) fn in_kept_manifests<'a>(context: &'a Context<'a>) -> BoxFuture<'a, Found> {
     Box::pin(async move {
         let Subject { key, secret, .. } = context.subject();

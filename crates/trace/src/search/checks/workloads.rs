@@ -14,16 +14,18 @@ use super::{Context, Found};
 use crate::search::copies::containers::Containers;
 use crate::search::holders::{Holds, Match};
 
-/// A pod that names a remote key of the Secret or of a copy, and is older than its change, may have read the old value
-/// from the store itself: through an agent, a webhook or the Secrets Store CSI driver.
+/// Finds the workloads with a pod that names a remote key of the Secret or of a copy, and is older than its change.
+/// Such a pod may have read the old value from the store itself, through an agent, a webhook or the Secrets Store CSI
+/// driver.
 pub(super) fn direct_readers_of_store(context: &Context<'_>) -> Found {
     let subjects = [context.subject()].into_iter().chain(context.existing_copies());
     let mut pushes = context.options().copies.pushes.lock();
     Found::holders(context.pass.scan.readers.behind(context.inventory(), subjects, &mut pushes))
 }
 
-/// A container in which an old value is read is stale, wherever it got the value. One that would have to be read, and
-/// cannot be, is a doubt. Without `--verify`, this finds something only before a person's revocation.
+/// Searches running containers for old values. One that has an old value is stale, wherever it got it, and one that
+/// has to be read but cannot be is an unchecked holder. Without `--verify`, this finds something only before a
+/// person's revocation.
 pub(super) fn old_values_in_containers<'a>(context: &'a Context<'a>) -> BoxFuture<'a, Found> {
     Box::pin(async move {
         // A stale pod holds the wait already, so nothing more needs to be read.
@@ -42,8 +44,8 @@ pub(super) fn old_values_in_containers<'a>(context: &'a Context<'a>) -> BoxFutur
     })
 }
 
-/// A workload whose spec is or was a copy has an unhealthy pod, or a pod with the value was deleted by force and is
-/// still within its grace period.
+/// Finds the workloads whose spec is or was a copy and that have an unhealthy pod, and those with a pod that has the
+/// value, was deleted by force, and is still within its grace period.
 pub(super) fn troubled_or_force_deleted(context: &Context<'_>) -> Found {
     let Some(needles) = context.needles() else { return Found::default() };
     let tracked = tracked_objects(context);
@@ -54,7 +56,8 @@ pub(super) fn troubled_or_force_deleted(context: &Context<'_>) -> Found {
     Found { workloads, ..Found::default() }
 }
 
-/// A paused Deployment that is scaled to zero starts its next pod from the template that it had before the pause.
+/// Finds the paused Deployments that are scaled to zero. They start their next pod from the template that they had
+/// before the pause.
 pub(super) fn paused_without_pods(context: &Context<'_>) -> Found {
     let controllers = &context.inventory().controllers;
     let is_parked =

@@ -23,7 +23,7 @@ use crate::search::holders::{Holds, Match};
 use crate::search::mode::Mode;
 use crate::search::options::Options;
 
-/// The containers that are read at once.
+/// The most containers that are read at once.
 const CONCURRENT: usize = 8;
 /// Every pod mounts this ConfigMap, which has only the cluster's certificate.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -31,7 +31,7 @@ const ROOT_CA: &str = "kube-root-ca.crt";
 /// The last write of a Secret or ConfigMap.
 pub(super) struct LastWrite {
     revision: Option<u64>,
-    /// A write that only removes fields does not move it.
+    /// The time of the last dated write. A write that only removes fields does not move it.
     time: i64,
     is_immutable: bool,
 }
@@ -65,17 +65,20 @@ struct Candidate<'a> {
     pod: &'a Pod,
     name: &'a str,
     paths: BTreeSet<String>,
-    /// The worst result that passes, with the object that demands it.
+    /// The worst result of the read that is still acceptable, with the object whose use sets that limit.
     tolerated: (Sighting, ObjectRef),
 }
 
 impl Containers<'_> {
-    /// The workloads in which an old value was read, and those that had to be read and were not.
+    /// Returns the workloads in which an old value was read, and those that had to be read and could not be.
     pub(crate) async fn search(&self, client: &Client, needles: &Needles) -> (Vec<OtherCopy>, Vec<Match>) {
-        let (candidates, retired) = (self.candidates(), needles.retired());
+        let candidates = self.candidates();
+        let retired = needles.retired();
         let reads = Vec::from_iter(candidates.iter().map(|it| self.read(client, it, &retired).boxed()));
         let sightings: Vec<_> = futures::stream::iter(reads).buffered(CONCURRENT).collect().await;
-        let (mut stale, mut unread) = (BTreeMap::new(), Vec::new());
+
+        let mut stale = BTreeMap::new();
+        let mut unread = Vec::new();
         for (Candidate { pod, name, tolerated: (tolerated, object), .. }, sighting) in
             candidates.iter().zip(sightings)
         {
@@ -104,8 +107,10 @@ impl Containers<'_> {
     fn candidates(&self) -> Vec<Candidate<'_>> {
         let mut all = BTreeMap::new();
         for (pod, usage) in self.scan.pods.iter().flat_map(|pod| pod.uses.iter().map(move |it| (pod, it))) {
-            let (object, name) = (usage.object(&pod.namespace), usage.container.as_str());
+            let object = usage.object(&pod.namespace);
+            let name = usage.container.as_str();
             let Some(tolerated) = self.tolerated(pod, usage, &object) else { continue };
+
             let candidate = all.entry((&pod.namespace, &pod.name, name)).or_insert_with(|| Candidate {
                 pod,
                 name,
@@ -122,7 +127,8 @@ impl Containers<'_> {
         all.into_values().collect()
     }
 
-    /// The worst result that passes for one use of `object`, or `None` if that is no reason to read its container.
+    /// Returns the worst acceptable result of reading the container for one use of `object`, or `None` if that use is
+    /// no reason to read it.
     fn tolerated(&self, pod: &Pod, usage: &Use, object: &ObjectRef) -> Option<Sighting> {
         let Some(Run::Running(started)) = pod.run(&usage.container) else { return None };
         if pod.ignores(usage) {
@@ -138,6 +144,7 @@ impl Containers<'_> {
                 && self.scan.writes.get(object).is_none_or(|it| it.may_be_missed_by(pod));
             return is_worth_reading.then_some(Sighting::Failed);
         };
+
         let is_fixed = usage.kind != UseKind::File || self.options.files_read_once;
         let changed = subject.and_then(|it| it.timeline.as_ref()).and_then(Timeline::last_change);
         // The entrypoint of an older pod may have passed on an earlier value.

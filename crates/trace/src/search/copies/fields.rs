@@ -9,16 +9,16 @@ use coffer_providers::contract::SecretMap;
 use coffer_types::SecretBytes;
 use memchr::memmem;
 
-/// What ends a field even if that has punctuation.
-const STRONG: &[u8] = b" \t\r\n\"'<>";
-/// What can end a field or be a part of a password.
-const WEAK: &[u8] = b"=:,;@&";
+/// The bytes that always end a field, even one with punctuation.
+const WORD_SEPARATORS: &[u8] = b" \t\r\n\"'<>";
+/// The bytes that can either end a field or be part of a password.
+const FIELD_SEPARATORS: &[u8] = b"=:,;@&";
 
 fn split<'a>(text: &'a [u8], separators: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
     text.split(|byte| separators.contains(byte)).filter(|field| !field.is_empty())
 }
 
-/// The words outside PEM blocks, whose lines other certificates share.
+/// Returns the words outside PEM blocks. Those are skipped, because other certificates share some of their lines.
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_inside = false;
     let lines = split(text, b"\n").filter(move |line| {
@@ -27,14 +27,15 @@ fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
         is_inside = (is_inside || has("-----BEGIN")) && !has("-----END");
         !was_inside && !is_inside
     });
-    lines.flat_map(|line| split(line, STRONG))
+    lines.flat_map(|line| split(line, WORD_SEPARATORS))
 }
 
-fn pieces(text: &[u8]) -> BTreeSet<&[u8]> {
-    words(text).flat_map(|word| split(word, WEAK)).collect()
+fn chunks(text: &[u8]) -> BTreeSet<&[u8]> {
+    words(text).flat_map(|word| split(word, FIELD_SEPARATORS)).collect()
 }
 
-/// Each word, whole and in pieces, without a name that it starts with. Base64 ends in `=`, but is no name.
+/// Returns the possible values in `text`: each word without a leading `NAME=`, both whole and split at punctuation.
+/// Base64 also ends in `=`, but is not taken for a name.
 fn values(text: &[u8]) -> BTreeSet<&[u8]> {
     let is_name = |name: &[u8]| {
         let has = |class: fn(&u8) -> bool| name.iter().any(class);
@@ -43,25 +44,27 @@ fn values(text: &[u8]) -> BTreeSet<&[u8]> {
             || name.contains(&b'_') && !has(u8::is_ascii_lowercase)
     };
     let assigns = |it: &Assignment<'_>| {
-        !it.before.iter().any(|byte| WEAK.contains(byte))
+        !it.before.iter().any(|byte| FIELD_SEPARATORS.contains(byte))
             && (!it.may_be_padding() || it.after.is_empty() && is_name(it.before))
     };
+
     let assigned =
         words(text).map(|word| Assignment::first(word).filter(assigns).map_or(word, |it| it.after));
-    assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, WEAK).chain([it])).collect()
+    assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, FIELD_SEPARATORS).chain([it])).collect()
 }
 
-/// The values in `old` that no `current` text has, if one of those is a version of it: they share a third of their
-/// pieces.
+/// Returns the values in `old` that no `current` text has. It is empty unless one of those texts is a later version
+/// of `old`, which means that they share a third of their chunks.
 pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
-    let before = pieces(old);
+    let before = chunks(old);
     let is_version = |text: &&[u8]| {
-        let after = pieces(text);
+        let after = chunks(text);
         before.len().max(after.len()) <= 3 * before.intersection(&after).count()
     };
     if !current.iter().any(is_version) {
         return Vec::new();
     }
+
     let mut kept = BTreeSet::from_iter(current.iter().flat_map(|text| values(text)));
     // A name that had no value looks like base64.
     for word in current.iter().flat_map(|text| words(text)) {
@@ -69,6 +72,7 @@ pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
             Assignment::first(word).into_iter().flat_map(|it| [it.before, &word[..=it.before.len()]]),
         );
     }
+
     // On one line, as in JSON, the padding of a key can split the end of its PEM block from it.
     let is_armour = |value: &[u8]| {
         memmem::find(value, b"-----").is_some() && current.iter().any(|it| memmem::find(it, value).is_some())
@@ -84,23 +88,27 @@ pub(super) fn assigned<'a>(old: &'a [u8], current: &'a SecretMap) -> impl Iterat
     })
 }
 
-/// What the value of `assignment` can stand for, unless that is still in `now`.
+/// Returns the forms that the value of `assignment` can stand for, or none if the current value `now` still has it.
 fn changed(assignment: Assignment<'_>, now: &[u8]) -> Vec<SecretBytes> {
     let (written, value) = assignment.value(|rest| {
         let line = until(rest, b"\n");
         let line = line[..memmem::find(line, b" #").unwrap_or(line.len())].trim_ascii();
         line.strip_suffix(b",").unwrap_or(line)
     });
+
     let is_kept = |form: &SecretBytes| is_item(form.expose().trim_ascii(), now);
     let decoded = STANDARD.decode(&value).ok().map(SecretBytes::new);
     let mut forms = Vec::from_iter([written.to_vec().into(), value].into_iter().chain(decoded));
     if is_template(written) || forms.iter().any(is_kept) || runs_on(assignment, written, now) {
         return Vec::new();
     }
+
     // Other assignments can follow on the same line.
     let first: SecretBytes = until(written, b",}").to_vec().into();
     let is_followed = !assignment.is_quoted() && first.len() < written.len();
-    forms.extend(Some(first).filter(|it| is_followed && !is_kept(it)));
+    if is_followed && !is_kept(&first) {
+        forms.push(first);
+    }
     forms.dedup();
     forms
 }

@@ -24,9 +24,9 @@ use super::{CopyKind, OtherCopy, values};
 use crate::search::holders::table::CONTROLLER;
 use crate::search::options::Options;
 
-/// The other Secrets that are read, unless copies are followed.
+/// The most copies that a report reads. A wait reads all of them.
 const MAX_READ: usize = 20;
-/// Those that are read at once.
+/// The most copies that are read at once.
 const CONCURRENT: usize = 4;
 
 /// A copy, with its Secret if that was read.
@@ -42,12 +42,13 @@ impl Followed {
         Self { copy, subject: None }
     }
 
-    fn look_for(&mut self, new_values: &SecretMap) {
+    fn note_new_values(&mut self, new_values: &SecretMap) {
         let secret = self.subject.as_ref().and_then(|it| it.secret.as_ref());
         self.copy.has_new_value = secret.is_some_and(|it| values::has_any(&it.data, new_values));
     }
 
-    /// Explains a copy from an earlier attempt, which had the values `declared` when it last was a declared one.
+    /// Evaluates a copy that an earlier attempt has found. `declared` has its values from when it last was a declared
+    /// copy.
     fn recall(&mut self, source: &SecretMap, declared: Option<&SecretMap>) {
         let secret = self.subject.as_ref().and_then(|it| it.secret.as_ref());
         if self.copy.message.is_empty() {
@@ -57,7 +58,7 @@ impl Followed {
         {
             let keys = source.keys().cloned().collect();
             let link = Link::new(CopyKind::SameValue, secret.key(), String::new());
-            self.compare(source, &[&Link { keys, otherwise: Verdict::Unknown, ..link }]);
+            self.compare(source, &[&Link { keys, if_lacking: Verdict::Unknown, ..link }]);
         }
     }
 
@@ -68,8 +69,9 @@ impl Followed {
             copy.kind = links[0].kind;
             copy.explain(links[0].through.clone());
         }
+
         let Some(subject) = &self.subject else { return };
-        if links.iter().any(|link| link.is_blind) {
+        if links.iter().any(|link| link.is_isolated) {
             let is_behind =
                 |link: &&&Link| subject.timeline.as_ref().is_some_and(|it| !link.arrival.is_shown_by(it));
             let behind = Vec::from_iter(links.iter().filter(is_behind));
@@ -82,7 +84,9 @@ impl Followed {
             }
             return;
         }
-        let lacked = links.iter().map(|link| (link.otherwise, link.lacking(source, subject.secret.as_ref())));
+
+        let lacked =
+            links.iter().map(|link| (link.if_lacking, link.lacking(source, subject.secret.as_ref())));
         let (verdicts, keys): (Vec<_>, Vec<_>) = lacked.filter(|(_, keys)| !keys.is_empty()).unzip();
         if let Some(verdict) = verdicts.into_iter().max() {
             copy.keys = keys.concat().into_iter().collect::<BTreeSet<_>>().into_iter().collect();
@@ -96,28 +100,29 @@ impl Followed {
 struct Link {
     kind: CopyKind,
     target: ObjectKey,
-    /// The reason in words.
+    /// The reason for display, such as "reflector copies ns/db into it".
     through: String,
-    /// The keys of the source whose values it should have.
+    /// The keys of the source whose values the target should have.
     keys: Vec<String>,
-    /// The verdict if it lacks one. A copy that was refreshed since the change may have it in another form.
-    otherwise: Verdict,
+    /// The verdict if the target lacks one of them. A copy that was refreshed since the change may have it in another
+    /// form.
+    if_lacking: Verdict,
     /// Whether the target may be in another cluster.
     may_be_elsewhere: bool,
     support: Support,
     /// Whether isolation forbids a comparison of the values.
-    is_blind: bool,
-    /// For such a link, what shows that the target is current.
+    is_isolated: bool,
+    /// What shows that the target is current if its values may not be compared.
     arrival: Arrival,
 }
 
-/// What speaks for a [`Link`] besides the target's own claim, from least to most.
+/// The evidence for a [`Link`] apart from the target's own claim, from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Support {
     Nothing,
-    /// Its ExternalSecret has synced with an earlier spec, which may have named the source too.
+    /// The target's ExternalSecret has synced with an earlier spec, which may have named the source too.
     Unclear,
-    /// The source allows it, or its ExternalSecret has read what it names.
+    /// The source allows the copy, or the target's ExternalSecret has read what it names.
     Confirmed,
 }
 
@@ -138,31 +143,33 @@ impl Link {
             target,
             through,
             keys: Vec::new(),
-            otherwise: Verdict::Stale,
+            if_lacking: Verdict::Stale,
             may_be_elsewhere: false,
             support: Support::Confirmed,
-            is_blind: false,
+            is_isolated: false,
             arrival: Arrival::Reported(true),
         }
     }
 
-    /// Those of its keys whose values in `source` the `copy` does not have.
+    /// Returns the link's keys whose values in `source` the `copy` does not have.
     fn lacking(&self, source: &SecretMap, copy: Option<&Secret>) -> Vec<String> {
-        /// The values that are searched for under other keys. The rest have to be under the same key.
+        /// The most values that are searched for under other keys. The rest have to be under the same key.
         const MAX_MOVED: usize = 100;
         let data = copy.map(|copy| &copy.data);
         let views = LazyCell::new(|| data.map(Views::of).unwrap_or_default());
+
         // Only a refresh since the change shows that the copy is meant to have another key's value there.
         let is_swapped = |key: &String| {
             let own = data
                 .and_then(|data| data.get(key))
-                .filter(|_| self.otherwise == Verdict::Stale || self.kind == CopyKind::SameValue);
+                .filter(|_| self.if_lacking == Verdict::Stale || self.kind == CopyKind::SameValue);
             own.is_some_and(|own| source.values().any(|it| it == own))
         };
         let may_move = |at: usize| self.kind != CopyKind::Mirror && at < MAX_MOVED;
         // Any other empty key would stand for an emptied value.
         let is_kept =
             |key: &String| source[key].is_empty() && data.is_some_and(|data| data.contains_key(key));
+
         let lacked = differing(source, &self.keys, data).enumerate();
         let lacked = lacked.filter(|(at, key)| {
             !may_move(*at) || is_swapped(key) || is_kept(key) || !values::has(&views, &source[*key])
@@ -171,6 +178,10 @@ impl Link {
     }
 }
 
+/// The copies that have been found so far.
+type Found = BTreeMap<ObjectRef, Followed>;
+
+/// Finds the copies of a Secret, and the copies of those.
 pub(crate) struct Follower<'a> {
     pub(crate) client: &'a Client,
     pub(crate) options: &'a Options,
@@ -179,56 +190,91 @@ pub(crate) struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// The copies of `root`, whose values are item `index` of the scan.
+    /// Returns the copies of `root`, whose values are item `index` of the scan.
     pub(crate) async fn copies(&self, root: &Subject, index: usize) -> Vec<Followed> {
-        let mut found = BTreeMap::new();
+        let mut found = Found::new();
         let mut links = self.links(root, true, &mut found);
+        links.extend(self.sibling_links(root));
+        let mut links = self.without_mere_claims(root, index, links);
+        links.extend(self.known_links(root, &links));
+
+        // A wait also follows the Secrets that merely contain a value, now or at an earlier attempt.
+        let earlier = self.options.copies.recall(&root.key);
+        let containing = self.scan.contained.get(index).into_iter().flat_map(BTreeMap::keys);
+        let objects = containing.chain(earlier.keys());
+        let secrets = objects.filter(|it| self.options.mode().waits() && it.kind == SECRETS.kind);
+        let equal = secrets.map(|it| ObjectKey::new(it.namespace.clone().unwrap_or_default(), &it.name));
+        links.extend(equal.map(|target| Link::new(CopyKind::SameValue, target, String::new())));
+
+        let current = root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
+        self.follow(root, index, (current.clone(), links), &mut found).await;
+
+        let own = OtherCopy::secret(CopyKind::SameValue, &root.key).object;
+        self.add_contained_values(&own, index, &mut found);
+        self.explain_mirror_source(root, &mut found);
+        for (object, values) in earlier.iter().filter(|(object, _)| **object != own) {
+            let followed = found.entry(object.clone()).or_insert_with(|| Followed::unread(object));
+            followed.recall(&current, values.as_ref().filter(|_| self.options.may_compare(object)));
+        }
+
+        let mut found = Vec::from_iter(found.into_values());
+        if let Some(secret) = root.secret.as_ref().filter(|_| self.options.rotation_start.is_some()) {
+            self.mark_new_values(&secret.lifetimes.new_values(&current), &mut found);
+        }
+        if self.options.mode().waits() {
+            self.options.copies.remember(&root.key, &found);
+        }
+        found
+    }
+
+    /// Returns a link to each Secret that reads one of the remote values of `root`.
+    fn sibling_links(&self, root: &Subject) -> Vec<Link> {
+        // Without a read of the store, only a later refresh shows that a sibling has a value which its template hides.
+        let needs_refresh = self.options.mode().waits() && self.options.source.is_none();
+        let timeline = root.timeline.as_ref().filter(|_| needs_refresh);
+
+        let mut links = Vec::new();
         for (target, remote) in remote::siblings(self.inventory, &root.key) {
-            // Without its store, only a later refresh shows that it has a value which its template hides.
-            let timeline = root
-                .timeline
-                .as_ref()
-                .filter(|_| self.options.mode().waits() && self.options.source.is_none());
             let keys = timeline
                 .map(|it| remote::newer_keys(self.inventory, (&root.key, it), &target))
                 .unwrap_or_default();
             let lag = if keys.is_empty() { "" } else { ", and was last refreshed before the change" };
-            let support =
-                self.inventory.writers(&target).iter().map(Support::of).max().unwrap_or(Support::Nothing);
-            let follows_store = self.inventory.writers(&target).iter().all(isolation::follows_store);
+
+            let writers = self.inventory.writers(&target);
+            let support = writers.iter().map(Support::of).max().unwrap_or(Support::Nothing);
+            let follows_store = writers.iter().all(isolation::follows_store);
             let arrival = Arrival::Reported(keys.is_empty() && follows_store);
+
             let link = Link::new(CopyKind::SameRemoteKey, target, format!("also reads {remote}{lag}"));
-            links.push(Link { keys, otherwise: Verdict::Unknown, support, arrival, ..link });
+            links.push(Link { keys, if_lacking: Verdict::Unknown, support, arrival, ..link });
         }
-        let mut links = self.weigh(root, index, links);
-        links.extend(self.known_links(root, &links));
-        let contained = || self.scan.contained.get(index).into_iter().flatten();
-        let earlier = self.options.copies.recall(&root.key);
-        let objects = contained().map(|(it, _)| it).chain(earlier.keys());
-        let secrets = objects.filter(|it| self.options.mode().waits() && it.kind == SECRETS.kind);
-        let equal = secrets.map(|it| ObjectKey::new(it.namespace.clone().unwrap_or_default(), &it.name));
-        links.extend(equal.map(|target| Link::new(CopyKind::SameValue, target, String::new())));
-        let current = root.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
-        let mut pending = vec![(current.clone(), links)];
+        links
+    }
+
+    /// Reads the target of each link and compares it with its source, and then does the same for that target's own
+    /// links. `start` has the values and the links of `root`.
+    async fn follow(&self, root: &Subject, index: usize, start: (SecretMap, Vec<Link>), found: &mut Found) {
+        let mut pending = vec![start];
         while let Some((data, mut links)) = pending.pop() {
             links.retain(|link| link.target != root.key);
             let mut by_target = BTreeMap::<_, Vec<_>>::new();
             links.iter().for_each(|link| by_target.entry(&link.target).or_default().push(link));
-            for (key, subject) in self.read(&links, &found).await {
+
+            for (key, subject) in self.read(&links, found).await {
                 let is_absent = subject.as_ref().is_ok_and(|it| it.secret.is_none());
                 if is_absent && by_target[&key].iter().all(|it| it.may_be_elsewhere) {
                     continue;
                 }
                 // A wait examines the pods of an absent copy, because they may keep a value. A report does not.
                 if !self.options.mode().waits() && subject.as_ref().is_ok_and(Subject::is_absent) {
-                    found.extend(self.deleted_copy(&key).map(|it| (it.copy.object.clone(), it)));
+                    if let Some(deleted) = self.deleted_copy(&key) {
+                        found.insert(deleted.copy.object.clone(), deleted);
+                    }
                     continue;
                 }
-                let fix = Some(self.options.command(
-                    "coffer trace",
-                    &key.namespace,
-                    &[&format!("secret/{}", key.name)],
-                ));
+
+                let argument = format!("secret/{}", key.name);
+                let fix = Some(self.options.command("coffer trace", &key.namespace, &[&argument]));
                 let mut copy = OtherCopy {
                     verdict: Verdict::Current,
                     fix,
@@ -238,12 +284,13 @@ impl Follower<'_> {
                     Err(why) => copy.add(Verdict::Unknown, why),
                     Ok(subject) => {
                         let data = subject.secret.as_ref().map(|it| it.data.clone()).unwrap_or_default();
-                        pending
-                            .push((data, self.weigh(subject, index, self.links(subject, false, &mut found))));
+                        let onward = self.links(subject, false, found);
+                        pending.push((data, self.without_mere_claims(subject, index, onward)));
                     }
                 }
                 found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
             }
+
             for (target, links) in by_target {
                 if let Some(followed) = found.get_mut(&OtherCopy::secret(CopyKind::SameValue, target).object)
                 {
@@ -251,19 +298,29 @@ impl Follower<'_> {
                 }
             }
         }
-        let own = OtherCopy::secret(CopyKind::SameValue, &root.key).object;
-        for (object, keys) in contained().filter(|(object, keys)| **object != own || !keys.old.is_empty()) {
+    }
+
+    /// Adds the old and current values that the scan has found. The traced Secret, `own`, counts only with an old
+    /// one.
+    fn add_contained_values(&self, own: &ObjectRef, index: usize, found: &mut Found) {
+        let contained = self.scan.contained.get(index).into_iter().flatten();
+        for (object, keys) in contained.filter(|(object, keys)| *object != own || !keys.old.is_empty()) {
             let copy = &mut found.entry(object.clone()).or_insert_with(|| Followed::unread(object)).copy;
             if !keys.old.is_empty() {
                 copy.has_old_value = true;
                 copy.add(Verdict::Stale, &format!("an old value is in {}", text::keys(&keys.old)));
                 if copy.kind == CopyKind::SameValue {
-                    (copy.kind, copy.keys) = (CopyKind::OldValue, keys.old.clone());
+                    copy.kind = CopyKind::OldValue;
+                    copy.keys = keys.old.clone();
                 }
             } else if copy.kind == CopyKind::SameValue {
                 copy.add(Verdict::Current, &format!("a current value is in {}", text::keys(&keys.current)));
             }
         }
+    }
+
+    /// If `root` is itself a mirror and its source is among the copies, says so in that copy's message.
+    fn explain_mirror_source(&self, root: &Subject, found: &mut Found) {
         if let Some((controller, source)) =
             root.secret.as_ref().and_then(|it| self.options.reference_table.mirrored_from(it))
             && let Some(Followed { copy, .. }) =
@@ -271,27 +328,19 @@ impl Follower<'_> {
         {
             copy.explain(format!("it is the source that {controller} copies"));
         }
-        for (object, values) in earlier.iter().filter(|(object, _)| **object != own) {
-            let followed = found.entry(object.clone()).or_insert_with(|| Followed::unread(object));
-            followed.recall(&current, values.as_ref().filter(|_| self.options.may_compare(object)));
-        }
-        let mut found = Vec::from_iter(found.into_values());
-        if let Some(secret) = root.secret.as_ref().filter(|_| self.options.rotation_start.is_some()) {
-            let new = secret.lifetimes.new_values(&current);
-            for followed in &mut found {
-                if self.options.may_compare(&followed.copy.object) {
-                    followed.look_for(&new);
-                } else {
-                    // A record alone must not have the pods of another namespace restarted.
-                    let copy = &mut followed.copy;
-                    copy.has_new_value = copy.kind.is_declared() && copy.verdict == Verdict::Current;
-                }
+    }
+
+    /// In a rotation, sets `has_new_value` on each copy that has received one of the `new` values.
+    fn mark_new_values(&self, new: &SecretMap, copies: &mut [Followed]) {
+        for followed in copies {
+            if self.options.may_compare(&followed.copy.object) {
+                followed.note_new_values(new);
+            } else {
+                // A record alone must not have the pods of another namespace restarted.
+                let copy = &mut followed.copy;
+                copy.has_new_value = copy.kind.is_declared() && copy.verdict == Verdict::Current;
             }
         }
-        if self.options.mode().waits() {
-            self.options.copies.remember(&root.key, &found);
-        }
-        found
     }
 
     /// What a report says about the absent Secret `key`. It is no copy if no ExternalSecret has ever written it.
@@ -302,10 +351,12 @@ impl Follower<'_> {
         has_synced.then_some(Followed { copy, subject: None })
     }
 
-    /// Drops the `links` from `source` that are mere claims of another namespace, and marks those that isolation blinds.
-    fn weigh(&self, source: &Subject, index: usize, mut links: Vec<Link>) -> Vec<Link> {
+    /// Drops the `links` from `source` that are mere claims of another namespace, and marks those whose values
+    /// isolation hides.
+    fn without_mere_claims(&self, source: &Subject, index: usize, mut links: Vec<Link>) -> Vec<Link> {
         links.retain_mut(|link| {
-            link.is_blind = ![&source.key, &link.target].iter().all(|it| self.options.may_compare_secret(it));
+            link.is_isolated =
+                ![&source.key, &link.target].iter().all(|it| self.options.may_compare_secret(it));
 
             let target = isolation::secret(&link.target);
             let has_value = self.scan.contained.get(index).is_some_and(|it| it.contains_key(&target));
@@ -313,13 +364,14 @@ impl Follower<'_> {
                 return true;
             }
             // Nothing shows that it is stale, so an acknowledgement passes it.
-            link.otherwise = Verdict::Unknown;
-            link.support == Support::Confirmed || link.is_blind && link.support == Support::Unclear
+            link.if_lacking = Verdict::Unknown;
+            link.support == Support::Confirmed || link.is_isolated && link.support == Support::Unclear
         });
         links
     }
 
-    /// The copies that were seen earlier, that no longer have one of the `declared` links, and that isolation hides.
+    /// Returns links to the copies that were seen earlier, no longer have one of the `declared` links, and are hidden
+    /// by isolation.
     fn known_links(&self, root: &Subject, declared: &[Link]) -> Vec<Link> {
         let known = self.options.isolation.iter().flat_map(|it| &it.known);
         let hidden = known.filter(|key| {
@@ -334,19 +386,15 @@ impl Follower<'_> {
         };
         hidden
             .map(|key| Link {
-                is_blind: true,
+                is_isolated: true,
                 arrival: arrival.clone(),
                 ..Link::new(CopyKind::SameValue, key.clone(), String::new())
             })
             .collect()
     }
 
-    /// Reads the targets that are new.
-    async fn read(
-        &self,
-        links: &[Link],
-        found: &BTreeMap<ObjectRef, Followed>,
-    ) -> Vec<(ObjectKey, Result<Subject, String>)> {
+    /// Reads the targets of the `links` that are not in `found` yet.
+    async fn read(&self, links: &[Link], found: &Found) -> Vec<(ObjectKey, Result<Subject, String>)> {
         let is_new = |link: &&Link| !found.contains_key(&OtherCopy::secret(link.kind, &link.target).object);
         let targets: BTreeSet<ObjectKey> =
             links.iter().filter(is_new).map(|link| link.target.clone()).collect();
@@ -365,18 +413,24 @@ impl Follower<'_> {
         futures::stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT).collect().await
     }
 
-    /// The Secrets that are declared to be copies of `source`. Other objects on their way are added to `found`.
-    fn links(&self, source: &Subject, is_root: bool, found: &mut BTreeMap<ObjectRef, Followed>) -> Vec<Link> {
+    /// Returns a link to each Secret that is declared to be a copy of `source`. The other objects on the way, such as
+    /// PushSecrets, are added to `found`.
+    fn links(&self, source: &Subject, is_root: bool, found: &mut Found) -> Vec<Link> {
         let Some(secret) = &source.secret else { return Vec::new() };
         let changed = source.timeline.as_ref().and_then(Timeline::last_change);
         let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
-        let keys = |key: &str| match secret.data.contains_key(key) {
-            true => vec![key.to_owned()],
-            false => secret.data.keys().cloned().collect(),
+
+        // A reader of one key should have that key, and any other reader all of them.
+        let keys = |key: &str| {
+            if secret.data.contains_key(key) {
+                vec![key.to_owned()]
+            } else {
+                secret.data.keys().cloned().collect()
+            }
         };
         let reading = |kind, reader: &Reader<'_>, key: &str, through: String| {
             let synced = reader.external.source.last_sync.parse().ok().map(jiff::Timestamp::as_second);
-            let otherwise = if changed < synced { Verdict::Unknown } else { Verdict::Stale };
+            let if_lacking = if changed < synced { Verdict::Unknown } else { Verdict::Stale };
             // Its template may leave keys out. A rotation still finds an old value in it, and its stale pods.
             let has_read_change = kind == CopyKind::KubernetesProvider
                 && self.options.rotation_start.is_some()
@@ -385,7 +439,7 @@ impl Follower<'_> {
             let keys = if has_read_change { Vec::new() } else { keys(key) };
             Link {
                 keys,
-                otherwise,
+                if_lacking,
                 support: Support::of(reader.external),
                 arrival: Arrival::of_reader(reader.external, changed),
                 ..Link::new(kind, reader.target.clone(), through)
@@ -396,6 +450,8 @@ impl Follower<'_> {
                 found.insert(copy.object.clone(), Followed { copy, subject: None });
             }
         };
+
+        // The mirrors that a controller keeps.
         let mut links = Vec::new();
         let table = &self.options.reference_table;
         let unstated = table.mirrors_of(secret).next().map(|_| ObjectKey::new("", &source.key.name));
@@ -403,10 +459,8 @@ impl Follower<'_> {
             [&source.key].into_iter().chain(&unstated).filter_map(|it| self.scan.mirrors.get(it)).flatten()
         {
             let through = format!("{controller} copies {} into it", source.key);
-            let support = match table.allows_mirror(secret, controller, &target.namespace) {
-                true => Support::Confirmed,
-                false => Support::Nothing,
-            };
+            let is_allowed = table.allows_mirror(secret, controller, &target.namespace);
+            let support = if is_allowed { Support::Confirmed } else { Support::Nothing };
             links.push(Link {
                 keys: keys(""),
                 arrival: Arrival::of_change(source.timeline.as_ref()),
@@ -420,27 +474,32 @@ impl Follower<'_> {
             let copy = OtherCopy::new(CopyKind::Mirror, ObjectRef::new(CONTROLLER, "", controller));
             note(OtherCopy { message, ..copy }, true);
         }
+
+        // The readers through the `kubernetes` provider.
         for reader in remote::through_api(self.inventory, &source.key) {
             let through =
                 format!("{} reads {} through the kubernetes provider", reader.external.object, source.key);
             links.push(reading(CopyKind::KubernetesProvider, &reader, reader.property, through));
         }
+
+        // The PushSecrets, and whatever receives their pushes.
         for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
-            let (verdict, message) = match referrer.is_former {
-                true => {
-                    (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
-                }
-                false => pushed(push, changed, push.has_left_earlier(&source.key.name, version)),
+            let (verdict, message) = if referrer.is_former {
+                (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
+            } else {
+                pushed(push, changed, push.has_left_earlier(&source.key.name, version))
             };
             let copy = OtherCopy::new(CopyKind::Pushed, referrer.object.clone());
-            // One that has left a copy may be pushing the traced Secret now.
+            // A PushSecret that no longer selects a copy may be pushing the traced Secret now, so that entry stays.
             note(OtherCopy { verdict, message: message.to_owned(), ..copy }, is_root || !referrer.is_former);
+
             let times = changed.zip(push.refreshed).filter(|_| verdict == Verdict::Current);
             let first_push = times.map(|(changed, latest)| {
                 self.options.copies.first_push(&source.key, changed, referrer.object, latest)
             });
-            // Those of a former source may belong to another by now.
+
+            // The destinations of a PushSecret that no longer selects `source` may belong to another Secret by now.
             for destination in push.destinations.iter().filter(|_| !referrer.is_former) {
                 let through = format!("{} pushes {}", referrer.object, source.key);
                 for reader in remote::after_push(self.inventory, destination) {
@@ -449,23 +508,16 @@ impl Follower<'_> {
                     } else {
                         &destination.source_key
                     };
-                    let link = reading(
-                        CopyKind::Pushed,
-                        &reader,
-                        key,
-                        format!("{through}, and {} reads it", reader.external.object),
-                    );
+                    let through = format!("{through}, and {} reads it", reader.external.object);
+                    let link = reading(CopyKind::Pushed, &reader, key, through);
                     links.push(Link { arrival: Arrival::of_reader(reader.external, first_push), ..link });
                 }
                 if let Some(namespace) = remote::secrets_of(self.inventory, &destination.store) {
-                    let link = Link::new(
-                        CopyKind::Pushed,
-                        ObjectKey::new(namespace, &destination.key),
-                        format!("{through} into it"),
-                    );
+                    let target = ObjectKey::new(namespace, &destination.key);
+                    let link = Link::new(CopyKind::Pushed, target, format!("{through} into it"));
                     links.push(Link {
                         keys: keys(&destination.source_key),
-                        otherwise: Verdict::Unknown,
+                        if_lacking: Verdict::Unknown,
                         may_be_elsewhere: true,
                         arrival: Arrival::Reported(first_push.is_some()),
                         ..link
@@ -493,7 +545,7 @@ fn pushed(push: &Push, changed: Option<i64>, has_left_earlier: bool) -> (Verdict
     }
 }
 
-/// Those `keys` under which `copy` does not have the value of `source`.
+/// Returns the `keys` under which `copy` does not have the value of `source`.
 pub(crate) fn differing<'a>(
     source: &'a SecretMap,
     keys: impl IntoIterator<Item = &'a String>,

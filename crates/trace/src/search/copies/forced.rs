@@ -22,9 +22,10 @@ use super::values::Needles;
 
 /// The seconds that a kubelet adds after a `preStop` hook has used up the grace period.
 const EXTENSION: i64 = 2;
-/// The watches of one second that one attempt sends.
+/// The most watches, of one second each, that one attempt sends.
 const MAX_WATCHES: usize = 30;
-/// Precedes the requested and, in parentheses, the oldest available revision.
+/// The part of the API server's error that precedes the requested revision and, in parentheses, the oldest available
+/// one.
 const TOO_OLD: &str = "too old resource version: ";
 
 #[derive(Deserialize)]
@@ -43,17 +44,18 @@ struct Lingering {
     end: i64,
 }
 
+/// The pods that a wait has seen deleted while their containers may still run.
 #[derive(Default)]
-pub(crate) struct Forced {
+pub(crate) struct ForcedDeletions {
     /// The revision of the last event that was read, by the path of the watch.
     cursors: Mutex<HashMap<String, u64>>,
     pods: Mutex<Vec<Lingering>>,
     is_partial: AtomicBool,
 }
 
-impl Forced {
-    /// Reads the events since the last call, or at first all that the API server has. If it does not say which those
-    /// are, they start at the revision `written`. That takes about a second.
+impl ForcedDeletions {
+    /// Reads the pod events since the last call, which takes about a second. The first call reads all that the API
+    /// server still has or, if it does not say which those are, the events since the revision `written`.
     ///
     /// A caller who may not watch all namespaces gets that error, and the events of `namespace`.
     pub(super) async fn read(
@@ -76,7 +78,8 @@ impl Forced {
         self.is_partial.load(Relaxed)
     }
 
-    /// The server ends a watch in time even if events are left, so only an empty one or a recent event ends this.
+    /// Replays the pod events of `namespace` up to the present. The server ends a watch on time even if events are
+    /// left, so only an empty watch or a recent event shows that all were read.
     async fn catch_up(
         &self,
         client: &Client,
@@ -88,6 +91,7 @@ impl Forced {
         let list: Object = list::get(client, &format!("{path}?limit=1")).await?;
         let latest: u64 = list.metadata.resource_version.parse().unwrap_or_default();
         let is_first = !self.cursors.lock().contains_key(&path);
+
         // The server also ends a watch without an error if its first event expires meanwhile.
         let mut may_expire = false;
         for _ in 0..MAX_WATCHES {
@@ -117,10 +121,12 @@ impl Forced {
         Err(ApiError::unreachable("the events of pods have not all been read yet"))
     }
 
-    /// Returns the revision of the last event after `start`.
+    /// Reads the events after the revision `start` for one second, and returns the revision that it has reached.
     async fn replay(&self, client: &Client, path: &str, start: u64, now: i64) -> Result<u64, Error> {
         let path = format!("{path}?watch=1&timeoutSeconds=1&resourceVersion={start}");
-        let (body, mut reached) = (list::body(client, &path).await?, start);
+        let body = list::body(client, &path).await?;
+
+        let mut reached = start;
         for line in body.expose().split(|it| *it == b'\n').filter(|it| !it.is_empty()) {
             let Event { kind, object } = list::decode(line)?;
             if kind == "ERROR" {
@@ -135,7 +141,8 @@ impl Forced {
         Ok(reached)
     }
 
-    /// Describes each workload with such a pod that states an old value, or uses an object that `is_tracked`.
+    /// Describes each workload with a lingering pod whose spec has an old value, or that uses an object which
+    /// `is_tracked`.
     pub(super) fn holders(
         &self,
         needles: &Needles,
@@ -147,21 +154,21 @@ impl Forced {
         };
         let describe = |Lingering { pod, end, .. }: &Lingering| {
             let workload = pod.deployment.clone().or(pod.cron_job()).unwrap_or_else(|| pod.workload.clone());
-            (
-                workload,
-                format!("pod {} was deleted by force, and may run until {}", pod.name, text::time(*end)),
-            )
+            let message =
+                format!("pod {} was deleted by force, and may run until {}", pod.name, text::time(*end));
+            (workload, message)
         };
         self.pods.lock().iter().filter(holds).map(describe).collect()
     }
 }
 
-/// `None` if its grace period is over, or its last status has no running container.
+/// Returns a deleted pod if it may still run: its grace period is not over, and its last status has a running
+/// container.
 fn lingering(object: &Object, now: i64) -> Option<Lingering> {
     let pod = Pod::new(object, &InputKind::ALL);
-    let asked = second(&object.metadata.deletion_timestamp).unwrap_or(now);
+    let requested = second(&object.metadata.deletion_timestamp).unwrap_or(now);
     let grace = object.spec["terminationGracePeriodSeconds"].as_i64().unwrap_or_default();
-    let end = asked.saturating_add(grace).saturating_add(EXTENSION);
+    let end = requested.saturating_add(grace).saturating_add(EXTENSION);
     let runs = !pod.finished && pod.containers.iter().any(|it| matches!(it.1, Run::Running(_)));
     (runs && now <= end).then(|| Lingering {
         pod,

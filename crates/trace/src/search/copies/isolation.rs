@@ -27,7 +27,7 @@ pub struct Isolation {
 }
 
 impl Isolation {
-    /// For the Secrets of `namespace`.
+    /// Creates the settings for a search on behalf of `namespace`, without any known copies.
     pub fn new(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), known: Vec::new() }
     }
@@ -36,23 +36,23 @@ impl Isolation {
 /// What shows that a copy has received a change, if its values may not be compared. Times are Unix seconds.
 #[derive(Clone)]
 pub(super) enum Arrival {
-    /// The status of the object that writes it shows this.
+    /// The status of the object that writes the copy shows whether the change has arrived.
     Reported(bool),
-    /// It has changed since then: in these keys, or in any if it has none of them.
+    /// The copy must have changed at or after `since`: in these keys, or in any if it has none of them.
     Changed { since: Option<i64>, keys: Vec<String> },
-    /// Its ExternalSecret has read the store after the push.
+    /// The copy's ExternalSecret must have read the store after the push.
     Read { pushed: i64, synced: i64 },
 }
 
 impl Arrival {
-    /// For a copy of the latest change of `source`.
+    /// Returns the evidence to expect from a direct copy of the latest change of `source`.
     pub(super) fn of_change(source: Option<&Timeline>) -> Self {
         let since = source.and_then(Timeline::last_change);
         let latest = source.into_iter().flat_map(Timeline::changes).filter(|it| Some(it.1) == since);
         Self::Changed { since, keys: latest.map(|it| it.0.clone()).collect() }
     }
 
-    /// For a `reader` of a store that has had the change since `pushed`.
+    /// Returns the evidence to expect from a `reader` of a store that has had the change since `pushed`.
     pub(super) fn of_reader(reader: &External, pushed: Option<i64>) -> Self {
         match pushed.zip(reader.refreshed()) {
             Some((pushed, synced)) if follows_store(reader) => Self::Read { pushed, synced },
@@ -78,7 +78,7 @@ impl Arrival {
     }
 }
 
-/// Whether its last sync has delivered what its store had then.
+/// Whether the last sync of `reader` has delivered what its store had then: it is ready, and pins no version.
 pub(super) fn follows_store(reader: &External) -> bool {
     reader.source.ready && reader.source.entries.iter().all(|it| !it.pinned)
 }
@@ -101,7 +101,7 @@ pub(super) fn secret(key: &ObjectKey) -> ObjectRef {
     ObjectRef::new(SECRETS.kind, &key.namespace, &key.name)
 }
 
-/// Removes from `scan` what the search for `root`, its item `index`, may not know.
+/// Removes from `scan` the results that an isolated search for `root`, item `index` of the scan, may not depend on.
 pub(crate) fn restrict(
     scan: &mut Scan,
     index: usize,

@@ -1,4 +1,4 @@
-//! The mirrors that are older than their source, judged from metadata alone. Pure. Times are Unix seconds.
+//! Finds the mirrors that are older than their source, from metadata alone. Pure. Times are Unix seconds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -7,17 +7,17 @@ use coffer_runtime::api::ObjectKey;
 
 use crate::search::holders::table::ReferenceTable;
 
-/// The part that a Secret has in mirroring.
+/// The role of a Secret in mirroring: as a copy, as a source, or both.
 #[derive(Clone)]
 pub(crate) struct Mirroring {
-    /// Its controller and its source, whose namespace can be unstated.
+    /// If the Secret is a copy, its controller and its source. The source's namespace is empty if it is not stated.
     follows: Option<(String, ObjectKey)>,
     /// The controllers that may copy it.
     allows: Vec<String>,
 }
 
 impl Mirroring {
-    /// Reads only the metadata.
+    /// Reads the role of `secret` from its annotations. `None` if it has none.
     pub(crate) fn of(secret: &Secret, table: &ReferenceTable) -> Option<Box<Self>> {
         let follows = table.mirrored_from(secret).map(|(controller, source)| (controller.to_owned(), source));
         let allows = Vec::from_iter(table.mirrors_of(secret).map(str::to_owned));
@@ -37,18 +37,23 @@ pub(crate) struct Mirrors {
     changed: HashMap<ObjectKey, Option<i64>>,
     /// The names and namespaces of the Secrets that allow copies, with the controllers that may make them.
     sources: BTreeMap<(String, String), Vec<String>>,
-    /// Each source as its copies state it, with one of them.
+    /// Pairs of a source, as its copy states it, and that copy.
     followers: BTreeSet<(ObjectKey, ObjectKey)>,
     copies: HashMap<ObjectKey, (String, ObjectKey)>,
 }
 
 impl Mirrors {
     /// Replaces what is known about a Secret. It has no `timeline` if it was deleted.
-    pub(crate) fn replace(&mut self, key: &ObjectKey, part: Option<&Mirroring>, timeline: Option<&Timeline>) {
+    pub(crate) fn replace(
+        &mut self,
+        key: &ObjectKey,
+        mirroring: Option<&Mirroring>,
+        timeline: Option<&Timeline>,
+    ) {
         if let Some((_, source)) = self.copies.remove(key) {
             self.followers.remove(&(source, key.clone()));
         }
-        if let Some((controller, source)) = part.and_then(|it| it.follows.clone()) {
+        if let Some((controller, source)) = mirroring.and_then(|it| it.follows.clone()) {
             self.followers.insert((source.clone(), key.clone()));
             self.copies.insert(key.clone(), (controller, source));
         }
@@ -57,8 +62,8 @@ impl Mirrors {
             None => self.changed.remove(key),
         };
         let position = (key.name.clone(), key.namespace.clone());
-        match part.filter(|it| !it.allows.is_empty()) {
-            Some(part) => self.sources.insert(position, part.allows.clone()),
+        match mirroring.filter(|it| !it.allows.is_empty()) {
+            Some(mirroring) => self.sources.insert(position, mirroring.allows.clone()),
             None => self.sources.remove(&position),
         };
     }
@@ -74,13 +79,15 @@ impl Mirrors {
         unstated.into_iter().chain([key.clone()]).flat_map(following).collect()
     }
 
-    /// The source of `copy`, if that has changed since the values of the copy were written. Where the copy states no namespace,
-    /// this must hold for every Secret of that name that its controller may copy.
+    /// Checks whether the source of `copy` has changed since the copy was written, or is gone. If the copy states no
+    /// namespace, every Secret of that name that its controller may copy must have changed.
     ///
-    /// An absent source counts if all Secrets of its namespace are known. `whole` is that namespace, or "" for all.
+    /// A source counts as gone only if all Secrets of its namespace are known. `whole` is the namespace of which that
+    /// is true, or "" for all.
     pub(crate) fn lag(&self, copy: &ObjectKey, whole: Option<&str>) -> Option<Lag> {
         let changed = |key: &ObjectKey| self.changed.get(key).copied().flatten();
         let (controller, stated) = self.copies.get(copy)?;
+
         let mut source = stated.clone();
         if stated.namespace.is_empty() {
             let later = self.sources.range((stated.name.clone(), String::new())..);
@@ -89,6 +96,7 @@ impl Mirrors {
             let keys = allowed.map(|((name, namespace), _)| ObjectKey::new(namespace, name));
             source = keys.min_by_key(changed)?;
         }
+
         if !self.changed.contains_key(&source)
             && whole.is_some_and(|it| it.is_empty() || it == source.namespace)
         {

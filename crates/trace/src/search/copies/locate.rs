@@ -1,4 +1,5 @@
-//! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps, pod specs and custom resources that the caller may list.
+//! Finds one value, such as a leaked credential, in all Secrets, ConfigMaps, pod specs and custom resources that the
+//! caller may list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,12 +27,12 @@ use crate::search::holders;
 use crate::search::holders::literals::{self, Parts};
 use crate::search::options::Options;
 
-/// The places of one value.
+/// The result of a search for one value, with every location that has it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Locations {
-    /// Stale if it was found, unknown if something could not be read, and otherwise current.
+    /// Stale if the value was found, unknown if the search was incomplete, and otherwise current.
     pub verdict: Verdict,
     /// The result in one line.
     pub summary: String,
@@ -40,9 +41,9 @@ pub struct Locations {
     pub result: String,
     /// The parts that were not checked.
     pub not_checked: Vec<String>,
-    /// The list requests.
+    /// The list requests of the search, with their results.
     pub searched: Vec<Search>,
-    /// The objects that contain it.
+    /// The objects that contain the value.
     pub locations: Vec<Location>,
 }
 
@@ -52,15 +53,16 @@ pub struct Locations {
 pub struct Location {
     /// The object's namespace.
     pub namespace: String,
-    /// `KIND/NAME`.
+    /// The object, as `KIND/NAME`.
     pub object: String,
-    /// The keys or top-level fields that contain it, and the name of kubectl's annotation if that does.
+    /// The keys or top-level fields that contain the value, and the name of kubectl's annotation if that does.
     pub keys: Vec<String>,
     /// For a Secret, the workloads whose pods use it.
     pub workloads: Vec<String>,
 }
 
-/// Searches all namespaces for the forms of one value, or `namespace` if that is forbidden. Failures are part of the report.
+/// Searches all namespaces for the forms of one value, or only `namespace` if that is forbidden. Failures are part of
+/// the report.
 pub fn locate<'a>(
     client: &'a Client,
     namespace: &'a str,
@@ -68,15 +70,18 @@ pub fn locate<'a>(
     options: &'a Options,
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
-        let (mut found, mut unread) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        let mut found = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut unread = Vec::new();
         let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
             let key = object.key();
             let Some((mut keys, is_cut)) = keys_with(values, object) else {
                 return unread.push(format!("the Helm revision {key}"));
             };
-            unread.extend(
-                is_cut.then(|| format!("the gzipped values of {kind} {key} beyond {}", views::limits())),
-            );
+            if is_cut {
+                unread.push(format!("the gzipped values of {kind} {key} beyond {}", views::limits()));
+            }
+
+            // The rest of the object is searched only if its data does not have the value.
             if keys.is_empty() {
                 let Parts { settings, records } = rest();
                 let parts = [&settings, &records].into_iter().flat_map(Views::of);
@@ -87,6 +92,7 @@ pub fn locate<'a>(
                 found.entry((kind.to_owned(), key)).or_default().extend(keys);
             }
         };
+
         let scope = Scope::new([namespace], &options.searched_namespaces);
         let mut searched = scan::each(client, &scope, Objects::All, &mut visit, &mut |_, _, _| ()).await;
         let mut custom = |reference: ObjectRef, object: &Json| {
@@ -96,8 +102,12 @@ pub fn locate<'a>(
         };
         let custom = holders::each_custom(client, &scope, &options.reference_table, &mut custom).await;
         unread.extend(list::unsearched(&searched));
-        unread.extend(custom.iter().any(Search::is_incomplete).then(|| "some custom resources".to_owned()));
+        if custom.iter().any(Search::is_incomplete) {
+            unread.push("some custom resources".to_owned());
+        }
         searched.extend(custom);
+
+        // The pods of a namespace are listed once, for all its Secrets that have the value.
         let found =
             Vec::from_iter(found.into_iter().map(|((kind, key), keys)| (kind, key, Vec::from_iter(keys))));
         let mut locations = Vec::new();
@@ -106,10 +116,12 @@ pub fn locate<'a>(
             let resources: &[_] =
                 if group[0].0 == SECRETS.kind { &[kinds::PODS, kinds::REPLICA_SETS] } else { &[] };
             let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, resources).await;
-            not_checked
-                .extend(inventory.failure(&kinds::PODS).map(|_| "the users of some Secrets".to_owned()));
+            if inventory.failure(&kinds::PODS).is_some() {
+                not_checked.insert("the users of some Secrets".to_owned());
+            }
             locations.extend(group.iter().map(|(kind, key, keys)| location(&inventory, kind, key, keys)));
         }
+
         locations.sort();
         let is_unclear = values.iter().any(Value::has_unnamed_fields);
         let (verdict, result) = match locations.len() {
@@ -127,7 +139,10 @@ pub fn locate<'a>(
             0 => (Verdict::Unknown, "Unknown: the value is not in what could be read".to_owned()),
             number => (Verdict::Stale, format!("Found the value in {}", count(number, "object"))),
         };
-        not_checked.extend(is_unclear.then(|| "single fields of the file".to_owned()));
+
+        if is_unclear {
+            not_checked.insert("single fields of the file".to_owned());
+        }
         let always = ["other built-in kinds", "running processes", "external stores", summary::UNRECOGNIZED]
             .map(str::to_owned);
         let not_checked: Vec<String> = unread.into_iter().chain(not_checked).chain(always).collect();
@@ -142,7 +157,8 @@ pub fn locate<'a>(
     })
 }
 
-/// A custom resource with a key for each top-level field and each annotation.
+/// Converts a custom resource into a Secret with a key for each top-level field and each annotation, to search it
+/// alike.
 fn as_secret(ObjectRef { namespace, name, .. }: &ObjectRef, object: &Json) -> Secret {
     let metadata =
         ObjectMeta { namespace: namespace.clone(), name: Some(name.clone()), ..ObjectMeta::default() };
@@ -154,7 +170,8 @@ fn as_secret(ObjectRef { namespace, name, .. }: &ObjectRef, object: &Json) -> Se
     Secret::of(metadata, entries.collect())
 }
 
-/// Also whether a gzipped value was cut. `None` for a Helm revision that cannot be unpacked.
+/// Returns the keys of `object` that have one of the `values`, and whether a gzipped value was too large to search.
+/// `None` for a Helm revision that cannot be unpacked.
 fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
     let release = match object.data.get("release").filter(|_| object.secret_type == HELM_RELEASE) {
         Some(packed) => Some(manifests::unpack_release(packed)?),
@@ -165,10 +182,11 @@ fn keys_with(values: &[Value], object: &Secret) -> Option<(Vec<String>, bool)> {
         None => Views::of(&object.data),
     };
     entries.extend(object.annotation(LAST_APPLIED).map(|text| (LAST_APPLIED, Views::new(text.as_bytes()))));
+
     let has = |views: &Views<'_>| values.iter().any(|it| it.is_in(views));
-    let found = entries.iter().filter_map(|(key, views)| match has(&Views::new(key.as_bytes())) {
-        true => Some(HIDDEN),
-        false => has(views).then_some(*key),
+    let found = entries.iter().filter_map(|(key, views)| {
+        let name_has_value = has(&Views::new(key.as_bytes()));
+        if name_has_value { Some(HIDDEN) } else { has(views).then_some(*key) }
     });
     Some((found.map(str::to_owned).collect(), entries.iter().any(|(_, views)| views.is_cut)))
 }

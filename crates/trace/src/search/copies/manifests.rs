@@ -33,7 +33,8 @@ pub(crate) fn last_applied(secret: &Secret, options: &Options) -> Option<OtherCo
     compare(copy, "the last-applied annotation", &manifest, Some(secret))
 }
 
-/// The revisions of Helm releases in the Secret's namespace that rendered it.
+/// Compares the Secret `key` with each revision of a Helm release that has rendered it. Also returns the list
+/// request.
 pub(crate) async fn helm(
     client: &Client,
     options: &Options,
@@ -57,6 +58,7 @@ struct Release {
     info: Json,
 }
 
+/// Compares `secret` with its manifest in the Helm revision `stored`. `None` if that revision has no values for it.
 fn in_release(
     stored: &Secret,
     options: &Options,
@@ -73,10 +75,12 @@ fn in_release(
             ..copy
         });
     };
+
     // Helm needs the deployed revision for the next upgrade.
     if release.info["status"] == "superseded" {
         copy.fix = Some(options.command("kubectl delete secret", &location.namespace, &[&location.name]));
     }
+
     let hooks = items(&release.hooks).iter().map(|hook| string(&hook["manifest"]));
     let documents = release.manifest.split("\n---").chain(hooks);
     let manifest =
@@ -86,6 +90,7 @@ fn in_release(
                 && metadata["name"] == key.name
                 && filled(&metadata["namespace"]).unwrap_or(&location.namespace) == key.namespace
         })?;
+
     let mut copy = compare(copy, "this Helm revision", &manifest, secret)?;
     if copy.verdict == Verdict::Stale && release.info["status"] == "deployed" {
         copy.message += ", which the next upgrade can bring back; change the release's values";
@@ -93,7 +98,7 @@ fn in_release(
     Some(copy)
 }
 
-/// Helm stores JSON, normally gzipped, in a second layer of base64.
+/// Decodes a Helm revision, which is JSON, normally gzipped, in a second layer of base64.
 pub(super) fn unpack_release(stored: &SecretBytes) -> Option<SecretBytes> {
     let bytes = SecretBytes::new(STANDARD.decode(stored).ok()?);
     let plain = gunzipped(bytes.expose(), MAX_RELEASE).unwrap_or(bytes);
@@ -125,7 +130,8 @@ fn values(manifest: &Json) -> SecretMap {
         .collect()
 }
 
-/// Completes `copy` from the manifest of a Secret. `None` if that has no values.
+/// Completes `copy` by comparing the values in `manifest` with `secret`. `subject` names the manifest in the message.
+/// `None` if it has no values.
 fn compare(copy: OtherCopy, subject: &str, manifest: &Json, secret: Option<&Secret>) -> Option<OtherCopy> {
     let mut values = values(manifest);
     if values.is_empty() {

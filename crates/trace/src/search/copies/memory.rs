@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::CopyKind;
 use super::follow::Followed;
-use super::forced::Forced;
+use super::forced::ForcedDeletions;
 use super::predecessors::Predecessors;
 use super::readers::Pushes;
 use super::values::Needles;
@@ -25,13 +25,13 @@ type Name = (InputKind, ObjectKey);
 /// Each object, with its values at the last time that it was a declared copy.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
 
-/// The versions that are kept of one object. The first ones matter most, because they have the old values.
+/// The most versions that are kept of one object. The first ones matter most, because they have the old values.
 const MAX_VERSIONS: usize = 16;
 
-/// The values of one object.
+/// The present and the earlier values of one object.
 pub(crate) struct Versions<'a> {
     pub(crate) present: &'a SecretMap,
-    /// Oldest first.
+    /// The earlier versions, oldest first.
     pub(crate) earlier: Vec<SecretMap>,
 }
 
@@ -47,9 +47,10 @@ impl Versions<'_> {
     }
 }
 
+/// What the earlier attempts of one wait have seen.
 #[derive(Default)]
 pub(crate) struct Memory {
-    /// By traced Secret.
+    /// The copies of each traced Secret.
     copies: Mutex<BTreeMap<ObjectKey, Earlier>>,
     /// The last change of each key.
     changes: Mutex<HashMap<Name, BTreeMap<String, i64>>>,
@@ -57,13 +58,13 @@ pub(crate) struct Memory {
     pub(crate) node_caches: Arc<NodeCaches>,
     /// The Secrets that have named one of an isolated namespace as their source.
     pub(super) subscribers: Mutex<BTreeSet<ObjectRef>>,
-    pub(crate) forced: Forced,
+    pub(crate) forced: ForcedDeletions,
     pub(crate) predecessors: Predecessors,
     pub(crate) pushes: Mutex<Pushes>,
 }
 
 impl Memory {
-    /// Restores the times of change that earlier attempts have seen, and remembers the present ones.
+    /// Restores in `timeline` the times of change that earlier attempts have seen, and records its present ones.
     pub(crate) fn date(&self, key: &ObjectKey, timeline: &mut Timeline) {
         let mut all = self.changes.lock();
         let known = all.entry((timeline.kind, key.clone())).or_default();
@@ -73,19 +74,22 @@ impl Memory {
         known.extend(timeline.changes().map(|(name, time)| (name.clone(), time)));
     }
 
-    /// [`Self::date`] for those that exist.
+    /// Calls [`Self::date`] for each of the `subjects` that exists.
     pub(crate) fn date_all<'a>(&self, subjects: impl IntoIterator<Item = &'a mut Subject>) {
         for Subject { key, timeline, .. } in subjects {
             timeline.iter_mut().for_each(|it| self.date(key, it));
         }
     }
 
-    /// Those of its history and, if a person `revokes` a value, of earlier attempts. `None` if it does not exist.
+    /// Returns the versions of `subject` from its history and, if a person `revokes` a value, from earlier attempts.
+    /// `None` if it does not exist.
     pub(crate) fn versions<'a>(&self, subject: &'a Subject, revokes: bool) -> Option<Versions<'a>> {
         let Secret { data: present, predecessors, .. } = subject.secret.as_ref()?;
-        let (mut all, mut unkept) = (self.versions.lock(), Vec::new());
+        let mut all = self.versions.lock();
+        let mut unkept = Vec::new();
         let known =
             if revokes { all.entry((subject.kind, subject.key.clone())).or_default() } else { &mut unkept };
+
         for data in subject.earlier.iter().map(|it| &it.data).chain(predecessors).rev().chain([present]) {
             if known.len() < MAX_VERSIONS && !known.contains(data) {
                 known.push(data.clone());
@@ -94,7 +98,8 @@ impl Memory {
         Some(Versions { present, earlier: known.iter().filter(|it| *it != present).cloned().collect() })
     }
 
-    /// The first push of the change of `source` at `changed` that a search has seen. `latest` moves at every interval.
+    /// Returns the time of the first push that a search has seen after `source` changed at `changed`. `latest`, the
+    /// time in the PushSecret's status, moves at every interval.
     pub(super) fn first_push(
         &self,
         source: &ObjectKey,
@@ -109,7 +114,8 @@ impl Memory {
         self.copies.lock().get(secret).cloned().unwrap_or_default()
     }
 
-    /// Also keeps the Secrets that are current, because their pods or their own sources can be behind.
+    /// Records the `copies` of `secret` for later attempts. Current Secrets are kept too, because their pods or their
+    /// own sources can be behind.
     pub(super) fn remember(&self, secret: &ObjectKey, copies: &[Followed]) {
         let mut all = self.copies.lock();
         let earlier = all.entry(secret.clone()).or_default();
@@ -126,11 +132,12 @@ impl Memory {
 
 #[cfg(test)]
 mod tests {
+    use coffer_inventory::text::time;
     use serde_json::json;
 
     use super::*;
     use crate::fixtures::absent_secret;
-    use coffer_inventory::text::time;
+    use crate::{ReferenceTable, Value, ValueSearch};
 
     #[test]
     fn a_key_that_had_the_old_value_needs_a_current_one() {
@@ -142,13 +149,11 @@ mod tests {
             ("second/02", "unrelated", "edited", false),
             ("short", "db://app:first-001@db", "db://app:short@db", false),
         ] {
-            let search = crate::search::copies::values::ValueSearch::new(
-                crate::search::copies::values::Value::from_file(b"first-001").unwrap(),
-            );
+            let search = ValueSearch::new(Value::from_file(b"first-001").unwrap());
             let traced = ["of-another-secret", new].map(|value| {
                 let secret = Some(Secret::of(Default::default(), data(value)));
                 let subject = Subject { key: ObjectKey::new("ns", value), secret, ..absent_secret() };
-                search.needles(&subject, &crate::search::holders::table::ReferenceTable::built_in())
+                search.needles(&subject, &ReferenceTable::built_in())
             });
             let copy = Versions { present: &data(now), earlier: vec![data(before)] };
             assert_eq!(copy.key_without_successor(&traced).is_some(), lacks, "{now}");

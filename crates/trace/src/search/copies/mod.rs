@@ -36,7 +36,7 @@ use crate::output::ValueCopy;
 #[derive(Clone)]
 pub(crate) struct OtherCopy {
     pub(crate) kind: CopyKind,
-    /// The object that contains it, or pushes it.
+    /// The object that contains the copy, or pushes it.
     pub(crate) object: ObjectRef,
     /// The keys that differ.
     pub(crate) keys: Vec<String>,
@@ -44,8 +44,9 @@ pub(crate) struct OtherCopy {
     pub(crate) message: String,
     /// The command that removes or examines it.
     pub(crate) fix: Option<String>,
-    /// Whether this rotation has raised a doubt about it.
-    pub(crate) is_flawed: bool,
+    /// Whether this very change has raised a doubt about the copy, so that only a deliberate acknowledgement passes
+    /// it.
+    pub(crate) has_new_doubt: bool,
     has_old_value: bool,
     /// See [`TracedCopy::has_new_value`].
     has_new_value: bool,
@@ -57,17 +58,17 @@ pub(crate) struct OtherCopy {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct TracedCopy {
-    /// The object that contains it, or pushes it.
+    /// The object that contains the copy, or pushes it.
     pub object: ObjectRef,
-    /// Whether it and its consumers are current.
+    /// Whether the copy and its consumers are current.
     pub verdict: Verdict,
     /// Whether the object itself lacks a current value, or has an old one.
     pub lacks_value: bool,
-    /// In a rotation, whether it is a Secret with a value that has changed.
+    /// Whether the copy is a Secret that has one of the changed values. It is set only in a rotation.
     pub has_new_value: bool,
-    /// The latest Unix time at which it can have received a value, if that is known.
+    /// The latest Unix time at which the copy can have received a value, if that is known.
     pub last_change: Option<i64>,
-    /// The index of its finding in the report.
+    /// The index of the copy's finding in the report, if it has one.
     pub finding: Option<usize>,
 }
 
@@ -84,12 +85,12 @@ pub(crate) enum CopyKind {
 }
 
 impl CopyKind {
-    /// Whether more than its values connects it with the traced Secret.
+    /// Whether something other than equal values connects such a copy with the traced Secret.
     fn is_declared(self) -> bool {
         !matches!(self, Self::SameValue | Self::OldValue)
     }
 
-    /// Whether it is a tool's record, from which no program takes the value.
+    /// Whether such a copy is a tool's record, from which no program takes the value.
     pub(crate) fn is_record(self) -> bool {
         matches!(self, Self::LastApplied | Self::HelmRelease)
     }
@@ -105,7 +106,7 @@ impl OtherCopy {
             verdict: Verdict::Unknown,
             message: String::new(),
             fix: None,
-            is_flawed: false,
+            has_new_doubt: false,
             has_old_value: false,
             has_new_value: false,
             last_change: None,
@@ -129,8 +130,8 @@ impl OtherCopy {
     }
 
     /// A workload about which this rotation has raised a doubt.
-    fn flawed((object, message): (ObjectRef, String)) -> Self {
-        Self { message, is_flawed: true, ..Self::new(CopyKind::SameValue, object) }
+    fn with_new_doubt((object, message): (ObjectRef, String)) -> Self {
+        Self { message, has_new_doubt: true, ..Self::new(CopyKind::SameValue, object) }
     }
 
     fn secret(kind: CopyKind, key: &ObjectKey) -> Self {
@@ -141,13 +142,13 @@ impl OtherCopy {
         self.object.namespace.as_deref().unwrap_or_default()
     }
 
-    /// Puts its connection with the traced Secret before the evidence.
+    /// Puts the copy's `connection` with the traced Secret at the start of its message.
     fn explain(&mut self, connection: String) {
         let known = std::mem::replace(&mut self.message, connection);
         self.add(Verdict::Current, &known);
     }
 
-    /// Adds a piece of evidence, which cannot improve the verdict.
+    /// Appends `evidence` to the message, and applies `verdict` if that is worse.
     pub(crate) fn add(&mut self, verdict: Verdict, evidence: &str) {
         self.verdict = self.verdict.max(verdict);
         self.message += if self.message.is_empty() || evidence.is_empty() { "" } else { "; " };

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 const CUT_SHORT: &str = "a request for the history has failed";
 
-/// What a wait has read, by the UID of the successor.
+/// The values of the predecessors that a wait has read, by the UID of the Secret that succeeded them.
 #[derive(Default)]
 pub(crate) struct Predecessors(Mutex<HashMap<Option<String>, Vec<SecretMap>>>);
 
@@ -19,23 +19,26 @@ impl Predecessors {
     /// Fills [`Secret::predecessors`] if the history reaches back to the creation. Returns the request that has failed.
     pub(crate) async fn fill(&self, client: &Client, subject: &mut Subject) -> Option<Search> {
         let secret = subject.secret.as_mut()?;
-        let (uid, mut failure) =
-            (secret.metadata.uid.clone(), subject.is_cut_short.then(|| CUT_SHORT.to_owned()));
+        let uid = secret.metadata.uid.clone();
+        let mut failure = subject.is_cut_short.then(|| CUT_SHORT.to_owned());
+
         if subject.timeline.as_ref().is_some_and(|it| it.is_complete) && !self.0.lock().contains_key(&uid) {
             match read(client, subject.earlier.last().unwrap_or(secret)).await {
                 Ok(found) => drop(self.0.lock().insert(uid.clone(), found)),
                 Err(message) => failure = Some(message),
             }
         }
+
         secret.predecessors = self.0.lock().get(&uid).cloned().unwrap_or_default();
         let search = Search::new("history", &subject.key.namespace, Ok(()));
         Some(Search { result: SearchResult::Failed, message: failure?, ..search })
     }
 }
 
-/// The values before the `first` version of a Secret, newest first.
+/// Reads the values of the Secrets that had this name before the `first` version of the present one, newest first.
 async fn read(client: &Client, first: &Secret) -> Result<Vec<SecretMap>, String> {
-    let (mut created, mut found) = (revision(first), Vec::new());
+    let mut created = revision(first);
+    let mut found = Vec::new();
     while found.len() < MAX_HISTORY
         && let Some(last) =
             last_before(client, first, created).await.map_err(|it| ApiError::from(it).message)?
@@ -60,13 +63,20 @@ fn revision(secret: &Secret) -> u64 {
 ///
 /// The steps back double until they reach an object or a compaction, so they can miss one that existed only briefly.
 async fn last_before(client: &Client, secret: &Secret, created: u64) -> Result<Option<Secret>, Error> {
-    let (mut before, mut absent, mut step, mut found) = (0, created, 1_u64, None);
+    // The search is between the revision `before` and the revision `absent`, at which the name was free.
+    let mut before = 0;
+    let mut absent = created;
+    let mut step = 1_u64;
+    let mut found = None;
     while before + 1 < absent {
         let revision = absent - step.min((absent - before) / 2);
         step = step.saturating_mul(2);
         let Some(listed) = secret.at(client, revision).await else { break };
         match listed {
-            Ok(Some(object)) => (before, found) = (revision, Some(object)),
+            Ok(Some(object)) => {
+                before = revision;
+                found = Some(object);
+            }
             Ok(None) => absent = revision,
             Err(Error::Api(status)) if status.code == 410 => before = revision,
             Err(error) if secret::is_transient(&error) => return Err(error),

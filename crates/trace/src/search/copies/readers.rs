@@ -24,8 +24,8 @@ const NEVER: i64 = i64::MAX;
 /// later push moves the time in the status, and would make the restarted pods suspect again.
 pub(crate) type Pushes = BTreeMap<(ObjectKey, i64, ObjectRef, String), i64>;
 
-/// Receives the SecretProviderClasses and then the pods. It notes the readers of every remote key, because the copies
-/// of a Secret are known only afterwards. The default looks for none.
+/// Collects the workloads that name a remote key, from the SecretProviderClasses and then the pods. It covers every
+/// remote key, because the copies of a Secret are known only afterwards. The default value looks for none.
 #[derive(Default)]
 pub(crate) struct Readers {
     /// Each spelling of the paths that a Secret comes from or is pushed to, with the workloads that name it and the
@@ -52,15 +52,8 @@ impl Readers {
             let paths = self.paths_in(literals::text(&spec["parameters"]).expose());
             self.classes.insert(ObjectKey::new(&metadata.namespace, &metadata.name), paths);
         };
-        list::everywhere(
-            client,
-            kinds::PROVIDER_CLASSES.plural,
-            &kinds::PROVIDER_CLASSES,
-            scope,
-            "",
-            &mut add,
-        )
-        .await
+        let resource = &kinds::PROVIDER_CLASSES;
+        list::everywhere(client, resource.plural, resource, scope, "", &mut add).await
     }
 
     pub(super) fn add_pod(&mut self, pod: &Pod, object: &Object) {
@@ -77,14 +70,16 @@ impl Readers {
         }
     }
 
-    /// The workloads that may have read a remote key of `subjects` before its change. The first that has a key dates it.
+    /// Returns the workloads that may have read a remote key of `subjects` before its change. The time of that change
+    /// comes from the first subject that has the key.
     pub(crate) fn behind<'s>(
         &self,
         inventory: &Inventory,
         subjects: impl IntoIterator<Item = &'s Subject>,
         pushes: &mut Pushes,
     ) -> Vec<Match> {
-        let (mut seen, mut found) = (BTreeSet::new(), BTreeMap::new());
+        let mut seen = BTreeSet::new();
+        let mut found = BTreeMap::new();
         let subjects = subjects.into_iter().filter(|_| !self.paths.is_empty());
         let changes = subjects.flat_map(|it| changes(inventory, it, pushes));
         for (path, changed) in changes.filter(|it| seen.insert(it.0.clone())) {
@@ -100,7 +95,7 @@ impl Readers {
         found.into_values().collect()
     }
 
-    /// A path also counts in a URL of Vault's API.
+    /// Returns the known paths that `text` names, also inside a URL of Vault's API.
     fn paths_in(&self, text: &[u8]) -> Vec<String> {
         let known = |path: &str| self.paths.get_key_value(path).map(|it| it.0.clone());
         let words = str::from_utf8(text).into_iter().flat_map(words::paths);
@@ -108,7 +103,8 @@ impl Readers {
     }
 }
 
-/// The paths that `subject` comes from or is pushed to, each with the latest time at which the store can have changed there.
+/// The paths that `subject` comes from or is pushed to, each with the latest time at which the store can have changed
+/// there.
 fn changes(
     inventory: &Inventory,
     Subject { key, timeline, .. }: &Subject,
@@ -127,6 +123,7 @@ fn changes(
             remote.push((store, path, *first));
         }
     }
+
     let mut paths = BTreeMap::new();
     for (store, key, time) in remote {
         for path in spellings(inventory, store, key) {

@@ -42,7 +42,7 @@ pub(super) fn through_api<'a>(inventory: &'a Inventory, secret: &ObjectKey) -> V
     })
 }
 
-/// The namespace of a store with the `kubernetes` provider.
+/// Returns the namespace whose Secrets `store` reads, if it has the `kubernetes` provider.
 pub(super) fn secrets_of<'a>(inventory: &'a Inventory, store: &ObjectRef) -> Option<&'a String> {
     inventory.stores.get(store)?.secrets_of.as_ref()
 }
@@ -99,7 +99,8 @@ fn overlap(ours: &Entry, theirs: &Entry) -> bool {
     one == other || one.is_empty() || other.is_empty()
 }
 
-/// An `other` store that is missing may have been the same when its reader last synced.
+/// Whether two stores may lead to the same backend. A missing `other` counts, since it may have done so when its
+/// reader last synced.
 fn is_same_backend(inventory: &Inventory, one: &ObjectRef, other: &ObjectRef) -> bool {
     let backend = |store: &ObjectRef| inventory.stores.get(store).map(|store| store.backend);
     one == other || backend(one).is_some_and(|it| backend(other).is_none_or(|other| other == it))
@@ -121,7 +122,7 @@ fn shared<'a>(
     }
 }
 
-/// The same for any entry of `other`.
+/// Like [`shared`], for any entry of the Secret `other`.
 fn shared_with<'a>(
     inventory: &'a Inventory,
     ours: (&ObjectKey, &'a Entry),

@@ -44,13 +44,15 @@ pub(super) enum Objects {
     All,
 }
 
-/// Returns the parts of an object that its data may lack. They have names and addresses, which a current value can
+/// Lazily returns the parts of an object outside its data. They have names and addresses, which a current value can
 /// equal by chance.
 pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
 
-/// Passes each object to `visit`, with its kind. Every object has the form of a Secret. A pod is passed
-/// under the name of its workload, which can therefore occur more than once. `visit_program` then gets each pod or
-/// controller itself, with its kind and its workload.
+/// Lists the built-in objects that can contain a value, and returns the list requests.
+///
+/// `visit` gets each object in the form of a Secret, with its kind. A pod is passed under the name of its workload,
+/// which can therefore occur more than once. `visit_program` then gets each pod or controller itself, with its kind
+/// and its workload.
 pub(super) async fn each(
     client: &Client,
     scope: &Scope<'_>,
@@ -64,6 +66,7 @@ pub(super) async fn each(
         }
     };
     let mut searched = list::everywhere(client, SECRETS.plural, &SECRETS, scope, "", &mut secret).await;
+
     let mut config_map = |object: ConfigMap| {
         let texts = object.data.into_iter().flatten().map(|(key, text)| (key, SecretBytes::from(text)));
         let bytes = object.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0.into()));
@@ -73,18 +76,24 @@ pub(super) async fn each(
     };
     searched
         .extend(list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, scope, "", &mut config_map).await);
+
     // Deployments are listed before their ReplicaSets, and Jobs before their pods.
-    let (mut cron_jobs, mut paused) = (HashMap::new(), HashMap::new());
+    let mut cron_jobs = HashMap::new();
+    let mut paused = HashMap::new();
     for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS]) {
         let mut program = |object: Object| {
-            let (own, revision) = (object.reference(resource.kind), &object.metadata.annotations[REVISION]);
+            let own = object.reference(resource.kind);
+            let revision = &object.metadata.annotations[REVISION];
             let template = object.template();
-            let (mut spec, mut annotations) = (&template["spec"], &template["metadata"]["annotations"]);
+            let mut spec = &template["spec"];
+            let mut annotations = &template["metadata"]["annotations"];
             let has_finished =
                 object.has_finished() || matches!(string(&object.status["phase"]), "Succeeded" | "Failed");
+
             let workload = match (resource.kind, object.controller()) {
                 _ if has_finished && wanted == Objects::Active => return,
-                // Its owner's template may no longer have the value.
+                // A finished pod or Job is reported itself, because its owner's template may no longer have the
+                // value.
                 ("Pod" | "Job", _) if has_finished => {
                     if resource == kinds::PODS {
                         (spec, annotations) = (&object.spec, &object.metadata.annotations);
@@ -109,15 +118,19 @@ pub(super) async fn each(
                     return;
                 }
                 _ => {
-                    paused.extend((object.spec["paused"] == true).then(|| (own.clone(), revision.clone())));
+                    if object.spec["paused"] == true {
+                        paused.insert(own.clone(), revision.clone());
+                    }
                     own
                 }
             };
+
             visit(&workload.kind, &named(&workload, literals(spec, annotations)), &|| whole(&object));
             visit_program(kinds::owner_kind(&resource), &object, &workload);
         };
         searched.extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut program).await);
     }
+
     for resource in kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE) {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
@@ -156,9 +169,11 @@ fn named(ObjectRef { namespace, name, .. }: &ObjectRef, data: SecretMap) -> Secr
 pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
     const ACTIONS: [&str; 4] = ["livenessProbe", "readinessProbe", "startupProbe", "lifecycle"];
     let texts = Vec::from_iter(members(annotations).map(|(_, text)| string(text)));
-    let mut data = SecretMap::from_iter(
-        (!texts.is_empty()).then(|| ("annotations".to_owned(), texts.join("\n").into())),
-    );
+    let mut data = SecretMap::new();
+    if !texts.is_empty() {
+        data.insert("annotations".to_owned(), texts.join("\n").into());
+    }
+
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     for container in lists.into_iter().flat_map(|list| items(&pod_spec[list])) {
         let variables =
@@ -185,7 +200,7 @@ pub(crate) struct Scan {
     pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
     /// The objects with an old value in a record, each with the index of the [`Needles`] that found it.
     records: BTreeSet<(usize, Match)>,
-    /// The other readers of the store.
+    /// The workloads that may read the store themselves.
     pub(crate) readers: Readers,
     /// The mirrors with their controllers, by source. The namespace of a source is empty if it is not stated.
     pub(super) mirrors: BTreeMap<ObjectKey, BTreeSet<(ObjectKey, String)>>,
@@ -195,16 +210,17 @@ pub(crate) struct Scan {
     releases: Vec<Revision>,
     /// The number of the newest revision of each release.
     newest: HashMap<ObjectKey, u64>,
-    /// The pods that have not ended. Only before a revocation, and for a wait that reads containers.
+    /// The listed pods. They are kept only before a revocation, and in a wait that reads containers.
     pub(super) pods: Vec<Pod>,
-    /// Of each Secret and ConfigMap. Only for a wait that reads containers.
+    /// The last write of each Secret and ConfigMap. They are kept only in a wait that reads containers.
     pub(super) writes: HashMap<ObjectRef, LastWrite>,
     pub(super) companions: BTreeSet<ObjectRef>,
     pub(crate) searched: Vec<Search>,
 }
 
+/// A Helm revision that has an old value, or cannot be searched.
 struct Revision {
-    /// That of the [`Needles`] that found the value.
+    /// The index of the [`Needles`] that found the value.
     index: usize,
     secret: ObjectKey,
     release: ObjectKey,
@@ -214,6 +230,7 @@ struct Revision {
 }
 
 impl Scan {
+    /// Searches the built-in objects in `scope` for the values in each of the `needles`.
     pub(crate) async fn read(
         client: &Client,
         scope: &Scope<'_>,
@@ -222,8 +239,10 @@ impl Scan {
         mut readers: Readers,
     ) -> Self {
         let classes = readers.read_classes(client, scope).await;
-        let (table, mode) = (&*options.reference_table, options.mode());
+        let table = &*options.reference_table;
+        let mode = options.mode();
         let reads_containers = mode.waits() && options.verify;
+
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let sieve = Sieve::new(needles.iter().collect());
@@ -231,8 +250,11 @@ impl Scan {
             let key = object.key();
             let is_input = InputKind::ALL.iter().any(|it| it.resource().kind == kind);
             let reference = || ObjectRef::new(kind, &key.namespace, &key.name);
-            scan.writes.extend((is_input && reads_containers).then(|| (reference(), LastWrite::of(object))));
-            // It has the earlier values on purpose, and so do the programs that accept them.
+            if is_input && reads_containers {
+                scan.writes.insert(reference(), LastWrite::of(object));
+            }
+
+            // A companion has the earlier values on purpose, and so do the programs that accept them.
             if object.is_companion() {
                 scan.companions.insert(reference());
                 return;
@@ -244,16 +266,22 @@ impl Scan {
                 }
                 return;
             }
+
             let entries = Views::of(&object.data);
-            scan.cut.extend(entries.iter().any(|(_, views)| views.is_cut).then(reference));
+            if entries.iter().any(|(_, views)| views.is_cut) {
+                scan.cut.insert(reference());
+            }
             let rest = LazyCell::new(rest);
             let candidates = sieve.candidates_with(&entries, || &rest);
             let rest = LazyCell::new(|| (Views::of(&rest.settings), Views::of(&rest.records)));
             for index in candidates {
                 let needles = &needles[index];
-                let (mut found, mut names) = (needles.search(&entries), needles.search_names(&object.data));
+                let mut found = needles.search(&entries);
+                let mut names = needles.search_names(&object.data);
                 names.retain(|it| is_input && !found.old.contains(it));
                 found.old.extend(names);
+
+                // The rest of the object is searched only for old values, and only if its data has none.
                 if found.old.is_empty() && needles.knows_old_value() {
                     let (settings, records) = &*rest;
                     if settings.iter().any(|(_, views)| views.is_cut) {
@@ -264,6 +292,7 @@ impl Scan {
                         scan.records.insert((index, literals::find(reference(), &part, Holds::Record)));
                     }
                 }
+
                 if !(found.current.is_empty() && found.old.is_empty()) {
                     let known = scan.contained[index].entry(reference()).or_default();
                     if known.old.is_empty() {
@@ -271,10 +300,12 @@ impl Scan {
                     }
                 }
             }
+
             if let Some((controller, source)) = table.mirrored_from(object).filter(|_| kind == SECRETS.kind) {
                 scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
             }
         };
+
         let mut pods = Vec::new();
         let mut ignored_secrets = HashMap::new();
         let mut visit_program = |kind: &str, object: &Object, workload: &ObjectRef| {
@@ -299,7 +330,7 @@ impl Scan {
         Self { searched, readers, pods, ..scan }
     }
 
-    /// Keeps only the finds of item `index` in the objects that are `wanted`.
+    /// Keeps the results for item `index` only for the objects that are `wanted`.
     pub(super) fn retain(&mut self, index: usize, wanted: impl Fn(&ObjectRef) -> bool) {
         self.contained[index].retain(|object, _| wanted(object));
         self.records.retain(|(item, found)| *item != index || wanted(&found.object));
@@ -319,7 +350,9 @@ impl Scan {
         let read = options.copies.forced.read(client, namespace, written, now).await;
         let name = if read.as_ref().is_err_and(|it| it.code == 403) { "deleted pods" } else { "deletions" };
         let search = Search::after(name, "", read);
-        self.searched.extend(search.is_incomplete().then_some(search));
+        if search.is_incomplete() {
+            self.searched.push(search);
+        }
     }
 
     /// The workloads that are copies and have an unhealthy pod, and those with a consumer that was deleted by force.
@@ -336,22 +369,25 @@ impl Scan {
         });
         let forced = options.copies.forced.holders(needles, &is_tracked);
         let all = BTreeMap::from_iter(unhealthy).into_iter().chain(BTreeMap::from_iter(forced));
-        all.map(OtherCopy::flawed).collect()
+        all.map(OtherCopy::with_new_doubt).collect()
     }
 
+    /// Records a Helm revision that is still in use, for each of the `needles` whose old value it may have.
     fn note_release(&mut self, stored: &Secret, needles: &[Needles]) {
         let label = |name: &str| stored.metadata.labels.as_ref()?.get(name).map(String::as_str);
         let release = ObjectKey::new(stored.key().namespace, label("name").unwrap_or_default());
         let number: u64 = label("version").and_then(|it| it.parse().ok()).unwrap_or_default();
         let newest = self.newest.entry(release.clone()).or_default();
         *newest = number.max(*newest);
+
         let counts = !matches!(label("status"), Some("superseded" | "uninstalled"));
         let text = LazyCell::new(|| stored.data.get("release").and_then(unpack_release));
         let may_have = |it: &Needles| {
             counts && text.as_ref().is_none_or(|text| it.has_old(text.expose()) != Some(false))
         };
         for (index, _) in needles.iter().enumerate().filter(|(_, it)| may_have(it)) {
-            let (secret, is_deployed) = (stored.key(), label("status") == Some("deployed"));
+            let secret = stored.key();
+            let is_deployed = label("status") == Some("deployed");
             let holds = if text.is_some() { Holds::OldValue } else { Holds::Possibly };
             self.releases.push(Revision {
                 index,

@@ -12,13 +12,13 @@ use memchr::{memchr, memchr_iter, memchr2, memmem};
 
 use super::values::MIN_BYTES;
 
-/// The bytes that are unpacked from all gzipped values of one object.
+/// The most bytes that are unpacked from all gzipped values of one object.
 pub(super) const MAX_UNPACKED: u64 = 16 << 20;
-/// The bytes that are decoded below the first encoding in one object. Only unpacked values can have so many.
+/// The most bytes that are decoded below the first encoding in one object. Only unpacked values can have so many.
 const MAX_NESTED: usize = 256 << 20;
-/// The encodings that are undone one inside another, as for a URL in JSON in base64.
+/// The most encodings that are undone one inside another, as for a URL in JSON in base64.
 const MAX_DEPTH: usize = 3;
-/// In binary data of more bytes, only the runs of UTF-8 are decoded. The rest has every escape by chance.
+/// The size above which only the runs of UTF-8 in binary data are decoded. The rest contains every escape by chance.
 const MAX_BINARY: usize = 16 << 10;
 /// The start of a gzip stream.
 const GZIP: [u8; 3] = [0x1f, 0x8b, 8];
@@ -27,11 +27,12 @@ const ESCAPES: [(u8, Decoder); 3] = [(b'\\', unescaped), (b'%', without_percents
 
 type Decoder = fn(&[u8]) -> SecretBytes;
 
-/// A text, and what it says after gzip, percent-encoding, backslash escapes, XML's entities, base64 or indentation is undone.
+/// A text, and what it says after gzip, percent-encoding, backslash escapes, XML's entities, base64 or indentation is
+/// undone.
 pub(super) struct Views<'a> {
     pub(super) plain: &'a [u8],
     decoded: Vec<SecretBytes>,
-    /// Whether one of the [`limits`] has left out a part of it.
+    /// Whether a part of the text was not decoded because of the [`limits`].
     pub(super) is_cut: bool,
 }
 
@@ -45,7 +46,7 @@ impl Budget {
     const FULL: Self = Self { unpacked: MAX_UNPACKED, nested: MAX_NESTED };
 }
 
-/// The limits for one object, in words.
+/// Describes the limits for one object, for messages.
 pub(super) fn limits() -> String {
     format!("{} MiB, or {} MiB in nested encodings", MAX_UNPACKED >> 20, MAX_NESTED >> 20)
 }
@@ -55,19 +56,22 @@ impl<'a> Views<'a> {
         Self::within(plain, &mut { Budget::FULL })
     }
 
-    /// The values of one object, by key.
+    /// Decodes each value of one object. They share one budget.
     pub(super) fn of(data: &'a SecretMap) -> Vec<(&'a str, Self)> {
         let mut budget = Budget::FULL;
         data.iter().map(|(key, value)| (key.as_str(), Self::within(value.expose(), &mut budget))).collect()
     }
 
+    /// Decodes `plain` layer by layer, as far as the `budget` of its object allows.
     fn within(plain: &'a [u8], budget: &mut Budget) -> Self {
-        let (mut views, mut streams) = (Self { plain, decoded: Vec::new(), is_cut: false }, Vec::new());
+        let mut views = Self { plain, decoded: Vec::new(), is_cut: false };
+        let mut streams = Vec::new();
         if plain.starts_with(&GZIP) {
             let unpacked = views.unpack(plain, &mut streams, budget);
             views.decoded.extend(unpacked);
         }
-        // Positions in `all`.
+
+        // Each round decodes the views that the previous one has added. `layer` has their positions in `all`.
         let mut layer = views.decoded.len()..views.decoded.len() + 1;
         for depth in 0..MAX_DEPTH {
             for position in layer.clone() {
@@ -88,14 +92,21 @@ impl<'a> Views<'a> {
             }
             layer = layer.end..views.decoded.len() + 1;
         }
+
+        // A value with several lines may have been indented, as in YAML, so such views are also added without that.
         let is_indented = |view: &&[u8]| {
             memchr(b'\n', view).is_some() && lines(view).any(|line| line.trim_ascii().len() < line.len())
         };
         let mut is_cut = views.is_cut;
-        let fits = |view: &&[u8]| {
-            let left = budget.nested.checked_sub(view.len());
-            (budget.nested, is_cut) = (left.unwrap_or(budget.nested), is_cut || left.is_none());
-            left.is_some()
+        let fits = |view: &&[u8]| match budget.nested.checked_sub(view.len()) {
+            Some(left) => {
+                budget.nested = left;
+                true
+            }
+            None => {
+                is_cut = true;
+                false
+            }
         };
         let trimmed = Vec::from_iter(views.all().filter(is_indented).filter(fits).map(unindented));
         views.decoded.extend(trimmed);
@@ -115,13 +126,20 @@ impl<'a> Views<'a> {
             if self.is_cut || seen.iter().any(|it| stream.starts_with(it.expose())) {
                 continue;
             }
-            let (mut rest, start) = (stream, all.len());
+
+            let mut rest = stream;
+            let start = all.len();
             let read = GzDecoder::new(&mut rest).take(budget.unpacked + 1).read_to_end(&mut all);
             let size = (all.len() - start) as u64;
             self.is_cut = budget.unpacked < size;
             budget.unpacked = budget.unpacked.saturating_sub(size);
-            seen.extend(read.ok().map(|_| stream[..stream.len() - rest.len()].to_vec().into()));
-            all.extend((0 < size).then_some(b'\n'));
+
+            if read.is_ok() {
+                seen.push(stream[..stream.len() - rest.len()].to_vec().into());
+            }
+            if 0 < size {
+                all.push(b'\n');
+            }
         }
         (!all.is_empty()).then(|| all.into())
     }
@@ -161,9 +179,11 @@ fn text_runs(bytes: &[u8]) -> SecretBytes {
     Vec::from_iter(runs).join(&b'\n').into()
 }
 
-/// Which bytes are no digits of the base64 that has these two `signs`. Comparisons would be mispredicted all the time.
+/// Builds a table of the bytes that are not digits of the base64 alphabet with these two `signs`. A lookup avoids
+/// comparisons, which would be mispredicted all the time.
 const fn separators(signs: [u8; 2]) -> [bool; 256] {
-    let (mut table, mut byte) = ([true; 256], 0_u8);
+    let mut table = [true; 256];
+    let mut byte = 0_u8;
     while byte.is_ascii() {
         table[byte as usize] = !(byte.is_ascii_alphanumeric() || byte == signs[0] || byte == signs[1]);
         byte += 1;
@@ -176,7 +196,9 @@ fn from_base64(text: &[u8]) -> SecretBytes {
     const WRAPPED: [usize; 3] = [60, 64, 76];
     static STANDARD: [bool; 256] = separators(*b"+/");
     static URL_SAFE: [bool; 256] = separators(*b"-_");
-    let (mut bytes, mut continues) = (Vec::with_capacity(2 * text.len() + 6), false);
+
+    let mut bytes = Vec::with_capacity(2 * text.len() + 6);
+    let mut continues = false;
     let runs = text.split(|byte| STANDARD[usize::from(*byte)]);
     for run in runs.filter(|run| !run.is_empty()) {
         if continues || MIN_BYTES < run.len() {
@@ -190,6 +212,7 @@ fn from_base64(text: &[u8]) -> SecretBytes {
             }
         }
     }
+
     // The alphabet for URLs, as in a JWT, and the segments of a URL's path, which the loop above has joined.
     for line in lines(text) {
         let is_url = memmem::find(line, b"://").is_some();
@@ -227,7 +250,7 @@ fn without_percents(text: &[u8]) -> SecretBytes {
 
 /// Undoes the escapes of XML.
 fn without_entities(text: &[u8]) -> SecretBytes {
-    /// As in `#x10FFFF;`.
+    /// The length of the longest entity after its `&`, which is `#x10FFFF;`.
     const LONGEST: usize = 9;
     let entity = |part: &[u8]| {
         let end = part.iter().take(LONGEST).position(|byte| *byte == b';')?;
@@ -244,6 +267,7 @@ fn without_entities(text: &[u8]) -> SecretBytes {
         };
         Some((character, end + 1))
     };
+
     let mut parts = text.split(|byte| *byte == b'&');
     let mut bytes = Vec::with_capacity(text.len());
     bytes.extend(parts.next().unwrap_or_default());

@@ -6,19 +6,21 @@ use serde_json::Value as Json;
 
 use super::Wanted;
 
-/// The longest flag or variable that is quoted.
+/// The longest name of a flag or variable that a report quotes.
 const MAX_LABEL: usize = 64;
 
 /// A word that may be the name of a Secret.
 pub(super) struct Argument<'a> {
-    /// `None` for the pod's namespace.
+    /// The Secret's namespace, or `None` for the pod's.
     pub(super) namespace: Option<&'a str>,
     pub(super) name: &'a str,
-    /// It quotes the flag or variable, and never another word, which could be a value.
+    /// Where the word was found. This quotes the flag or variable, and never another word, which could be a value.
     pub(super) usage: String,
     pub(super) confidence: Confidence,
 }
 
+/// Finds the `wanted` names in the flags and literal variables of a pod's containers, if the name of that flag or
+/// variable suggests a Secret.
 pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
     let mut found = Vec::new();
     for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
@@ -32,6 +34,7 @@ pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
         let variables = items(&container["env"])
             .iter()
             .map(|it| ("variable", (string(&it["name"]), string(&it["value"]))));
+
         for (what, (label, values)) in flags.map(|pair| ("argument", pair)).chain(variables) {
             let label_words = words::split(label);
             let is_certificate =
@@ -41,26 +44,23 @@ pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
             let is_quotable =
                 label.len() <= MAX_LABEL && (label.starts_with("--") || !label.starts_with('-'));
             let usage = || {
-                format!(
-                    "{what} {}of container {}",
-                    if is_quotable { format!("{label} ") } else { String::new() },
-                    string(&container["name"])
-                )
+                let quoted = if is_quotable { format!("{label} ") } else { String::new() };
+                format!("{what} {quoted}of container {}", string(&container["name"]))
             };
+
             for value in values.split(',').map(|value| value.trim_matches(['"', '\'', ';'])) {
                 let (namespace, name) =
                     value.split_once('/').map_or((None, value), |(first, name)| (Some(first), name));
                 let rated =
                     by_name.or((namespace.is_some() && is_certificate).then_some(Confidence::Possible));
-                found.extend(rated.filter(|_| namespace != Some("") && wanted.has(name)).map(|confidence| {
-                    Argument {
-                        // A variable in this place is the pod's namespace by convention.
-                        namespace: namespace.filter(|it| !it.starts_with('$')),
-                        name,
-                        usage: usage(),
-                        confidence,
-                    }
-                }));
+                if let Some(confidence) = rated
+                    && namespace != Some("")
+                    && wanted.has(name)
+                {
+                    // A variable in this position is the pod's namespace by convention.
+                    let namespace = namespace.filter(|it| !it.starts_with('$'));
+                    found.push(Argument { namespace, name, usage: usage(), confidence });
+                }
             }
         }
     }

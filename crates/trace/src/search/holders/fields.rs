@@ -21,9 +21,9 @@ const REFERENCE_MEMBERS: [&str; 4] = ["name", "namespace", "key", "optional"];
 /// The fields below which a reference reaches pods, whose verdicts cover it.
 const POD_FIELDS: [&str; 4] = ["containers", "initContainers", "volumes", "imagePullSecrets"];
 
-/// The bytes of a field's name that are used.
+/// The length at which a field's name is cut off, in bytes.
 const MAX_FIELD: usize = 253;
-/// The candidates that are kept for one object.
+/// The most candidates that are kept for one object.
 const MAX_CANDIDATES: usize = 10_000;
 
 #[derive(Clone)]
@@ -32,7 +32,7 @@ enum Step {
     Item,
 }
 
-/// What surrounds a string.
+/// The structure around a string that equals a wanted name.
 enum Shape {
     /// It is a field or list item of its own.
     Plain,
@@ -51,17 +51,18 @@ enum Shape {
 /// A string that is the name of a wanted Secret.
 pub(super) struct Candidate<'a> {
     object: ObjectRef,
-    /// Empty if it can be any.
+    /// The Secret's namespace, or "" if it can be any.
     pub(super) namespace: String,
     pub(super) name: String,
     steps: Vec<Step>,
     shape: Shape,
     rule: Option<&'a FieldRule>,
-    /// The role of a field that it is below.
+    /// The role that a rule gives to a field above this one.
     inherited: Role,
 }
 
-/// `rules` are those of the object's kind; a later one overrides an earlier one.
+/// Finds the strings in `object` that equal a `wanted` name. `rules` are the table's rules for its kind, of which a
+/// later one overrides an earlier one.
 pub(super) fn candidates<'a>(
     resource: &Resource,
     object: &Json,
@@ -113,7 +114,8 @@ impl Walk<'_, '_> {
         }
     }
 
-    /// Finds `NAMESPACE/NAME` inside a text. A status or kubectl's record only repeats or reports a reference.
+    /// Finds `NAMESPACE/NAME` inside a longer text. A status and kubectl's annotation are skipped, because they only
+    /// repeat or report a reference.
     fn embedded(&mut self, field: &str, text: &str) {
         if !text.contains('/')
             || field == LAST_APPLIED
@@ -121,6 +123,7 @@ impl Walk<'_, '_> {
         {
             return;
         }
+
         let pairs = words::paths(text).filter(|it| *it != text).filter_map(|it| it.split_once('/'));
         let keys =
             BTreeSet::from_iter(pairs.flat_map(|(namespace, name)| self.wanted.named(namespace, name)));
@@ -130,20 +133,19 @@ impl Walk<'_, '_> {
         for ObjectKey { namespace, name } in
             keys.into_iter().take(MAX_CANDIDATES.saturating_sub(self.found.len()))
         {
-            let (object, steps) = (self.object.clone(), self.steps.clone());
-            let shape = Shape::Embedded;
             self.found.push(Candidate {
-                object,
+                object: self.object.clone(),
                 namespace,
                 name,
-                steps,
-                shape,
+                steps: self.steps.clone(),
+                shape: Shape::Embedded,
                 rule: None,
                 inherited: Role::Reads,
             });
         }
     }
 
+    /// Adds a candidate for each wanted Secret that `text` may name, directly or through a rule's prefix and suffix.
     fn string(&mut self, field: &str, text: &str, parent: &Json) {
         let (stated, name) =
             text.split_once('/').map_or((None, text), |(namespace, name)| (Some(namespace), name));
@@ -152,6 +154,7 @@ impl Walk<'_, '_> {
         {
             return;
         }
+
         let path = path(&self.steps);
         let mut rules: Vec<_> =
             self.rules.iter().rev().filter(|rule| rule.path == path).map(|it| Some(*it)).collect();
@@ -160,25 +163,27 @@ impl Walk<'_, '_> {
         let derived = |rule: &Option<&FieldRule>| rule.map_or(name.to_owned(), |it| it.secret_name(name));
         rules.sort_by_key(derived);
         rules.dedup_by_key(|rule| derived(rule));
+
+        // The namespace is stated in the text or in a sibling field, or else it is the object's own.
         let stem = field.strip_suffix("Name").unwrap_or(field);
-        let beside = [&format!("{stem}Namespace"), "secretNamespace", "namespace"]
+        let from_sibling = [&format!("{stem}Namespace"), "secretNamespace", "namespace"]
             .into_iter()
             .find_map(|it| filled(&parent[it]));
         for rule in rules {
             let name = derived(&rule);
-            let own = match rule.is_some_and(|it| it.any_namespace) {
-                true => "",
-                false => self.object.namespace.as_deref().unwrap_or_default(),
-            };
-            // A `namespace` beside a plain string can belong to something else, such as a chart's target.
-            let mut namespaces = vec![stated.or(beside).unwrap_or(own)];
-            if stated.is_none()
+            let in_any_namespace = rule.is_some_and(|it| it.any_namespace);
+            let own =
+                if in_any_namespace { "" } else { self.object.namespace.as_deref().unwrap_or_default() };
+
+            // A `namespace` next to a plain string can belong to something else, such as a chart's target.
+            let mut namespaces = vec![stated.or(from_sibling).unwrap_or(own)];
+            let may_be_unrelated = stated.is_none()
                 && field != "name"
-                && beside.is_some_and(|it| it != own && parent["namespace"] == it)
-                && !own.is_empty()
-            {
+                && from_sibling.is_some_and(|it| it != own && parent["namespace"] == it);
+            if may_be_unrelated && !own.is_empty() {
                 namespaces.push(own);
             }
+
             for namespace in namespaces.into_iter().filter(|it| !self.wanted.named(it, &name).is_empty()) {
                 self.found.push(Candidate {
                     object: self.object.clone(),
@@ -214,7 +219,7 @@ fn shape(field: &str, parent: &Json) -> Shape {
     }
 }
 
-/// As in `spec.endpoints[].name`.
+/// Formats `steps` as a field path, such as `spec.endpoints[].name`.
 fn path(steps: &[Step]) -> String {
     let texts = steps.iter().flat_map(|step| match step {
         Step::Field(field) => [".", &**field],
@@ -231,7 +236,8 @@ impl Candidate<'_> {
             && self.fields().next() != Some("metadata")
     }
 
-    /// `schema` is the kind's `openAPIV3Schema`, or null.
+    /// Decides whether the string refers to a Secret, and how surely. `schema` is the kind's `openAPIV3Schema`, or
+    /// null.
     pub(super) fn rate(&self, schema: &Json) -> Option<Match> {
         let (confidence, role) = match self.rule {
             Some(rule) => (Confidence::Certain, rule.role),
@@ -242,6 +248,7 @@ impl Candidate<'_> {
             Role::Writes => format!("writes it: {}", path(&self.steps)),
             Role::None => return None,
         };
+
         let reaches_pods =
             !matches!(self.shape, Shape::Embedded) && self.fields().any(|field| POD_FIELDS.contains(&field));
         let holds = match role {
@@ -260,6 +267,8 @@ impl Candidate<'_> {
         })
     }
 
+    /// Estimates from the field's name, shape and descriptions how surely the string names a Secret. `None` if it
+    /// does not.
     fn guess(&self, schema: &Json) -> Option<Confidence> {
         let is_plain = matches!(self.shape, Shape::Plain);
         // The field that says what the string is for: its own, or the one above a `name`.
@@ -274,6 +283,7 @@ impl Candidate<'_> {
             Shape::Selector => Some(Confidence::Possible),
             Shape::Reference => words::of_string(&field),
         };
+
         let descriptions = self.descriptions(schema);
         let mentioned = descriptions.iter().any(|text| words::mention_secret(&words::split(text)));
         let is_part =
@@ -304,6 +314,7 @@ impl Candidate<'_> {
                 Step::Item => &node["items"],
             });
         }
+
         let is_reference = matches!(self.shape, Shape::Selector | Shape::Reference);
         let mut starts = (0..self.steps.len()).filter(|at| matches!(self.steps[*at], Step::Field(_)));
         let first = starts.nth_back(usize::from(is_reference)).unwrap_or_default() + 1;
@@ -313,7 +324,8 @@ impl Candidate<'_> {
 }
 
 pub(super) fn reference(resource: &Resource, object: &Json) -> ObjectRef {
-    let (kind, metadata) = (format!("{}.{}", resource.kind, resource.group), &object["metadata"]);
+    let kind = format!("{}.{}", resource.kind, resource.group);
+    let metadata = &object["metadata"];
     ObjectRef::new(kind, string(&metadata["namespace"]), string(&metadata["name"]))
 }
 
@@ -323,7 +335,8 @@ mod tests {
 
     use super::*;
 
-    /// The match of `ns/db` in an object of `namespace` whose spec has the field `f`, or another.
+    /// Rates the references to `ns/db` in an object of `namespace` with this `spec`. `property` is the schema of
+    /// `spec.f`. Each result has the path, the confidence, and whether the object is a possible holder.
     fn rated(namespace: &str, spec: Json, property: Json) -> Vec<String> {
         let object = json!({"metadata": {"name": "db", "namespace": namespace}, "spec": spec});
         let wanted = Wanted::from_iter([ObjectKey::new("ns", "db")]);
@@ -373,9 +386,10 @@ mod tests {
     fn a_deployment_tool_is_a_holder_only_if_it_reads_the_secret_or_no_user_is_seen() {
         let flux = Resource::namespaced("helm.toolkit.fluxcd.io", "v2", "helmreleases", "HelmRelease");
         let argo = Resource::namespaced("argoproj.io", "v1alpha1", "applications", "Application");
-        let (values, key) = (json!({"auth": {"existingSecret": "db"}}), ObjectKey::new("ns", "db"));
-        let (table, wanted) =
-            (crate::search::holders::table::ReferenceTable::built_in(), Wanted::from_iter([key.clone()]));
+        let values = json!({"auth": {"existingSecret": "db"}});
+        let key = ObjectKey::new("ns", "db");
+        let table = crate::ReferenceTable::built_in();
+        let wanted = Wanted::from_iter([key.clone()]);
         for (resource, spec, is_used, expected) in [
             (flux, json!({"values": values}), true, Holds::Passed),
             (flux, json!({"values": values}), false, Holds::Possibly),
@@ -402,8 +416,8 @@ mod tests {
     #[test]
     fn descriptions_confirm_find_and_exclude() {
         let key = |text: &str| json!({"properties": {"key": {"description": text}}});
-        let (selector, described) =
-            (json!({"f": {"name": "db", "key": "k"}}), |text: &str| json!({"description": text}));
+        let selector = json!({"f": {"name": "db", "key": "k"}});
+        let described = |text: &str| json!({"description": text});
         for (spec, property, expected) in [
             (&selector, key("The key of the secret to select from."), "spec.f.name likely true"),
             (&selector, key("The key of the ConfigMap."), ""),

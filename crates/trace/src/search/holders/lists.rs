@@ -24,7 +24,7 @@ use super::{Holds, Match, Matches, Wanted, arguments, fields};
 use crate::search::copies::values::sieve::Sieve;
 use crate::search::options::Options;
 
-/// Requests that run at once.
+/// The most requests that run at once.
 const CONCURRENT: usize = 8;
 const RBAC: &str = "rbac.authorization.k8s.io";
 const GRANTS: [Resource; 4] = [
@@ -33,7 +33,7 @@ const GRANTS: [Resource; 4] = [
     Resource::cluster(RBAC, "v1", "clusterroles", "ClusterRole"),
     Resource::cluster(RBAC, "v1", "clusterrolebindings", "ClusterRoleBinding"),
 ];
-/// Leaves out the pods of the built-in controllers, whose templates have their arguments.
+/// A label selector that leaves out the pods of the built-in controllers, whose templates have the same arguments.
 const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-revision-hash%2C%21job-name";
 const DEFINITIONS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
@@ -60,10 +60,12 @@ pub(crate) fn search<'a>(
             revokes: !values.is_empty() && options.mode().has_given_value(),
             mentions: Mutex::default(),
         };
+
         let (mut custom, undiscovered) = discover(client, table).await;
         let outages = if undiscovered.is_empty() { BTreeMap::new() } else { outages(client).await };
         let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
         custom.retain(|it| knows_old_value || !has_known_references(it));
+
         let annotated = kinds::ANNOTATED.into_iter().filter(|_| searcher.revokes);
         let groups = [
             (
@@ -79,7 +81,10 @@ pub(crate) fn search<'a>(
             ("annotations", Vec::new(), annotated.map(|it| searcher.annotations(it).boxed()).collect()),
             ("RBAC rules", Vec::new(), GRANTS.map(|it| searcher.grants(it).boxed()).into()),
         ];
-        let (mut searched, mut gaps) = (Vec::new(), Vec::new());
+
+        // Each group of lists that is incomplete becomes one gap in the report.
+        let mut searched = Vec::new();
+        let mut gaps = Vec::new();
         for (group, mut results, lists) in groups {
             results.extend(futures::stream::iter(lists).buffered(CONCURRENT).concat().await);
             let (schemas, lists): (Vec<_>, Vec<_>) =
@@ -88,10 +93,15 @@ pub(crate) fn search<'a>(
                 let some = if lists.iter().all(|it| it.is_incomplete()) { "" } else { "some " };
                 gaps.push(format!("{some}{group}"));
             }
-            gaps.extend(schemas.first().map(|_| format!("the schemas of {group}")));
+            if !schemas.is_empty() {
+                gaps.push(format!("the schemas of {group}"));
+            }
             searched.extend(results);
         }
-        gaps.extend(options.searched_namespaces.first().map(|_| "other namespaces".to_owned()));
+        if !options.searched_namespaces.is_empty() {
+            gaps.push("other namespaces".to_owned());
+        }
+
         let mut matches = Matches { searched, gaps, outages, ..searcher.matches.into_inner() };
         let grants = searcher.grants.into_inner();
         grants.resolve(wanted, &mut matches);
@@ -130,7 +140,7 @@ fn full_name(resource: &Resource) -> &'static str {
     intern(&format!("{}.{}", resource.plural, resource.group))
 }
 
-/// [`Resource`] and [`Search`] have static names. A cluster has a bounded number of them, and each is kept once.
+/// Leaks `name`, once, because [`Resource`] and [`Search`] need static names. A cluster has a bounded number of them.
 fn intern(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut names = NAMES.lock();
@@ -152,6 +162,7 @@ async fn discover(client: &Client, table: &ReferenceTable) -> (Vec<Resource>, Ve
         Ok(list) => list.groups,
         Err(error) => return (Vec::new(), vec![Search::new("API groups", "", Err(error))]),
     };
+
     let mut requests = Vec::new();
     // A server lists the preferred version first. A kind can exist in another version alone.
     for group in groups.iter().filter(|it| it.name.contains('.') && !table.skips(&it.name, None)) {
@@ -161,8 +172,10 @@ async fn discover(client: &Client, table: &ReferenceTable) -> (Vec<Resource>, Ve
             }),
         );
     }
+
     let mut known = BTreeSet::new();
-    let (mut resources, mut failures) = (Vec::new(), Vec::new());
+    let mut resources = Vec::new();
+    let mut failures = Vec::new();
     for result in futures::stream::iter(requests).buffered(CONCURRENT).collect::<Vec<_>>().await {
         match result {
             Ok(found) => resources.extend(found.into_iter().filter(|it| known.insert((it.group, it.plural)))),
@@ -172,7 +185,7 @@ async fn discover(client: &Client, table: &ReferenceTable) -> (Vec<Resource>, Ve
     (resources, failures)
 }
 
-/// See [`Matches::outages`]. After a failed request, no group counts as one.
+/// Reads [`Matches::outages`] from the APIServices. If that list fails, no group counts as unavailable.
 async fn outages(client: &Client) -> BTreeMap<String, i64> {
     let path = format!("/apis/apiregistration.k8s.io/v1/apiservices?{}", list::PAGED);
     let mut all = BTreeMap::<String, i64>::new();
@@ -229,9 +242,13 @@ struct Searcher<'a> {
 }
 
 impl Searcher<'_> {
+    /// Searches the objects of one custom kind for references and old values, and returns the requests that it sent.
     async fn custom(&self, resource: Resource) -> Vec<Search> {
-        let (name, rules) = (full_name(&resource), self.table.fields_of(&resource));
-        let (mut found, is_known) = (Vec::new(), has_known_references(&resource));
+        let name = full_name(&resource);
+        let rules = self.table.fields_of(&resource);
+        let is_known = has_known_references(&resource);
+
+        let mut found = Vec::new();
         let mut visit = |object: Json| {
             if !is_known {
                 found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
@@ -249,17 +266,20 @@ impl Searcher<'_> {
             }
         };
         let mut searches = list::everywhere(self.client, name, &resource, self.scope, "", &mut visit).await;
+
         let mut definition = Json::Null;
         if found.iter().any(fields::Candidate::needs_schema) {
-            // The server's cache has the definition of a kind that it serves, and costs it a third of a read from etcd.
+            // The server's cache has the CRD of a kind that it serves, and a read from there costs a third of one
+            // from etcd.
             let path = DEFINITIONS.path("", name, "") + "?resourceVersion=0";
             let read = list::get(self.client, &path).await.map(|it| definition = it);
-            // An aggregated API has no definition.
-            searches.extend(
-                Some(Search::new(DEFINITIONS.plural, "", read))
-                    .filter(|it| it.is_incomplete() && self.scope.covers(it)),
-            );
+            let search = Search::new(DEFINITIONS.plural, "", read);
+            // An aggregated API has no CRD.
+            if search.is_incomplete() && self.scope.covers(&search) {
+                searches.push(search);
+            }
         }
+
         let version = items(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version);
         let schema = version.map_or(&Json::Null, |it| &it["schema"]["openAPIV3Schema"]);
         for candidate in found {
@@ -283,18 +303,13 @@ impl Searcher<'_> {
             for argument in arguments::of(spec, self.wanted) {
                 let arguments::Argument { namespace, name, usage, confidence } = argument;
                 let found = Match { object: workload(), usage, confidence, holds: Holds::Possibly };
-                self.matches.lock().add(
-                    self.wanted,
-                    namespace.unwrap_or(&object.metadata.namespace),
-                    name,
-                    found,
-                );
+                let namespace = namespace.unwrap_or(&object.metadata.namespace);
+                self.matches.lock().add(self.wanted, namespace, name, found);
             }
         };
-        let (name, filter) = (
-            intern(&format!("arguments of {}", resource.plural)),
-            if resource == kinds::PODS { OTHER_PODS } else { "" },
-        );
+
+        let name = intern(&format!("arguments of {}", resource.plural));
+        let filter = if resource == kinds::PODS { OTHER_PODS } else { "" };
         list::everywhere(self.client, name, &resource, self.scope, filter, &mut visit).await
     }
 

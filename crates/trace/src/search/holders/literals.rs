@@ -1,4 +1,4 @@
-//! The values that stand literally anywhere in an object. Pure.
+//! Finds the values that are written literally anywhere in an object. Pure.
 
 use coffer_inventory::external::External;
 use coffer_inventory::kinds;
@@ -39,8 +39,8 @@ impl OldValues<'_> {
         let is_running = matches!(string(&object["status"]["phase"]), "Pending" | "Running");
         let holder = |(part, text): (&String, &SecretBytes)| {
             let is_read = settings.contains_key(part) || is_running && part == STATUS;
-            let (object, holds) =
-                (fields::reference(resource, object), if is_read { Holds::OldValue } else { Holds::Record });
+            let object = fields::reference(resource, object);
+            let holds = if is_read { Holds::OldValue } else { Holds::Record };
             match self.needles.has_old(text.expose()) {
                 Some(is_found) => is_found.then(|| find(object, part, holds)),
                 None => is_read.then(|| scan::unsearched(object)),
@@ -66,7 +66,7 @@ impl OldValues<'_> {
     }
 }
 
-/// An old value in a `part` of `object`.
+/// Builds the match for an old value in a `part` of `object`.
 pub(crate) fn find(object: ObjectRef, part: &str, holds: Holds) -> Match {
     Match { object, usage: format!("an old value is in its {part}"), confidence: Confidence::Certain, holds }
 }
@@ -91,7 +91,8 @@ impl Parts {
         annotations: &Json,
         fields: impl IntoIterator<Item = (&'a str, &'a Json)>,
     ) -> Self {
-        let (mut parts, mut annotations) = (Self::default(), annotations.clone());
+        let mut parts = Self::default();
+        let mut annotations = annotations.clone();
         if let Some(applied) = annotations.as_object_mut().and_then(|it| it.remove(LAST_APPLIED)) {
             let manifest = serde_json::from_str(string(&applied)).unwrap_or(applied);
             parts.records.insert(LAST_APPLIED.to_owned(), text(&manifest));
@@ -105,9 +106,11 @@ impl Parts {
     }
 }
 
-/// The JSON of a field, and then each of its strings, which can have escapes of their own.
+/// Returns the JSON of a field as text to search, followed by each of its strings, which can have escapes of their
+/// own.
 pub(crate) fn text(content: &Json) -> SecretBytes {
-    let (mut text, mut pending) = (content.to_string(), vec![content]);
+    let mut text = content.to_string();
+    let mut pending = vec![content];
     while let Some(json) = pending.pop() {
         text.extend(filled(json).into_iter().flat_map(|it| ["\n", it]));
         pending.extend(items(json).iter().chain(members(json).map(|(_, member)| member)));

@@ -1,5 +1,5 @@
-//! References in a syntax that trace does not know: a Secret's name beside the word "secret" or "credential". They
-//! are too vague for anything but a revocation. Pure.
+//! Finds references in a syntax that trace does not know: a Secret's name near the word "secret" or "credential".
+//! They are too vague for anything but a revocation. Pure.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use super::Wanted;
 use crate::search::copies::manifests::LAST_APPLIED;
 
 pub(super) const USAGE: &str = "it has the name beside the word \"secret\" or \"credential\"";
-/// The words before a name that can say what it is, as in `secretRef: {name: NAME}`.
+/// The number of words before a name that can say what it is, as in `secretRef: {name: NAME}`.
 const REACH: usize = 2;
 /// The fields of a pod spec whose references stay in its namespace and have verdicts of their own.
 const DELIVERED: [&str; 5] = ["volumes", "volumeMounts", "imagePullSecrets", "valueFrom", "envFrom"];
@@ -22,7 +22,8 @@ const DELIVERED: [&str; 5] = ["volumes", "volumeMounts", "imagePullSecrets", "va
 #[derive(Default)]
 pub(super) struct Texts<'a> {
     all: Vec<(&'a str, Cow<'a, str>)>,
-    /// Whether `fields` rates the strings that are only a name. It can tell a writer from a reader.
+    /// Whether the module `fields` rates the strings that are only a name, so that they are skipped here. It can
+    /// distinguish a writer from a reader.
     are_rated: bool,
 }
 
@@ -65,12 +66,14 @@ impl<'a> Texts<'a> {
         }
     }
 
-    /// The Secrets that an object of `home` may mean: those of that namespace, and of any that it names.
+    /// Returns the `wanted` Secrets that these texts may mean: those of the object's namespace `home`, and of any
+    /// namespace that the texts name.
     pub(super) fn mentioned(&self, home: &str, wanted: &Wanted) -> BTreeSet<ObjectKey> {
         let is_named = |namespace: &str| {
             let is_boundary = |it: char| !it.is_alphanumeric() && !"-_".contains(it);
             self.all.iter().any(|(_, text)| text.split(is_boundary).any(|it| it == namespace))
         };
+
         let mut found = BTreeSet::new();
         for (name, namespaces) in &wanted.named {
             for (label, text) in self.all.iter().filter(|(_, text)| text.contains(name.as_str())) {
@@ -94,13 +97,15 @@ fn is_hint(words: &[String]) -> bool {
     words::mention_secret(words) || words.iter().any(|it| it.starts_with("credential"))
 }
 
-/// Whether `text` has the name as a whole token, beside a hint unless it `is_labelled` with one.
+/// Whether `text` has the Secret's name as a whole token, after a hint such as "secret". No hint is needed if the
+/// field's name has one (`is_labelled`).
 fn mentions(text: &str, ObjectKey { namespace, name }: &ObjectKey, is_labelled: bool) -> bool {
     let tokens = text.split(|it: char| !it.is_alphanumeric() && !"-_./".contains(it));
     // An absolute path is a file or a part of a URL.
     let tokens = Vec::from_iter(
         tokens.filter(|it| !it.is_empty() && !it.starts_with('/') && (it != namespace || it == name)),
     );
+
     let spellings = [name.clone(), format!("{name}.{namespace}"), format!("{namespace}.{name}")];
     let is_name = |part: &str| spellings.iter().any(|it| it == part);
     tokens.iter().enumerate().any(|(at, token)| {

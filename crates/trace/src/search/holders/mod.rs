@@ -71,7 +71,7 @@ impl From<&Match> for Reference {
 /// The Secrets whose references are searched for.
 #[derive(Default)]
 pub(crate) struct Wanted {
-    /// Their namespaces, by name.
+    /// The namespaces of the wanted Secrets, by name.
     named: HashMap<String, BTreeSet<String>>,
 }
 
@@ -112,7 +112,8 @@ pub(crate) struct Matches {
 }
 
 impl Matches {
-    /// An empty `namespace` matches a Secret of that name in any namespace, and so is only possible.
+    /// Adds a match for the wanted Secrets of this name. An empty `namespace` stands for all, and lowers the
+    /// confidence to possible.
     fn add(&mut self, wanted: &Wanted, namespace: &str, name: &str, mut found: Match) {
         if namespace.is_empty() {
             found.confidence = Confidence::Possible;
@@ -138,9 +139,10 @@ impl Matches {
         }
     }
 
-    /// The matches of a Secret, with the `implied` ones, in order.
+    /// Returns the matches of the Secret `key` together with the `implied` ones, sorted.
     ///
-    /// It `is_used` if the inventory has a consumer. Without any, a deployment tool has passed it to one that is not seen.
+    /// `is_used` says whether the inventory has a consumer. Without one, a deployment tool that passes the name on
+    /// counts as a holder, since it may have passed it to a consumer that is not seen.
     pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>, is_used: bool) -> Vec<Match> {
         let found = self.by_secret.get(key).into_iter().flatten().cloned();
         let mut all = Vec::from_iter(BTreeSet::from_iter(found.chain(implied)));

@@ -34,7 +34,7 @@ fn key() -> coffer_runtime::api::ObjectKey {
     coffer_runtime::api::ObjectKey::new("shop", "db")
 }
 
-/// Also returns the flags that a wait still needs.
+/// Searches a cluster with these `apis`. Also returns the acknowledgements that a wait would still need.
 async fn search_in(apis: Json, acknowledged: &[&str]) -> (Matches, Vec<String>) {
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
         let response = respond(&apis, request.uri().path());

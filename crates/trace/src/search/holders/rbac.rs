@@ -18,7 +18,7 @@ pub(super) struct Grants {
 }
 
 struct Binding {
-    /// Empty for a ClusterRoleBinding.
+    /// The namespace of a RoleBinding, or "" for a ClusterRoleBinding.
     namespace: String,
     role: ObjectRef,
     subjects: Vec<ObjectRef>,
@@ -26,7 +26,8 @@ struct Binding {
 
 impl Grants {
     pub(super) fn add(&mut self, kind: &str, object: &Json, wanted: &Wanted) {
-        let (namespace, role) = (string(&object["metadata"]["namespace"]), &object["roleRef"]);
+        let namespace = string(&object["metadata"]["namespace"]);
+        let role = &object["roleRef"];
         if role.is_object() {
             let subjects = items(&object["subjects"]).iter().map(|it| {
                 let home = if it["kind"] == "ServiceAccount" {
@@ -44,6 +45,7 @@ impl Grants {
                 subjects: subjects.collect(),
             });
         }
+
         for rule in items(&object["rules"]) {
             let has = |list: &str, any: &[&str]| {
                 items(&rule[list]).iter().any(|it| it == "*" || any.contains(&string(it)))

@@ -42,7 +42,7 @@ pub(super) struct FieldRule {
     pub(super) path: String,
     #[serde(default)]
     pub(super) role: Role,
-    /// Precedes the field's value in the Secret's name.
+    /// The text that precedes the field's value in the Secret's name.
     #[serde(default)]
     prefix: String,
     #[serde(default)]
@@ -59,7 +59,7 @@ impl FieldRule {
         self.unless.as_ref().is_none_or(|path| path.split('.').fold(object, |it, field| &it[field]).is_null())
     }
 
-    /// Whether its role applies to the names that are guessed at `path`.
+    /// Whether the rule's role extends to the names that are guessed at `path`, at or below the rule's field.
     pub(super) fn covers(&self, path: &str) -> bool {
         matches!(self.role, Role::Passes | Role::Renders)
             && path
@@ -91,7 +91,7 @@ pub(super) enum Role {
 #[serde(deny_unknown_fields)]
 struct Convention {
     controller: String,
-    /// `KEY` or `KEY=VALUE`.
+    /// The label that it looks for, as `KEY` or `KEY=VALUE`.
     label: Option<String>,
     name: Option<String>,
     #[serde(default)]
@@ -111,17 +111,18 @@ struct OwnerLabels {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct Mirror {
     controller: String,
-    /// On a copy, with `[NAMESPACE/]NAME` of its source.
+    /// The annotation of a copy that has `[NAMESPACE/]NAME` of its source.
     source: String,
-    /// On a copy that has the name of its source and does not state it.
+    /// The annotation that marks a copy which has the same name as its source, and does not state that source.
     marker: Option<String>,
-    /// On a source that can have copies.
+    /// The annotations with which a source allows copies.
     #[serde(default)]
     allowed_by: Vec<String>,
-    /// On a source, with regular expressions for the namespaces of its copies, and commas between them.
+    /// The annotations of a source with comma-separated regular expressions for the namespaces of its copies.
     #[serde(default)]
     namespaces_in: Vec<String>,
-    /// On a source, with a label selector for further namespaces. It counts as selecting all.
+    /// The annotations of a source with a label selector for further namespaces. Any selector counts as selecting
+    /// all.
     #[serde(default)]
     selectors_in: Vec<String>,
 }
@@ -155,6 +156,7 @@ impl ReferenceTable {
             if let Some(problem) = document.strict_errors.first() {
                 return Err(InvalidTable(problem.to_string()));
             }
+
             let mut encoded = Vec::new();
             json::encode_untyped(&document.object, &mut encoded);
             let value: serde_json::Value =
@@ -165,6 +167,7 @@ impl ReferenceTable {
             let more: Option<Self> =
                 serde_path_to_error::deserialize(value).map_err(|error| InvalidTable(error.to_string()))?;
             let more = more.unwrap_or_default();
+
             if let Some(at) = more.secrets.iter().position(|it| it.label.is_none() && it.name.is_none()) {
                 return Err(InvalidTable(format!("secrets[{at}]: needs `label` or `name`")));
             }
@@ -182,6 +185,7 @@ impl ReferenceTable {
                     "fields[{at}].group: expected the group of a custom resource, without a version"
                 )));
             }
+
             self.fields.extend(more.fields);
             self.secrets.extend(more.secrets);
             self.owners.extend(more.owners);
@@ -211,6 +215,7 @@ impl ReferenceTable {
             let value = secret.metadata.labels.as_ref().and_then(|labels| labels.get(key));
             value.is_some_and(|value| wanted.is_none_or(|wanted| wanted == value))
         };
+
         let applies = |it: &&Convention| {
             it.label.as_deref().is_none_or(has) && (it.name.is_none() || it.name == secret.metadata.name)
         };
@@ -268,17 +273,20 @@ impl ReferenceTable {
         let rules = self.mirrors.iter().filter(|it| it.controller == controller);
         let has_selector =
             rules.clone().flat_map(|it| &it.selectors_in).any(|it| source.annotation(it).is_some());
+
         let names = rules.flat_map(|it| &it.namespaces_in);
         let lists = names.filter_map(|name| source.annotation(name));
         let patterns =
             Vec::from_iter(lists.flat_map(|it| it.split(',')).map(str::trim).filter(|it| !it.is_empty()));
         let admits =
             |pattern: &&str| Pattern::new(&format!("^(?:{pattern})$")).is_ok_and(|it| it.is_match(namespace));
+
         self.mirrors_of(source).any(|it| it == controller)
             && (has_selector || patterns.is_empty() || patterns.iter().any(admits))
     }
 
-    /// Whether the name of a key ends in the words of an entry of `publicKeys`, and has none of a credential.
+    /// Whether `key` names a value that is not secret, such as a host: it ends in the words of an entry of
+    /// `publicKeys`, and has no word that suggests a credential.
     pub fn is_public(&self, key: &str) -> bool {
         let key = words::split(key);
         let is_credential =
@@ -297,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_built_in_table_tells_public_keys() {
+    fn the_built_in_table_recognizes_public_keys() {
         let table = ReferenceTable::built_in();
         let public =
             ["DB_HOST", "ca.crt", "adminUsername", "password", "tls.crt", "ConnectionStrings__Database"]

@@ -20,9 +20,9 @@ use crate::search::options::Options;
 
 /// The annotation of a Secret with acknowledgements, separated by commas.
 pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
-/// The holders that a line names.
+/// The most holders that a summary line names.
 const NAMED: usize = 3;
-/// The reasons that a holder states.
+/// The most reasons that are stated for one holder.
 const REASONS: usize = 4;
 /// The most forbidden lists that are reported one by one.
 const NAMED_LISTS: usize = 8;
@@ -31,20 +31,20 @@ const NAMED_LISTS: usize = 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct UncheckedHolder {
-    /// `KIND/NAME`.
+    /// The object, as `KIND/NAME`.
     pub object: String,
     /// The object's namespace, or "".
     pub namespace: String,
     /// Why it may hold the value.
     pub usage: String,
-    /// How sure that is.
+    /// How certain it is that the object refers to the Secret or has its value.
     pub confidence: Confidence,
     /// Whether a flag or an annotation lets a wait pass it.
     pub acknowledged: bool,
 }
 
 impl UncheckedHolder {
-    /// Its name in an [`Acknowledgement`] for a Secret of `namespace`.
+    /// Returns the holder's name in an [`Acknowledgement`] for a Secret of `namespace`.
     pub(crate) fn name(&self, namespace: &str) -> String {
         name(&self.object, &self.namespace, namespace)
     }
@@ -69,7 +69,7 @@ pub struct Acknowledgement {
     name: String,
 }
 
-/// A text is not an [`Acknowledgement`].
+/// The error of parsing a string that is not an [`Acknowledgement`].
 #[derive(Debug, thiserror::Error)]
 #[error("expected [NAMESPACE:]KIND/NAME")]
 #[non_exhaustive]
@@ -90,7 +90,7 @@ impl Acknowledgement {
         self.kind.eq_ignore_ascii_case(LIST)
     }
 
-    /// `home` is the namespace of the traced Secret.
+    /// Whether the acknowledgement matches `object`. `home` is the namespace of the traced Secret.
     fn covers(&self, object: &ObjectRef, home: &str) -> bool {
         let short = object.kind.split('.').next().unwrap_or_default();
         let namespace = object.namespace.as_deref();
@@ -107,9 +107,9 @@ impl Acknowledgement {
 #[derive(Clone, Default)]
 pub(crate) struct Acknowledged {
     home: String,
-    /// From the options and the annotation. An item of that which cannot be parsed acknowledges nothing.
+    /// The acknowledgements from the options and the annotation. An item that cannot be parsed is left out.
     acknowledged: Vec<Acknowledgement>,
-    /// Those that were given for this rotation.
+    /// The acknowledgements that were given for this very revocation.
     deliberate: Vec<Acknowledgement>,
     ignored: Vec<Acknowledgement>,
 }
@@ -124,19 +124,22 @@ impl Acknowledged {
         Self { home: namespace.to_owned(), acknowledged, deliberate, ignored: options.ignored_copies.clone() }
     }
 
-    /// For an object that cannot be evaluated. An acknowledgement outlasts a rotation, so it excuses nothing stale.
+    /// Whether any acknowledgement matches `object`. That suffices only for an object that cannot be evaluated: an
+    /// acknowledgement outlasts a rotation, so it excuses nothing stale.
     pub(crate) fn covers(&self, object: &ObjectRef) -> bool {
         self.ignores(object) || self.acknowledged.iter().any(|it| it.covers(object, &self.home))
     }
 
-    /// For an object in which an old value was found. A wildcard was written without knowing that.
+    /// Whether a deliberate acknowledgement without a wildcard matches `object`. An object with an old value needs
+    /// that, because a wildcard was written without knowing of the value.
     pub(crate) fn names(&self, object: &ObjectRef) -> bool {
         let is_exact = |it: &&Acknowledgement| it.name != "*" && it.namespace.as_deref() != Some("*");
         self.ignores(object)
             || self.deliberate.iter().filter(is_exact).any(|it| it.covers(object, &self.home))
     }
 
-    /// For a doubt that this rotation has raised. The annotation was written without knowing it.
+    /// Whether a deliberate acknowledgement matches `object`. A doubt that this change has raised needs that, because
+    /// a standing annotation was written without knowing of it.
     pub(crate) fn waives(&self, object: &ObjectRef) -> bool {
         self.ignores(object) || self.deliberate.iter().any(|it| it.covers(object, &self.home))
     }
@@ -145,7 +148,7 @@ impl Acknowledged {
         self.ignored.iter().any(|it| it.covers(copy, &self.home))
     }
 
-    /// The lists of an inventory that failed. Only one that a wait can do without can be acknowledged.
+    /// Returns a gap for each list of an inventory that has failed. A wait can acknowledge any but that of the pods.
     pub(crate) fn failures(&self, inventory: &[Search], is_waiting: bool) -> Vec<Gap> {
         let gap = |search: &Search| {
             if is_waiting && search.resource != kinds::PODS.plural {
@@ -190,13 +193,14 @@ impl Acknowledged {
         Some(Gap { cause: ListGap::Failed(search.clone()), waiver: Some(Waiver::of_list(search.resource)) })
     }
 
-    /// One item for each object that holds the value. An acknowledgement waives all its reasons, so it has them all,
-    /// the gravest first.
+    /// Merges `matches` into one holder for each object. An acknowledgement waives all reasons of a holder, so they
+    /// are listed together, the gravest first.
     pub(crate) fn holders(&self, matches: impl IntoIterator<Item = Match>) -> Vec<UncheckedHolder> {
         let mut all: Vec<Match> = matches.into_iter().filter(|it| holds::is_holder(it.holds)).collect();
         all.sort_by(|one, other| {
             (&one.object, other.holds, other.confidence).cmp(&(&other.object, one.holds, one.confidence))
         });
+
         let report = |reasons: &[Match]| {
             let Match { object, confidence, holds, .. } = &reasons[0];
             let mut seen = BTreeSet::new();
@@ -248,7 +252,7 @@ impl fmt::Display for ListGap {
     }
 }
 
-/// The known references through which a controller, rather than a pod, receives the value.
+/// Returns a match for each of the `referrers` through which a controller, rather than a pod, receives the value.
 pub(crate) fn among<'a>(referrers: &'a [Referrer<'_>]) -> impl Iterator<Item = Match> + 'a {
     let holds =
         |it: &&Referrer<'_>| matches!(it.usage, Usage::Certificate | Usage::Credential(_) | Usage::Field(_));

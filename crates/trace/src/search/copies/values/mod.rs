@@ -27,7 +27,7 @@ use super::views::{Views, unindented};
 use super::{fields, manifests};
 use crate::search::holders::table::ReferenceTable;
 
-/// A shorter value occurs by chance.
+/// The shortest value that is searched for. A shorter one occurs by chance.
 pub(super) const MIN_BYTES: usize = 8;
 /// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
 const MIN_WORD_BYTES: usize = 16;
@@ -47,11 +47,11 @@ const ESCAPES: [(u8, &[u8]); 8] = [
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The members in which the commands of AWS and Azure print a secret.
 const WRAPPERS: [&str; 4] = ["SecretString", "SecretBinary", "Value", "value"];
-/// The values that one file can list.
+/// The most values that one file can list.
 const MAX_LINES: usize = 256;
-/// The values that are remembered for one Secret.
+/// The most values that are kept for one Secret.
 const MAX_REMEMBERED: usize = 1000;
-/// Stands for a name that contains a value.
+/// The placeholder in reports for a name that contains a value.
 pub(super) const HIDDEN: &str = "<hidden>";
 
 /// A value that a person gave, in each form that its file can stand for.
@@ -66,22 +66,22 @@ struct Needle(SecretBytes);
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidValue {
-    /// It has fewer than 8 bytes without its quotes.
+    /// The value has fewer than 8 bytes without its quotes.
     #[error("the value is shorter than {MIN_BYTES} bytes, so it would be found by chance")]
     TooShort,
-    /// Nothing says which of its values is meant.
+    /// The file is a whole Secret, and nothing says which of its values is meant.
     #[error(
         "the file is a manifest or the data of a Secret; give the one value instead, as it is or in base64"
     )]
     Manifest,
-    /// It lists too many.
+    /// The file lists too many values.
     #[error("the file lists more than {MAX_LINES} values")]
     TooMany,
 }
 
 impl Value {
-    /// The values that a file lists, or its one value. That stands for the text with and without quotes and, if that
-    /// is base64 as in a manifest, for the decoded bytes.
+    /// Parses a file into the values that it lists, or into its one value. That one stands for the text with and
+    /// without quotes and, if it is base64 as in a manifest, for the decoded bytes.
     ///
     /// # Errors
     /// If the text is too short, lists too many values, or is a whole Secret.
@@ -96,7 +96,8 @@ impl Value {
         self.0.iter().any(|form| form.is_in(views))
     }
 
-    /// Those that `current` has replaced. A file can have its password under a name that is not recognized.
+    /// Returns the fields of this value that `current` has replaced. That finds a password whose name is not
+    /// recognized.
     fn fields<'a>(&'a self, current: &'a SecretMap) -> impl Iterator<Item = Needle> + 'a {
         let texts = Vec::from_iter(current.values().map(SecretBytes::expose));
         let forms = self.0.iter().map(|form| form.0.expose());
@@ -105,14 +106,14 @@ impl Value {
         named.map(|it| Needle::new(it.expose())).chain(replaced.map(Needle::new)).filter_map(Result::ok)
     }
 
-    /// Whether the value may stand anywhere in it.
+    /// Whether the file has fields or lines of which any may be the credential, and that are not each searched for.
     pub(super) fn has_unnamed_fields(&self) -> bool {
         self.0.iter().filter(|it| it.is_text()).any(|it| it.has_unnamed_fields() || it.omits_lines())
     }
 }
 
 impl Needle {
-    /// The forms of the whole text, and the values that it lists.
+    /// Returns the forms that the whole text of `file` can stand for, and the values that it lists.
     fn from_file(file: &[u8]) -> Result<(Vec<Self>, Vec<Self>), InvalidValue> {
         let text = match file {
             [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
@@ -124,6 +125,7 @@ impl Needle {
             }
             _ => Self::new(file)?,
         };
+
         if is_manifest(file) || is_manifest(text.0.expose()) {
             return Err(InvalidValue::Manifest);
         }
@@ -131,12 +133,16 @@ impl Needle {
         if MAX_LINES < lines.len() {
             return Err(InvalidValue::TooMany);
         }
-        // Beside values on a line each, a comment is no part of any.
+
+        // In a file with one value on each line, a comment belongs to no value.
         let entries = Vec::from_iter(text.entries());
-        let text = match entries.len() == 1 || !lines.is_empty() {
-            true => Self::new(SecretBytes::new(entries.join(&b'\n')).expose())?,
-            false => text,
+        let text = if entries.len() == 1 || !lines.is_empty() {
+            Self::new(SecretBytes::new(entries.join(&b'\n')).expose())?
+        } else {
+            text
         };
+
+        // Undo the quoting and wrapping that the value may have got on its way into the file.
         let mut forms = vec![text.clone()];
         if let Some(inner) = text.unquoted() {
             forms.push(Self::new(inner)?);
@@ -147,12 +153,15 @@ impl Needle {
         forms.extend(Vec::from_iter(forms.iter().flat_map(Self::unwrapped)));
         forms.extend(Vec::from_iter(forms.iter().filter_map(Self::without_percents)));
         forms.dedup();
+
+        // Add what base64 decodes to, and the last field of a text such as `Bearer TOKEN`.
         let decoded = Vec::from_iter(forms.iter().filter_map(Self::decoded));
         let fields = Vec::from_iter(
             decoded.iter().filter(|it| it.is_text()).chain([&text]).filter_map(Self::last_field),
         );
         forms.extend(decoded);
-        // Whoever gives a file has no use for a guess that its password is too plain to search for.
+
+        // Add the credentials inside each form. A person has given the file, so even a plain one is searched for.
         let inner = forms.iter().flat_map(Self::inner).filter_map(|(_, it)| Self::new(it.expose()).ok());
         let inner =
             inner.flat_map(|it| [Self::distinctive(&it.0).and_then(|it| it.decoded()), Some(it)]).flatten();
@@ -166,14 +175,15 @@ impl Needle {
         }
     }
 
-    /// Its lines that are neither empty nor comments. A password can start with `#` too.
+    /// Returns the lines that are neither empty nor comments. A password can start with `#` too, so a comment needs a
+    /// space after it.
     fn entries(&self) -> impl Iterator<Item = &[u8]> {
         let lines = self.0.expose().split(|byte| *byte == b'\n');
         lines.filter(|line| !matches!(line, [] | [b'#'] | [b'#', b' ', ..]))
     }
 
-    /// Its only entry, without the name that it is assigned to, and without the `%` with which zsh marks a missing
-    /// line end. The same goes for backticks around it, and for a separator after its quotes.
+    /// Returns the values that a single pasted line can stand for. It strips the name that the value is assigned to,
+    /// the `%` with which zsh marks a missing line end, backticks, and a separator after quotes.
     fn pasted(&self) -> Vec<Self> {
         let mut lines = self.entries();
         let (Some(line), None) = (lines.next(), lines.next()) else { return Vec::new() };
@@ -188,7 +198,7 @@ impl Needle {
         values.filter_map(|it| it.unquoted().map_or(Ok(it.clone()), Self::new).ok()).collect()
     }
 
-    /// The secret in the JSON that a cloud's command prints.
+    /// Returns the secrets inside the JSON that the commands of AWS and Azure print.
     fn unwrapped(&self) -> Vec<Self> {
         let text = self.0.expose();
         let members = Assignment::all(text).filter(|it| {
@@ -197,7 +207,7 @@ impl Needle {
         members.take(MAX_LINES).filter_map(|it| Self::new(it.value(|rest| rest).1.expose()).ok()).collect()
     }
 
-    /// A password that was cut out of a URL.
+    /// Undoes percent-encoding, if the text looks like a password that was cut out of a URL.
     fn without_percents(&self) -> Option<Self> {
         let text = self.0.expose();
         let bytes = SecretBytes::new(percent_encoding::percent_decode(text).collect());
@@ -205,7 +215,7 @@ impl Needle {
         Self::new(bytes.expose()).ok().filter(|it| is_part && it != self)
     }
 
-    /// Many passwords are base64 by chance, and their decoded bytes are no text.
+    /// Whether the bytes are printable text. Many passwords are valid base64 by chance, and do not decode to text.
     fn is_text(&self) -> bool {
         str::from_utf8(self.0.expose())
             .is_ok_and(|it| it.chars().all(|it| it.is_whitespace() || !it.is_control()))
@@ -217,13 +227,14 @@ impl Needle {
         Self::new(SecretBytes::new(bytes).expose()).ok()
     }
 
-    /// The credentials inside it, and itself without its quotes.
+    /// Returns the credentials inside the text, and the text itself without its quotes.
     fn inner(&self) -> impl Iterator<Item = (Clue, SecretBytes)> {
         let unquoted = self.unquoted().map(|inner| (Clue::Quotes, inner.to_vec().into()));
         credentials::within(self.0.expose()).into_iter().chain(unquoted)
     }
 
-    /// The distinctive ones of these. Each has a name that a later version of the text gives to its successor.
+    /// Returns the distinctive results of [`Self::inner`]. Each has a name that its successor gets in a later version
+    /// of the text.
     fn parts(&self) -> Vec<(String, Self)> {
         let mut counts = BTreeMap::<_, usize>::new();
         let numbered = self.inner().map(|(clue, bytes)| {
@@ -233,7 +244,8 @@ impl Needle {
         numbered.filter_map(|(name, bytes)| Some((name, Self::distinctive(&bytes)?))).collect()
     }
 
-    /// The end of a text with fields and no credential that has a name, such as `Bearer TOKEN` or a line of `.pgpass`.
+    /// Returns the last field of a text that has fields but no named credential, such as `Bearer TOKEN` or a line of
+    /// `.pgpass`.
     fn last_field(&self) -> Option<Self> {
         let field = self.0.expose().rsplit(|byte| FIELD_SEPARATORS.contains(byte)).next()?;
         Self::distinctive(&field.to_vec().into()).filter(|_| self.has_unnamed_fields())
@@ -248,7 +260,7 @@ impl Needle {
                 .all(|(clue, it)| matches!(clue, Clue::Directive(_)) || Self::distinctive(&it).is_none())
     }
 
-    /// Its lines, if it is only a list of values.
+    /// Returns the lines as values, if the text is only a list of values.
     fn lines(&self) -> Vec<Self> {
         let lines = self.separate_lines();
         // Without a bare value, the lines beside an assignment are names without values, sections or comments.
@@ -258,7 +270,7 @@ impl Needle {
         lines.into_iter().filter(|_| is_list).filter_map(|line| Self::new(line).ok()).collect()
     }
 
-    /// Its entries, if it has several and they are not one wrapped value.
+    /// Returns the [`Self::entries`], if there are several and they are not one value in wrapped base64 or PEM.
     fn separate_lines(&self) -> Vec<&[u8]> {
         let lines = Vec::from_iter(self.entries());
         let [first, .., last] = lines[..] else { return Vec::new() };
@@ -276,7 +288,7 @@ impl Needle {
         self.lines().len() < lines.len() && (lines.into_iter().any(is_bare) || self.inner().next().is_none())
     }
 
-    /// PowerShell's redirection writes this encoding.
+    /// Decodes UTF-16, which PowerShell's redirection writes. `unit` sets the byte order.
     fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Self> {
         let text: Result<String, _> =
             char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)).collect();
@@ -288,7 +300,7 @@ impl Needle {
         if trimmed.len() < MIN_BYTES { Err(InvalidValue::TooShort) } else { Ok(Self(trimmed)) }
     }
 
-    /// `None` for a value that is short or a word.
+    /// Returns a needle unless the value is too short, or looks like a plain word.
     fn distinctive(bytes: &SecretBytes) -> Option<Self> {
         Self::new(bytes.expose()).ok().filter(|Self(value)| {
             let all = |class: fn(&u8) -> bool| value.expose().iter().all(class);
@@ -296,7 +308,7 @@ impl Needle {
         })
     }
 
-    /// Its forms under the [`ESCAPES`] that change it.
+    /// Returns the value's form under each of the [`ESCAPES`] that changes it.
     fn escaped(&self) -> impl Iterator<Item = Self> {
         let bytes = self.0.expose();
         ESCAPES
@@ -310,7 +322,7 @@ impl Needle {
         views.all().any(|view| [self].into_iter().chain(&escaped).any(|it| it.is_in_bytes(view)))
     }
 
-    /// Whether it is `other` with a few more bytes, which are too few to make it a URL or a file.
+    /// Whether this value is `other` with a few more bytes, which are too few to turn it into a URL or a file.
     fn extends(&self, other: &Self) -> bool {
         self.0.expose().strip_prefix(other.0.expose()).is_some_and(|rest| (1..=4).contains(&rest.len()))
     }
@@ -324,6 +336,7 @@ impl Needle {
         let Some(Self(other)) = other.filter(|it| self.is_in_bytes(it.0.expose())) else {
             return self.is_in(views);
         };
+
         let number = |bytes: &[u8]| memmem::find_iter(bytes, self.0.expose()).count();
         // The text after the old value can complete such an extension, as the `@` of a URL does.
         let is_ambiguous =
@@ -435,14 +448,14 @@ pub struct ValueSearch {
 #[derive(Default)]
 struct Seen {
     all: Vec<(String, Needle)>,
-    /// Those of its last version.
+    /// The values of the Secret's last version.
     last: Vec<(String, Needle)>,
 }
 
 /// An old value from a file.
 struct Given {
     value: Value,
-    /// Those of its [`Value::fields`] that are searched for.
+    /// The results of [`Value::fields`] that are searched for.
     fields: Mutex<Vec<Needle>>,
     /// Whether any object, container or version of a traced Secret has had it. Only that shows that the file is right.
     was_found: AtomicBool,
@@ -463,7 +476,7 @@ impl Given {
 }
 
 impl ValueSearch {
-    /// `old` are values that the traced Secrets had earlier.
+    /// Creates a search that also looks for `old`, the values that a person says the traced Secrets had earlier.
     pub fn new(old: Vec<Value>) -> Self {
         let given = old.into_iter().map(|value| Given {
             value,
@@ -479,7 +492,7 @@ impl ValueSearch {
         Self { issued, ..self }
     }
 
-    /// Takes nothing that contains one of these `secrets` for an old value, such as a URL with a revoked password.
+    /// Counts nothing that contains one of these `secrets` as an old value, such as a URL with a revoked password.
     #[must_use]
     pub fn ignoring(self, secrets: Vec<SecretBytes>) -> Self {
         Self { ignored: secrets, ..self }
@@ -515,7 +528,8 @@ impl ValueSearch {
         0 < hidden.count()
     }
 
-    /// Replaces the names that contain a value, and the given values: a pod can still name a key that is gone.
+    /// Hides, in each of the `texts`, the names of keys that contain a value, and the given values themselves. A pod
+    /// can still name such a key after it is gone.
     pub(crate) fn conceal<'a>(&self, texts: impl IntoIterator<Item = &'a mut String>) {
         let names = self.names.lock();
         let forms = self.given.iter().flat_map(|it| &it.value.0);
@@ -529,7 +543,7 @@ impl ValueSearch {
         }
     }
 
-    /// Notes the given values that `text` has.
+    /// Marks the given values that `text` contains as found.
     pub(crate) fn note(&self, text: &[u8]) {
         if self.has_unfound_value() {
             let views = Views::new(text);
@@ -552,11 +566,18 @@ impl ValueSearch {
         (taken, all.next().is_some())
     }
 
+    /// Returns the current and old values of `subject` to search for, and keeps them for later attempts.
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
         let (fields, omits_fields) =
             subject.secret.as_ref().map(|it| self.fields(&it.data)).unwrap_or_default();
-        let (given, names) = (self.given.clone(), self.names.clone());
-        let mut needles = Needles { given, names, omits_fields, ..Needles::default() };
+        let mut needles = Needles {
+            given: self.given.clone(),
+            names: self.names.clone(),
+            omits_fields,
+            ..Needles::default()
+        };
+
+        // Collect the values of every known version, starting with the present one if the Secret exists.
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
         let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
@@ -576,25 +597,37 @@ impl ValueSearch {
                 if table.is_public(key) {
                     let has_changed =
                         subject.secret.as_ref().is_some_and(|it| it.data.get(key) != Some(bytes));
-                    needles.ignored.extend(has_changed.then(|| key.clone()));
+                    if has_changed {
+                        needles.ignored.insert(key.clone());
+                    }
                     continue;
                 }
+
                 let is_current = age == 0 && subject.secret.is_some();
                 let Some(value) = Needle::distinctive(bytes) else {
                     needles.ignored.insert(key.clone());
-                    needles.weak.extend(is_current.then(|| bytes.clone()));
+                    if is_current {
+                        needles.weak.push(bytes.clone());
+                    }
                     continue;
                 };
+
                 let parts = value.parts().into_iter().map(|(name, it)| (format!("{key}{PART}{name}"), it));
                 for pair in parts.chain([(key.clone(), value)]) {
-                    needles.current.extend(is_current.then(|| pair.clone()));
-                    last.extend((age == 0).then(|| pair.clone()));
+                    if is_current {
+                        needles.current.insert(pair.0.clone(), pair.1.clone());
+                    }
+                    if age == 0 {
+                        last.push(pair.clone());
+                    }
                     if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
                         seen.push(pair);
                     }
                 }
             }
         }
+
+        // A value is old if it was seen and is no longer current, or if a person gave it.
         let old = seen.iter().filter(|(key, value)| {
             needles.current.get(key) != Some(value) && !needles.is_current(key, value)
         });
@@ -604,6 +637,8 @@ impl ValueSearch {
         let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
         needles.old = old.chain(given.map(|form| (None, form))).collect();
         needles.last.clone_from(last);
+
+        // Record the names of the Secret's own keys that contain a value, so that reports hide them.
         let former = subject.secret.iter().flat_map(|it| &it.predecessors);
         for data in subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain(former) {
             needles.search_names(data);
@@ -623,12 +658,12 @@ pub(crate) struct Needles {
     current: BTreeMap<String, Needle>,
     /// The current values that are too short or plain to search for.
     weak: Vec<SecretBytes>,
-    /// Those of its last version, also if it has been deleted.
+    /// The values of the Secret's last version, even if it has been deleted.
     last: Vec<(String, Needle)>,
-    /// With the key, unless a person gave the value.
+    /// The old values, each with its key unless a person gave it.
     old: Vec<(Option<String>, Needle)>,
     given: Arc<[Given]>,
-    /// Those of the [`ValueSearch`].
+    /// The names of keys that contain a value, shared with the [`ValueSearch`].
     names: Arc<Mutex<BTreeSet<String>>>,
     /// Whether a given file has too many changed fields to search for all.
     omits_fields: bool,
@@ -650,8 +685,8 @@ impl ContentObserver for ValueSearch {
 }
 
 impl Needles {
-    /// Those of a deleted Secret, without the values that were not rotated: it had them to the end, and all of its
-    /// `successors` that have their key have them there. A value that a person gave stays old.
+    /// Returns the needles of a deleted Secret without the values that were not rotated: those that it had to the
+    /// end, and that all its `successors` with the same key have too. A value that a person gave stays old.
     pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
         let is_kept = |name: &str, value: &Needle| {
             let key = name.split(PART).next().unwrap_or(name);
@@ -665,12 +700,13 @@ impl Needles {
         needles
     }
 
-    /// A credential can change its place among those with its name.
+    /// Whether `value` is current under `name`. The number in the name is ignored, because credentials can be
+    /// reordered.
     fn is_current(&self, name: &str, value: &Needle) -> bool {
         self.current.iter().any(|(other, it)| it == value && unnumbered(other) == unnumbered(name))
     }
 
-    /// Without the old values that a key still has, and that an up-to-date consumer therefore has too.
+    /// Returns a copy without the old values that a key still has, and that an up-to-date consumer therefore has too.
     pub(crate) fn retired(&self) -> Self {
         let mut retired = self.clone();
         retired.old.retain(|(key, value)| key.is_none() || !self.current.values().any(|it| it == value));
@@ -700,8 +736,9 @@ impl Needles {
         self.all().any(|it| memmem::find(it.0.expose(), b"PRIVATE KEY-----").is_some())
     }
 
-    /// The names in `data` that have a value that a person gave. Another old value can be a name on purpose, as that
-    /// of the active key in a key ring. It also notes the names to [`ValueSearch::conceal`].
+    /// Returns the key names in `data` that contain a value that a person gave. Any other old value can be a name on
+    /// purpose, such as that of the active key in a key ring. Names with any value are recorded for
+    /// [`ValueSearch::conceal`].
     pub(super) fn search_names(&self, data: &SecretMap) -> Vec<String> {
         let mut found = Vec::new();
         for name in data.keys().filter(|it| MIN_BYTES <= it.len()) {
@@ -731,22 +768,23 @@ impl Needles {
         self.knows_old_value() && self.has_old(text) == Some(true)
     }
 
-    /// The same, or `None` if that depends on a part that is too large to unpack.
+    /// Whether `text` has an old value, or `None` if that depends on a part that is too large to unpack.
     pub(crate) fn has_old(&self, text: &[u8]) -> Option<bool> {
         let entries = [("", Views::new(text))];
         let is_found = !self.search(&entries).old.is_empty();
         (is_found || !entries[0].1.is_cut).then_some(is_found)
     }
 
-    /// `entries` are those of one object.
+    /// Returns which of the `entries` of one object contain an old value, and which others a current one.
     pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
         self.note_given(entries);
         let has = |value: &Needle| entries.iter().any(|(_, views)| value.is_in(views));
+
         let mut found = Contained::default();
         for (name, views) in entries {
             let is_old = |(key, value): &(Option<String>, Needle)| {
                 let successor = key.as_ref().map(|key| self.current.get(key));
-                // A value that moved to another key, such as `previous`, belongs into an up-to-date copy, but not
+                // A value that has moved to another key, such as `previous`, belongs in an up-to-date copy, but not
                 // under the key that it has left.
                 let has_new =
                     |new: &Needle| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
@@ -762,6 +800,9 @@ impl Needles {
                 let extension = || self.current.values().find(|it| it.extends(value));
                 value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
             };
+
+            // The entry can also be a bare credential that one of the Secret's longer values, such as a URL,
+            // encloses.
             let part = enclosable(name, views);
             let encloses = |whole: &Needle| {
                 part.as_ref().is_some_and(|it| it != whole && is_word(it.0.expose(), whole.0.expose()))

@@ -9,9 +9,10 @@ use super::{Needle, Needles, enclosable};
 use crate::search::copies::views::Views;
 use crate::search::holders::literals::Parts;
 
-/// Only the start of a value is indexed, because the automaton takes about ten times its size.
+/// The bytes at the start of a value that are indexed. The automaton takes about ten times the size of its patterns.
 const INDEXED_BYTES: usize = 96;
-/// For fewer, a search for each value with vector instructions is faster than the automaton.
+/// The fewest Secrets for which an automaton is built. For fewer, a search for each value with vector instructions is
+/// faster.
 const MIN_SECRETS: usize = 12;
 
 pub(crate) struct Sieve<'a> {

@@ -87,7 +87,9 @@ fn names_and_comments_are_no_values() {
     ] {
         let needles = needles(file);
         assert!(needles.finds_old(b"old-value-1"), "{file}");
-        wrong.extend((needles.finds_old(other.as_bytes()) || needles.has_unclear_value()).then_some(file));
+        if needles.finds_old(other.as_bytes()) || needles.has_unclear_value() {
+            wrong.push(file);
+        }
     }
     assert_eq!(wrong, [""; 0]);
     assert!(needles("old=value-1\nq83vEjRWeJCrze8SNFZ4kA==").finds_old(b"q83vEjRWeJCrze8SNFZ4kA=="));
@@ -163,7 +165,8 @@ fn a_value_is_found_in_urls_json_and_base64() {
 #[test]
 fn a_value_is_found_under_three_encodings() {
     let is_found = |text: &str| value("Ab12&x@Q9%z").is_in(&Views::new(text.as_bytes()));
-    let (url, encoded) = ("pg://u:Ab12&x%40Q9%25z@h/db", |text: &str| STANDARD.encode(text));
+    let url = "pg://u:Ab12&x%40Q9%25z@h/db";
+    let encoded = |text: &str| STANDARD.encode(text);
     let go = format!(r#"{{"dsn":"{}"}}"#, url.replace('&', r"\u0026"));
     let long = encoded(&format!("{}Ab12&x@Q9%z", "-".repeat(51)));
     for text in [
@@ -350,10 +353,8 @@ fn an_old_value_counts_unless_the_new_one_explains_it() {
         old: vec![(Some("password".to_owned()), value("value-001"))],
         ..Needles::default()
     };
-    let (extended, moved) = (
-        needles(&[("password", "value-0012")]),
-        needles(&[("password", "value-002"), ("previous", "value-001")]),
-    );
+    let extended = needles(&[("password", "value-0012")]);
+    let moved = needles(&[("password", "value-002"), ("previous", "value-001")]);
     let given = Needles { old: vec![(None, value("value-001"))], ..needles(&[("password", "value-0012")]) };
     for (needles, texts, is_old) in [
         (&extended, ["value-0012", ""], false),
@@ -376,7 +377,8 @@ fn the_end_of_a_pem_block_in_json_is_no_old_value() {
         serde_json::json!({"type": "service_account", "private_key": pem, "client_email": "a@b.test"})
             .to_string()
     };
-    let (old, new) = (file(&format!("{}\ne==", "b1".repeat(32))), file(&"c2".repeat(32)));
+    let old = file(&format!("{}\ne==", "b1".repeat(32)));
+    let new = file(&"c2".repeat(32));
     let replaced = crate::search::copies::fields::replaced(old.as_bytes(), &[new.as_bytes()]);
     assert!(!replaced.is_empty() && replaced.iter().all(|it| memmem::find(new.as_bytes(), it).is_none()));
 }

@@ -21,8 +21,9 @@ use super::observe::survey::Surveys;
 use crate::api::object;
 use crate::context::shared::Shared;
 
-/// The pause between two rounds over the generators, and that between two of them.
+/// The pause between two rounds that check all generators for edits.
 const ROUND_PAUSE: Duration = Duration::from_secs(15);
+/// The pause between two generators within a round.
 const GENERATOR_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Controller {
@@ -50,7 +51,8 @@ impl Controller {
             })
     }
 
-    /// Has a server surveyed when its generator was edited. The operator's role may get generators, but not watch them.
+    /// Polls the generators, and schedules a survey of a server whose generator was edited. The operator's role may get
+    /// generators, but not watch them.
     pub(crate) async fn follow_generators(self: Arc<Self>) {
         loop {
             let all = self.surveys.inputs().await;
@@ -64,17 +66,19 @@ impl Controller {
         }
     }
 
+    /// Queues a reconcile of the GeneratorState `key`.
     pub(crate) fn changed(&self, key: ObjectKey) {
         let lane = hash::digest(&key.namespace);
         self.queue.add(key, lane, Urgency::Fresh);
     }
 
+    /// Drops the queue entry, the metrics and the survey of a GeneratorState that is gone.
     pub(crate) fn removed(&self, key: &ObjectKey, state: &Record) {
         self.queue.forget(key);
         self.shared.metrics.rotations.forget_leftovers(key);
         self.surveys.forget(|it| it == key);
 
-        // Such a state has revoked a leftover, which its neighbours still list.
+        // Such a state has revoked a leftover, which the other states of the namespace still list.
         if state.destination.is_none() || state.has_returned {
             for neighbour in self.surveys.forget(|it| it.namespace == key.namespace) {
                 self.changed(neighbour);
@@ -95,8 +99,10 @@ impl Controller {
         }
     }
 
+    /// Looks after a state that is not being deleted: signs it, deletes it at its deadline, renews its lease, saves its
+    /// values and surveys its server.
     async fn maintain(&self, stored: &StoredState<'_>) -> Result<Outcome, ApiError> {
-        // A lease is renewed without its signature too, for as long as its generator exists.
+        // A failure to sign does not stop the pass. An unsigned lease is renewed for as long as its generator exists.
         let signed = Box::pin(identity::sign(stored)).await;
         match &signed {
             Ok(true) => return Ok(Outcome::Done),
@@ -105,6 +111,7 @@ impl Controller {
                 tracing::warn!(state = %stored.key, code = error.code, "cannot sign a GeneratorState")
             }
         }
+
         let left = stored.time_left();
         if left == Some(Duration::ZERO) {
             let resource_version = stored.object.metadata.resource_version.as_deref().unwrap_or_default();
@@ -113,14 +120,14 @@ impl Controller {
             return Ok(Outcome::Done);
         }
 
-        // Once the owner is gone, nothing else says where it delivered the credential.
+        // The note has to record the destination, because nothing else will once the owner is gone.
         let Some(mut note) = Note::of(stored.object).or_else(|| stored.destination.clone().map(Note::new))
         else {
             return Ok(left.map_or(Outcome::Done, Outcome::After));
         };
         if note.uid.is_empty() {
             note.uid.clone_from(&stored.record.uid);
-            // Its event brings the state back with the new version.
+            // The watch event of this write starts the next pass.
             return stored.edit(&[Edit::Note(note)]).await.map(|()| Outcome::Done);
         }
 

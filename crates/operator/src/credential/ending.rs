@@ -23,41 +23,50 @@ use crate::api::conditions::set_condition;
 use crate::context::schedule;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause between two looks at a holder, or between two attempts.
+/// The longest pause between two checks of a holder, or between two attempts to revoke.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The longest pause between two searches, which list the whole cluster.
 const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(300);
-/// The shortest time between two writes that change only the message. It exceeds that of a slow attempt.
+/// The least time between two writes that change only the condition's message. It is longer than a slow attempt.
 const REPORT_SECONDS: u64 = 30;
 
+/// One pass over a deleted GeneratorState.
 struct Ending<'a> {
     stored: &'a StoredState<'a>,
+    /// The progress as the state has stored it.
     recorded: Progress,
+    /// The progress with the results of this pass.
     progress: Progress,
 }
 
+/// Reconciles a GeneratorState that is being deleted: finds its holders, and then keeps, revokes or abandons its
+/// credential as the plan says.
 pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<Outcome, ApiError> {
     if stored.issuer().is_some_and(|it| !it.is_ours(stored.shared)) {
         return Ok(Outcome::Done);
     }
+
     let recorded = stored.progress();
     let progress = recorded.clone().not_after(stored.shared.clock.now().as_second());
     let mut ending = Ending { stored, recorded, progress };
     let saved = upkeep::save(stored).await?;
 
     let now = stored.shared.clock.now();
-    // A search can take longer than a lease has left.
+    // A lease is renewed first, because the search for holders can take longer than the lease has left.
     let may_stay = plan::depends_on_holders(&stored.record, now);
-    let renewal = match may_stay && ending.recorded.first_attempt.is_none() {
-        true => lease::renew(stored).await?,
-        false => Renewal::Wait(None),
+    let renewal = if may_stay && ending.recorded.first_attempt.is_none() {
+        lease::renew(stored).await?
+    } else {
+        Renewal::Wait(None)
     };
     if matches!(renewal, Renewal::Written) {
         return Ok(Outcome::Done);
     }
-    let mut seen = match may_stay {
-        true => Box::pin(deleted::holders(stored, saved.as_ref(), &mut ending.progress.holders)).await?,
-        false => Seen::default(),
+
+    let mut seen = if may_stay {
+        Box::pin(deleted::holders(stored, saved.as_ref(), &mut ending.progress.holders)).await?
+    } else {
+        Seen::default()
     };
     seen.twin = deleted::twin(stored).await?;
     let has_twin = seen.twin.is_some() && !stored.record.is_copy;
@@ -80,7 +89,7 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
             }
             abandon(stored, &why).await
         }
-        // The event of that write continues the work.
+        // The watch event of this write continues the work.
         Some(action) => stored.edit(action.edits()).await.map(|()| Outcome::Done),
         None => Ok(Outcome::Done),
     }
@@ -95,7 +104,7 @@ impl Ending<'_> {
         Duration::from_secs(self.now().saturating_sub(time).try_into().unwrap_or_default())
     }
 
-    /// See [`Occasion::Deletion`].
+    /// For how long the namespace has been terminating without a known pod of the credential. `None` until that is so.
     async fn namespace_wait(&mut self) -> Option<Duration> {
         if self.progress.namespace_waits_since.is_none()
             && self.stored.shared.is_terminating(&self.stored.key.namespace).await
@@ -106,13 +115,14 @@ impl Ending<'_> {
         self.progress.namespace_waits_since.map(|time| self.time_since(time))
     }
 
-    /// Looks again after `pause`, or when the namespace has waited long enough.
+    /// Requeues after `pause`, or sooner if the namespace's wait reaches its limit before that.
     fn after(&self, pause: Duration) -> Outcome {
         let left =
             self.progress.namespace_waits_since.map(|it| NAMESPACE_LIMIT.saturating_sub(self.time_since(it)));
         Outcome::After(left.map_or(pause, |left| left.min(pause)))
     }
 
+    /// Reports the `hold`, keeps the credential's lease and survey going, and schedules the next check.
     async fn keep(
         &mut self,
         hold: &Hold,
@@ -138,6 +148,7 @@ impl Ending<'_> {
         Ok(self.after(stored.time_left().into_iter().chain(renewal).fold(pause, Duration::min)))
     }
 
+    /// Tries once to revoke the credential, and then lets its record go or schedules another attempt.
     async fn revoke(&mut self, saved: Option<&Saved>, proof: Revocable) -> Result<Outcome, ApiError> {
         let stored = self.stored;
         let first_attempt = self.progress.first_attempt.unwrap_or(self.now());
@@ -147,18 +158,16 @@ impl Ending<'_> {
         self.progress.unreachable_since =
             self.progress.unreachable_since.or(Some(self.now())).filter(|_| attempt.is_unreachable);
         let trying_for = self.time_since(first_attempt);
+        let unreachable_for = self.progress.unreachable_since.map(|it| self.time_since(it));
         let circumstances = Circumstances {
             trying_for,
-            unreachable_for: self
-                .progress
-                .unreachable_since
-                .map(|it| self.time_since(it))
-                .unwrap_or_default(),
+            unreachable_for: unreachable_for.unwrap_or_default(),
             namespace_wait: None,
             is_orphaned: attempt.is_unreachable && deleted::is_orphaned(stored).await?,
             is_leaked: ledger::is_leaked(stored.shared, stored.key, &stored.record),
         };
-        // Only a failure is worth the request for the namespace.
+
+        // Reading the namespace costs a request, and matters only after a failure.
         let conclusion = match revocation::conclude(&attempt, circumstances) {
             Conclusion::Retry(_) => revocation::conclude(
                 &attempt,
@@ -166,6 +175,7 @@ impl Ending<'_> {
             ),
             conclusion => conclusion,
         };
+
         match conclusion {
             Conclusion::Revoked => {
                 ended::note_revoked(stored, saved).await?;
@@ -184,6 +194,7 @@ impl Ending<'_> {
         }
     }
 
+    /// Reports a failed revocation, and schedules the next attempt with a growing pause.
     async fn retry(&mut self, why: &str, trying_for: Duration) -> Result<Outcome, ApiError> {
         if self.stored.shared.probes.sync_failed("GeneratorState", self.stored.key, why) {
             tracing::warn!(state = %self.stored.key, why, "reconciling a GeneratorState failed");
@@ -221,8 +232,8 @@ impl Ending<'_> {
     }
 }
 
-/// Lets the record go while the credential may be valid. That fails if a deadline was set since the state was read.
-/// The report comes first, because a needless one costs less than a lost one.
+/// Reports that the credential may stay valid, and removes the finalizer. That fails if a deadline was set since the
+/// state was read. The report comes first, because a needless one costs less than a lost one.
 async fn abandon(stored: &StoredState<'_>, why: &str) -> Result<Outcome, ApiError> {
     report::events::abandonment(stored, why).await?;
     stored.set_finalizer(false).await

@@ -1,4 +1,5 @@
-//! How the operator has the holders of an earlier value restarted and found. It knows nothing of pods itself.
+//! The interface through which the operator finds and restarts the holders of an earlier value. The operator itself
+//! knows nothing about pods.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use coffer_runtime::events::Reference;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-/// The holders that a record names.
+/// The most holders that a record names.
 pub(crate) const MAX_HOLDERS: usize = 20;
 
 /// The settings of rotations.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Rotations {
-    /// Restarts and finds holders.
+    /// The implementation that restarts and finds holders.
     pub holders: Arc<dyn Holders>,
     /// `--rotation-namespaces`; `*` stands for all.
     pub namespaces: Vec<String>,
@@ -42,7 +43,7 @@ impl Rotations {
         }
     }
 
-    /// `labels` is `None` if the namespace is not known.
+    /// Whether the operator rotates in `namespace`. `labels` is `None` if the namespace's labels are not known.
     pub(crate) fn covers(&self, namespace: &str, labels: Option<&Labels>) -> bool {
         let is_named = self.namespaces.iter().any(|it| it == "*" || it == namespace);
         let is_selected = (self.namespace_selector.as_ref().zip(labels)).is_some_and(|(selector, labels)| {
@@ -52,26 +53,28 @@ impl Rotations {
     }
 }
 
-/// One value of a Secret whose predecessors have to go.
+/// A request to find and restart whatever still holds an earlier value of a Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Inquiry {
-    /// The Secret. Its companion has the earlier values.
+    /// The rotated Secret. Its companion has the earlier values.
     pub secret: ObjectKey,
-    /// When it got the value. A restart that has failed or was reverted since then is not repeated.
+    /// When the Secret got its current value. A restart that has failed or was reverted since then is not repeated.
     pub since: Timestamp,
-    /// Whether every program reads its mounted files again.
+    /// Whether every program reads its mounted files again, as `coffer.dev/files-reread` declares.
     pub rereads_files: bool,
     /// Whether the earlier credentials have ended or are about to, so that no restart waits for its window or for the
     /// repair of another workload.
     pub is_urgent: bool,
-    /// Whether the server rejects the value before it. All workloads then restart at once, before the first search.
+    /// Whether the server already rejects the previous value. All workloads then restart at once, before the first
+    /// search.
     pub is_cut_over: bool,
-    /// The names from the last [`Sighting::Holders`]. A copy among them may have been deleted since.
+    /// The holders that the last [`Sighting::Holders`] has named. A copy among them may have been deleted since.
     pub known: Vec<String>,
     /// Further earlier values, which the companion lacks: those of a deleted ExternalSecret or a lost companion.
     pub issued: Vec<SecretMap>,
-    /// Secrets whose copies hold nothing, because they are revoked or the Secret still has them under another key.
+    /// Values whose copies do not count as holders, because they are revoked or the Secret still has them under another
+    /// key.
     pub ignored: Vec<SecretBytes>,
     /// Whether the Secret was deleted for good. Only the holders of `issued` count then, and nothing is restarted.
     pub is_deleted: bool,
@@ -84,13 +87,13 @@ impl Inquiry {
     }
 }
 
-/// Opens inspections.
+/// Finds the pods, workloads and copies that use a Secret.
 #[async_trait]
 pub trait Holders: Send + Sync {
-    /// Sends no request.
+    /// Creates the [`Inspection`] for `inquiry`. This sends no request.
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection>;
 
-    /// Whether a pod that has not ended uses `secret`, which may have been deleted. A failure counts as one.
+    /// Whether a pod that has not ended uses `secret`, which may have been deleted. A failed lookup returns true.
     async fn has_consumers(&self, secret: &ObjectKey) -> bool;
 
     /// Like [`Self::has_consumers`], but `None` after a failure.
@@ -113,7 +116,7 @@ pub trait Holders: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Whether anything but its own pods may have a present or earlier value of `secret`. A failure counts as a copy.
+    /// Whether anything but its own pods may have a present or earlier value of `secret`. A failed lookup returns true.
     #[deprecated(note = "the operator calls `inspect` with `Inquiry::is_deleted` instead")]
     async fn has_copies(&self, _secret: &ObjectKey) -> bool {
         true
@@ -138,19 +141,19 @@ impl PodAddress {
     }
 }
 
-/// The work on one [`Inquiry`]. Its calls can be cancelled and repeated.
+/// The searches and restarts for one [`Inquiry`]. Its calls can be cancelled and repeated.
 #[async_trait]
 pub trait Inspection: Send {
     /// Looks for whoever may hold an earlier value. A failure counts as a holder.
     async fn search(&mut self) -> Sighting;
 
-    /// If the only holders of the last search are copies and pods that no longer read the Secret, the Unix times
-    /// between which each has done so. They hold no value that the Secret had at another time.
+    /// For each holder of the last search, the Unix times between which it has read the Secret. It holds no value that
+    /// the Secret had at another time. `None` unless all holders are copies or pods that no longer read the Secret.
     fn stale_reads(&self) -> Option<Vec<RangeInclusive<i64>>> {
         None
     }
 
-    /// The other Secrets that the last search has to wait for.
+    /// The copies of the Secret that the last search has found to be stale, or to have stale consumers.
     fn stale_copies(&self) -> Vec<StaleCopy> {
         Vec::new()
     }
@@ -160,13 +163,13 @@ pub trait Inspection: Send {
         None
     }
 
-    /// Has `listener` called for each restart that it begins.
+    /// Registers `listener`, which is called for each restart that this inspection begins.
     fn on_restart(&mut self, _listener: RestartListener) {}
 
     /// Makes [`Self::restart`] continue with the consumers of these Secrets.
     fn include_copies(&mut self, _secrets: Vec<ObjectKey>) {}
 
-    /// Restarts only the consumers of these Secrets, side by side. A later [`Self::restart`] finds the result.
+    /// Restarts only the consumers of these Secrets, concurrently. A later [`Self::restart`] sees the result.
     async fn restart_copies(&mut self, _secrets: Vec<ObjectKey>) {}
 
     /// Restarts the stale workloads, and describes each step to `progress`.
@@ -186,7 +189,7 @@ pub struct StaleCopy {
 }
 
 impl StaleCopy {
-    /// Unless it `lacks_value`, only its consumers are behind.
+    /// A copy in `secret`. If `lacks_value` is false, the copy has the new value and only its consumers are stale.
     pub fn new(secret: ObjectKey, lacks_value: bool) -> Self {
         Self { secret, lacks_value }
     }
@@ -201,20 +204,20 @@ pub enum Sighting {
         /// Whether a pod runs with the current value.
         is_in_use: bool,
     },
-    /// Nobody does, but a workload will need the current value, and no pod has worked with it yet.
+    /// Nobody holds an earlier value, but a workload will need the current one, and no pod has worked with it yet.
     Untried,
-    /// Somebody may.
+    /// Somebody may hold an earlier value.
     Holders {
-        /// The first finding.
+        /// A description of the first holder.
         obstacle: String,
-        /// The objects.
+        /// The names of the objects that may hold one.
         names: Vec<String>,
     },
-    /// Somebody may, and neither a restart nor time will change that.
+    /// Somebody may hold an earlier value, and neither a restart nor time will change that.
     Stuck {
-        /// The first such finding, with what a person can do.
+        /// A description of the first such holder, with what a person can do.
         obstacle: String,
-        /// The objects.
+        /// The names of the objects that may hold one.
         names: Vec<String>,
     },
 }
@@ -225,10 +228,10 @@ pub enum Sighting {
 pub enum Rollout {
     /// No workload needs a restart any more.
     Complete,
-    /// One cannot be restarted now, for this reason.
+    /// A workload cannot be restarted now, for this reason.
     Incomplete(String),
-    /// One cannot be restarted until a person acts, for this reason.
+    /// A workload cannot be restarted until a person acts, for this reason.
     Stuck(String),
-    /// One has failed with the new value. Unless the inquiry is urgent, the others were left alone.
+    /// A workload has failed with the new value. Unless the inquiry is urgent, the others were left alone.
     Failed(String),
 }

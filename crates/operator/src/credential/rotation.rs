@@ -20,30 +20,31 @@ use super::ledger::{self, Ledger, Records};
 use super::plan::by_age::Reserved;
 use super::plan::sessions::SessionFacts;
 use super::plan::when_unused::{self, Refreshes, RotationFacts};
-use super::plan::{self, Observed, Occasion, Plan, history};
+use super::plan::{self, Action, Observed, Occasion, Plan, Returned, history};
 use crate::generated::provenance::Provenance;
 
-/// The result of one step.
+/// What one step of a rotation returns to the ExternalSecret's controller.
 #[derive(Default)]
 pub(crate) struct Step {
-    /// Those of the target.
+    /// The credentials that the target's annotation names.
     pub(crate) credentials: Credentials,
-    /// By the name of the GeneratorState.
+    /// The terms of the leases, by the name of their GeneratorState.
     pub(crate) terms: BTreeMap<String, Term>,
+    /// The rotation's record as it is now stored. `None` if the owner has no companion, or it is blocked.
     pub(crate) record: Option<Rotation>,
     /// The values that were undone, and that only a request delivers again.
     pub(crate) undone: Option<Undone>,
-    /// When it becomes urgent or stuck.
+    /// The times at which the next step is due without any event, such as when the rotation becomes urgent or stuck.
     pub(crate) deadlines: Vec<Timestamp>,
-    /// Why the values must not be replaced now.
+    /// Why a refresh must not replace the values now.
     pub(crate) hold: Option<String>,
-    /// Whether the companion cannot be written. No event tells when it can.
+    /// Whether the companion cannot be written. No watch event shows when it can be again.
     pub(crate) is_blocked: bool,
-    /// What pods may hold because a rotation is unfinished, even if the annotation is gone.
+    /// The credentials that pods may hold because a rotation is unfinished, even if `coffer.dev/retire` is gone.
     pub(crate) reserved: Reserved,
 }
 
-/// One ExternalSecret, with what its controller lends to a step.
+/// Runs the rotation steps of one ExternalSecret, with what its controller provides for them.
 pub(crate) struct Rotator<'a> {
     pub(crate) owner: Owner<'a>,
     pub(crate) searches: &'a Searches,
@@ -55,7 +56,7 @@ pub(crate) struct Rotator<'a> {
 }
 
 impl Rotator<'_> {
-    /// Only reads the terms.
+    /// The step of an owner that does not rotate. It stops any search, and only reads the terms of the target's leases.
     pub(crate) async fn without_rotation(&self, target: Option<Secret>) -> Result<Step, ApiError> {
         let key = &self.owner.object.key;
         self.searches.end(key);
@@ -65,12 +66,14 @@ impl Rotator<'_> {
         Ok(Step { terms: ledger::terms(&records), credentials, ..Step::default() })
     }
 
-    /// Takes the next step. Unless the owner rotates, it only keeps the record true for as long as that is needed.
+    /// Takes the next step of the rotation. If the owner no longer rotates, this only keeps the companion up to date
+    /// for as long as it is needed.
     pub(crate) async fn rotate(&mut self, target: Option<Secret>) -> Result<Step, ApiError> {
         let Owner { shared, object, policy, .. } = self.owner;
         let existing = shared.api.get::<Secret>(&SECRETS, &companion::key(object)).await?;
         let has_delivered =
             object.is_bound() || target.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
+
         let result = match existing.as_ref().map(Companion::read).transpose() {
             Ok(None) if !policy.rotates() => return self.without_rotation(target).await,
             Ok(None) if !has_delivered => {
@@ -80,16 +83,17 @@ impl Rotator<'_> {
             Ok(companion) => {
                 self.step(companion.unwrap_or_default(), existing.as_ref(), target.clone()).await
             }
-            Err(why) => Err(Failure::Lasting(why.to_owned())),
+            Err(why) => Err(Failure::Permanent(why.to_owned())),
         };
         match result {
             Ok(step) => Ok(step),
-            Err(Failure::Passing(error)) => Err(error),
-            Err(Failure::Lasting(why)) => self.blocked(existing.as_ref(), target, &why).await,
+            Err(Failure::Transient(error)) => Err(error),
+            Err(Failure::Permanent(why)) => self.blocked(existing.as_ref(), target, &why).await,
         }
     }
 
-    /// `existing` is the Secret from which `companion` was read.
+    /// Reads the ledger, observes, plans, and carries the plan out. `existing` is the Secret that `companion` was read
+    /// from.
     async fn step(
         &mut self,
         mut companion: Companion,
@@ -101,14 +105,14 @@ impl Rotator<'_> {
         let stored = companion.record.clone();
         history::count_restarts(&mut companion.record, self.searches.restarted(&object.key, &stored));
 
-        // The ledger. No refresh renews the target's hash while an undo is in force.
+        // Bring the ledger up to date. While an undo is in force, no refresh renews the target's hash.
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| self.refreshes.is_intact || companion.undone(it).is_some());
         let is_followed = self.follow(&mut companion, target.as_mut(), is_delivered).await?;
         let mut next_check = None;
         if let Some(target) = target.as_mut().filter(|_| is_followed) {
             let check = owner.check_predecessor(&self.searches.predecessor_checks, &mut companion, target);
-            next_check = Box::pin(check).await.map_err(Failure::Passing)?;
+            next_check = Box::pin(check).await.map_err(Failure::Transient)?;
         }
         let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
         let credentials = target.as_ref().and_then(|it| Credentials::of(&it.metadata, &object.key.name));
@@ -117,27 +121,26 @@ impl Rotator<'_> {
         owner
             .confirm(&mut ledger.records, named, is_followed, &self.refreshes.withheld)
             .await
-            .map_err(Failure::Passing)?;
-        if !policy.is_annotated
-            && !policy.is_leaving
-            && undone.is_none()
-            && !when_unused::needs_companion(&ledger)
-        {
+            .map_err(Failure::Transient)?;
+
+        let has_rotation = policy.is_annotated || policy.is_leaving || undone.is_some();
+        if !has_rotation && !when_unused::needs_companion(&ledger) {
             self.searches.end(&object.key);
             companion::delete(owner, existing).await?;
             return Ok(Step { credentials: credentials.unwrap_or_default(), ..Step::default() });
         }
 
-        // The facts and the plan.
+        // Gather the facts, and plan.
         let observation = owner.observe(&ledger, (target.as_ref(), named), &self.refreshes.undelivered).await;
-        let (seen, values) = observation.map_err(Failure::Passing)?;
+        let (seen, values) = observation.map_err(Failure::Transient)?;
         let subject = |record: &Rotation| searches::subject(owner, record, &values);
         let report =
             self.searches.report(owner, &ledger.companion.record, subject(&ledger.companion.record).as_ref());
         let clear_since = report.as_ref().ok().and_then(|it| it.clear_since);
-        let open = match report.as_ref().is_ok_and(|it| it.proof.is_some()) {
-            true => Box::pin(owner.open_sessions(&ledger.companion)).await.map_err(Failure::Passing)?,
-            false => None,
+        let open = if report.as_ref().is_ok_and(|it| it.proof.is_some()) {
+            Box::pin(owner.open_sessions(&ledger.companion)).await.map_err(Failure::Transient)?
+        } else {
+            None
         };
         let sessions =
             SessionFacts { findings: self.searches.session_findings(&object.key, clear_since), open };
@@ -161,36 +164,20 @@ impl Rotator<'_> {
 
         // The record is stored first, so that no undo can restore what the actions revoke.
         ledger.companion.record = next.record;
-        match ledger.companion.store(shared, object, existing, self.was_blocked).await {
-            // A receipt only informs, so it is no reason to hold a refresh.
-            Err(Failure::Lasting(_)) if ledger.companion.record.request != stored.request => {
-                ledger.companion.record.request.clone_from(&stored.request);
-                ledger.companion.store(shared, object, existing, self.was_blocked).await?;
-            }
-            result => result?,
-        }
+        self.store(&mut ledger.companion, existing, &stored).await?;
         let record = &ledger.companion.record;
         owner.announce(&stored, record);
         for (reason, message) in next.warnings {
             owner.event(Severity::Warning, reason, message);
         }
-        for (name, action) in actions {
-            ledger::write(&shared.api, &owner.beside(&name), action.edits())
-                .await
-                .map_err(Failure::Passing)?;
-        }
-        for credential in returned {
-            Box::pin(act::revoke::repeat(owner, credential)).await.map_err(Failure::Passing)?;
-        }
-        for name in named.into_iter().flat_map(Credentials::states) {
-            if ledger.records.get(name).is_some_and(|it| it.retirement.is_by_age() && !it.is_copy) {
-                Box::pin(act::upkeep::save_missing_values(owner, name)).await.map_err(Failure::Passing)?;
-            }
-        }
+        self.carry_out(actions, returned, named, &ledger.records).await.map_err(Failure::Transient)?;
+
+        // Start or stop the background tasks.
         self.searches.run(owner, record, subject(record).filter(|_| next.search));
         let watch =
             self.searches.watch(owner, &ledger.companion, next.watched, clear_since.filter(|_| next.search));
-        Box::pin(watch).await.map_err(Failure::Passing)?;
+        Box::pin(watch).await.map_err(Failure::Transient)?;
+
         Ok(Step {
             credentials: credentials.unwrap_or_default(),
             terms: ledger::terms(&ledger.records),
@@ -203,6 +190,48 @@ impl Rotator<'_> {
         })
     }
 
+    /// Stores `companion`. If that is denied, this tries again with the receipt of the `stored` record.
+    async fn store(
+        &self,
+        companion: &mut Companion,
+        existing: Option<&Secret>,
+        stored: &Rotation,
+    ) -> Result<(), Failure> {
+        let Owner { shared, object, .. } = self.owner;
+        match companion.store(shared, object, existing, self.was_blocked).await {
+            // A receipt only informs, so it is no reason to hold a refresh.
+            Err(Failure::Permanent(_)) if companion.record.request != stored.request => {
+                companion.record.request.clone_from(&stored.request);
+                companion.store(shared, object, existing, self.was_blocked).await
+            }
+            result => result,
+        }
+    }
+
+    /// Writes the plan's `actions`, repeats the revocations of `returned` credentials, and saves the values of the
+    /// `named` credentials that were issued before `coffer.dev/retire`.
+    async fn carry_out(
+        &self,
+        actions: BTreeMap<String, Action>,
+        returned: Vec<Returned>,
+        named: Option<&Credentials>,
+        records: &Records,
+    ) -> Result<(), ApiError> {
+        let owner = self.owner;
+        for (name, action) in actions {
+            ledger::write(&owner.shared.api, &owner.sibling_key(&name), action.edits()).await?;
+        }
+        for credential in returned {
+            Box::pin(act::revoke::repeat(owner, credential)).await?;
+        }
+        for name in named.into_iter().flat_map(Credentials::states) {
+            if records.get(name).is_some_and(|it| it.retirement.is_by_age() && !it.is_copy) {
+                Box::pin(act::upkeep::save_missing_values(owner, name)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes what the target has the current generation, and carries out a requested undo. Returns false if the target
     /// is missing or has values that no refresh has written.
     async fn follow(
@@ -213,11 +242,12 @@ impl Rotator<'_> {
     ) -> Result<bool, Failure> {
         let owner = self.owner;
         let request = companion.undo.clone();
-        // The values of a predecessor or from a backup are about to be replaced, and pods may have them.
+        // Values from a predecessor or a backup count too. They are about to be replaced, and pods may have them.
         let is_generated =
             |secret: &Secret| Provenance::of(secret, owner.object).is_some_and(|it| it.is_in(secret));
         let target = target.filter(|it| is_delivered || is_generated(it));
         let is_followed = target.is_some();
+
         if let Some(target) = target {
             let stored = companion.record.current().map(|it| it.number);
             owner.follow(companion, target).await?;
@@ -231,13 +261,15 @@ impl Rotator<'_> {
                 owner.follow(companion, target).await?;
             }
         }
+
         if let Some(request) = request {
             companion.note_undo(owner.object, &request);
         }
         Ok(is_followed)
     }
 
-    /// Holds the refreshes, because the values that they would replace cannot be recorded.
+    /// The step when the companion cannot be read or written. It holds the refreshes, because the values that they
+    /// would replace cannot be recorded.
     async fn blocked(
         &self,
         existing: Option<&Secret>,
@@ -249,6 +281,7 @@ impl Rotator<'_> {
             companion::key(self.owner.object).name
         );
         self.owner.event(Severity::Warning, "RotationBlocked", &hold);
+
         let stored = existing.and_then(|it| Companion::read(it).ok());
         // An undo outlasts the annotation, also if its record cannot be read or is not written yet.
         let is_undoing = existing.and_then(companion::undo_request).is_some();

@@ -1,6 +1,6 @@
 //! The mistakes in the annotations of an ExternalSecret that stop its refreshes. Pure.
 //!
-//! The controller, the plan and the validator of manifests all ask here, so they cannot disagree.
+//! The controller, the plan and the validator of manifests all call this module, so they cannot disagree.
 
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::names::{self, Kind, Mistake, values};
@@ -11,7 +11,8 @@ use coffer_resolver::spec::{ExternalSecret, Spec};
 use super::ledger::owner::{is_annotated, is_rotatable};
 use super::observe::login::Setting;
 
-/// The values that cannot be parsed, followed by those that do not fit `spec` or each other.
+/// The invalid annotations of `object`: first those that cannot be parsed, then those that do not fit `spec` or each
+/// other.
 pub(crate) fn errors(object: &ExternalSecret, spec: &Spec) -> Vec<Mistake> {
     let mut errors = names::mistakes(Kind::ExternalSecret, &Labels::new(), &object.annotations);
     errors.retain(|mistake| mistake.is_error);

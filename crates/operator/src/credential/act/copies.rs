@@ -1,5 +1,5 @@
-//! Brings the copies of a rotated Secret along: it refreshes those that this operator syncs, and chooses those whose
-//! consumers are restarted.
+//! Updates the copies of a rotated Secret. It refreshes the copies that this operator syncs, and chooses the copies
+//! whose consumers are restarted.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,22 +14,24 @@ use crate::context::shared::Shared;
 use crate::credential::holders::{Inquiry, StaleCopy};
 use crate::credential::ledger::owner::is_annotated;
 
-/// The shortest pause between two searches of [`Follower::hurry`].
+/// The shortest pause between two searches of [`CopyRefresher::catch_up`].
 const PAUSE: Duration = Duration::from_secs(2);
 
+/// Tracks the other Secrets that hold a value of one rotated Secret, and has their ExternalSecrets refreshed.
 #[derive(Clone)]
-pub(crate) struct Follower {
+pub(crate) struct CopyRefresher {
     shared: Arc<Shared>,
-    /// How many searches have found each copy without the value.
+    /// For each copy, the number of searches that have found it without the new value.
     lags: HashMap<ObjectKey, u64>,
 }
 
-impl Follower {
+impl CopyRefresher {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self { shared, lags: HashMap::new() }
     }
 
-    /// The copies that have the value, in the namespaces of rotations. One with its own rotation or pause keeps to that.
+    /// The copies whose consumers may be restarted: they have the new value, and are in a namespace with rotations. A
+    /// copy whose ExternalSecret rotates by itself or is paused is left out.
     pub(crate) fn restartable(&self, copies: &[StaleCopy]) -> Vec<ObjectKey> {
         let has_own_rule =
             |it: &Arc<ExternalSecret>| is_annotated(it) || rotation::is_paused(&it.annotations);
@@ -41,8 +43,10 @@ impl Follower {
             .collect()
     }
 
-    /// Requests the refreshes that are due, and returns whether there was one. A store can get the value late or
-    /// never, so a request is repeated after the second search, the fourth, the eighth and so on.
+    /// Requests a refresh of the copies that lack the new value, and returns whether any request was due.
+    ///
+    /// A store can get the value late or never, so a request is repeated after the second search, the fourth, the
+    /// eighth and so on.
     pub(crate) async fn refresh(&mut self, copies: &[StaleCopy]) -> bool {
         let mut due = Vec::new();
         for copy in copies.iter().filter(|it| it.lacks_value) {
@@ -65,9 +69,9 @@ impl Follower {
         !due.is_empty()
     }
 
-    /// Follows the copies with its own searches until none is behind. That runs beside the target's restarts when
-    /// the earlier credential has ended.
-    pub(crate) async fn hurry(mut self, inquiry: &Inquiry) {
+    /// Searches, refreshes copies and restarts their consumers until no copy is stale. This runs alongside the target's
+    /// restarts when the earlier credential has ended or is about to.
+    pub(crate) async fn catch_up(mut self, inquiry: &Inquiry) {
         let Some(rotations) = &self.shared.settings.rotations else { return };
         let mut inspection = rotations.holders.inspect(inquiry.clone());
         let begun = self.shared.clock.monotonic();
@@ -85,6 +89,7 @@ impl Follower {
         }
     }
 
+    /// The ExternalSecrets that write `secret` and are not being deleted.
     fn writers(&self, secret: &ObjectKey) -> Vec<Arc<ExternalSecret>> {
         let cache = &self.shared.caches.external_secrets;
         cache.select(&secret.namespace, |_, it| {

@@ -1,4 +1,5 @@
-//! Brings the ledger up to date with what the target has. A refresh cannot, if it is killed or gets no response.
+//! Brings the ledger up to date with the values in the target. A refresh cannot be relied on for that, because it can
+//! be killed or get no response to its write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,50 +20,74 @@ use crate::generated::provenance::{self, Provenance};
 use crate::generator;
 
 impl Owner<'_> {
-    /// Records the values of `target` in `companion`, and makes the target name its credentials and its companion.
+    /// Makes the values of `target` the current generation of `companion`, and updates the target so that its
+    /// annotation names its credentials and its companion. The caller stores `companion`.
     pub(crate) async fn follow(&self, companion: &mut Companion, target: &mut Secret) -> Result<(), Failure> {
-        let (shared, name) = (self.shared, &self.object.key.name);
-        let provenance = Provenance::of(target, self.object).filter(|it| it.is_in(target));
-        let keys = provenance.map(|it| it.keys().iter().cloned().collect());
-        let keys = keys.unwrap_or_else(|| self.written_keys(companion, target));
+        let name = &self.object.key.name;
+        let keys = match Provenance::of(target, self.object).filter(|it| it.is_in(target)) {
+            Some(provenance) => provenance.keys().iter().cloned().collect(),
+            None => self.written_keys(companion, target),
+        };
         let values = target.data.iter().filter(|(key, _)| keys.contains(*key));
         let values: SecretMap = values.map(|(key, value)| (key.clone(), value.clone())).collect();
+
+        // If the target has lost its annotation but not its values, the companion still knows the credentials.
         let current = companion.record.current().filter(|it| companion.values(it) == Some(&values));
         let remembered = current.and_then(rotation::Generation::credentials);
-        let found = Credentials::of(&target.metadata, name);
+        let annotated = Credentials::of(&target.metadata, name);
         let mut states = Vec::new();
-        if let Some(mut record) = found.clone().or(remembered) {
-            record.companion = companion::key(self.object).name;
-            if found.as_ref() != Some(&record) {
-                let mut wanted = target.clone();
-                record.write(&mut wanted.metadata, name);
-                if shared.settings.record_key_changes {
-                    key_changes::record(target, &mut wanted, shared.clock.now());
-                }
-                let manager = managed::field_manager(self.object, Some(target));
-                *target = shared.api.update(&SECRETS, &self.object.target(), &wanted, &manager).await?;
+        if let Some(mut credentials) = annotated.clone().or(remembered) {
+            credentials.companion = companion::key(self.object).name;
+            if annotated.as_ref() != Some(&credentials) {
+                self.annotate_target(target, &credentials).await?;
             }
-            for (key, credential) in record.entries.iter().filter(|(_, it)| !it.state.is_empty()) {
-                let is_known =
-                    companion.record.generations.iter().any(|it| it.states.contains(&credential.state));
-                if is_known || self.is_recorded(key, credential).await? {
-                    states.push(credential.state.clone());
-                }
-            }
+            states = self.recorded_states(companion, &credentials).await?;
         }
         let carried =
-            self.carried_over(&companion.record, &values, &states).await.map_err(Failure::Passing)?;
+            self.carried_over(&companion.record, &values, &states).await.map_err(Failure::Transient)?;
         states.extend(carried);
+
+        // An undo puts these annotations back together with the values.
         let names = [provenance::annotation(self.object), credentials::annotation(name)];
         let annotations =
             names.into_iter().filter_map(|name| Some((target.annotation(&name)?.to_owned(), name)));
         let annotations = annotations.map(|(text, name)| (name, text)).collect();
         let checked = Checked::of(&target.metadata);
-        companion.follow(Delivered { values, states, annotations, checked }, shared.clock.now());
+        companion.follow(Delivered { values, states, annotations, checked }, self.shared.clock.now());
         Ok(())
     }
 
-    /// The keys of a target without a provenance. One that a person has added is no new value.
+    /// Writes `credentials` into the annotation of `target`, and replaces `target` with the stored result.
+    async fn annotate_target(&self, target: &mut Secret, credentials: &Credentials) -> Result<(), ApiError> {
+        let mut wanted = target.clone();
+        credentials.write(&mut wanted.metadata, &self.object.key.name);
+        if self.shared.settings.record_key_changes {
+            key_changes::record(target, &mut wanted, self.shared.clock.now());
+        }
+
+        let manager = managed::field_manager(self.object, Some(target));
+        *target = self.shared.api.update(&SECRETS, &self.object.target(), &wanted, &manager).await?;
+        Ok(())
+    }
+
+    /// The GeneratorStates that `credentials` names, if they exist or a generation of `companion` lists them.
+    async fn recorded_states(
+        &self,
+        companion: &Companion,
+        credentials: &Credentials,
+    ) -> Result<Vec<String>, Failure> {
+        let mut states = Vec::new();
+        for (key, credential) in credentials.entries.iter().filter(|(_, it)| !it.state.is_empty()) {
+            let is_listed = companion::is_listed(&companion.record, &credential.state);
+            if is_listed || self.is_recorded(key, credential).await? {
+                states.push(credential.state.clone());
+            }
+        }
+        Ok(states)
+    }
+
+    /// The keys that the owner has written, in a target without a valid provenance. A key that a person has added is
+    /// left out, so that it does not start a new generation.
     fn written_keys(&self, companion: &Companion, target: &Secret) -> BTreeSet<String> {
         let mut keys = managed::own_keys(self.object, self.spec, target);
         let written = Owned::of(self.object, target).data;
@@ -72,7 +97,8 @@ impl Owner<'_> {
         keys
     }
 
-    /// Whether `credential` has a GeneratorState. One from a backup or a clone may not, so its absence is no revocation.
+    /// Whether `credential` has a GeneratorState, which is created now for a lease of this owner. A credential from a
+    /// backup or a clone may have none, so a missing state does not mean that it was revoked.
     async fn is_recorded(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
         if credential.lease.is_some() && credential.owner == self.object.uid {
             return self.adopt(key, credential).await;
@@ -80,17 +106,15 @@ impl Owner<'_> {
         Ok(!ledger::read_records(*self, [credential.state.clone()].into()).await?.is_empty())
     }
 
-    /// Creates the GeneratorState of a lease that was issued before the annotation. Returns whether it has one now.
+    /// Creates the GeneratorState of a lease that was issued before the owner had `coffer.dev/retire`. Returns whether
+    /// the lease has a state now.
     async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
-        let (shared, object) = (self.shared, self.object);
+        let Self { shared, object, .. } = *self;
+        let records_leases = self.policy.retirement.awaits_holders() && shared.settings.generator_state;
         let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
-        let Some((_, reference)) =
-            reference.filter(|_| self.policy.retirement.awaits_holders() && shared.settings.generator_state)
-        else {
-            return Ok(false);
-        };
+        let Some((_, reference)) = reference.filter(|_| records_leases) else { return Ok(false) };
         let resolved = generator::resolve(shared, &object.key.namespace, reference).await;
-        let resolved = resolved.map_err(|error| Failure::Lasting(error.to_string()))?;
+        let resolved = resolved.map_err(|error| Failure::Permanent(error.to_string()))?;
         let Some((lease, term)) = credential.lease.as_ref().zip(credential.term) else { return Ok(false) };
 
         let note = Note {
@@ -101,6 +125,7 @@ impl Owner<'_> {
         let mut state = record::manifest(&object.reference(), key, &note, &resolved.resource, lease);
         state["metadata"]["name"] = credential.state.as_str().into();
         let state = ledger::edited(state, &[Edit::Confirm, Edit::Term(Term::new(term.expires, None, None))]);
+
         match ledger::create(&shared.api, &object.key, &state).await {
             Err(error) if error.is_not_found() => Ok(false),
             Err(error) if !error.is_already_exists() => Err(error.into()),
@@ -108,8 +133,11 @@ impl Owner<'_> {
         }
     }
 
-    /// Confirms the credentials that the target has or may have had, so that only undelivered ones stay unconfirmed.
-    /// Unless the target `is_followed`, it may have had any but the `withheld` ones.
+    /// Marks the credentials as confirmed that the target has or may have had, so that only undelivered ones stay
+    /// unconfirmed.
+    ///
+    /// `named` is the target's annotation. If the ledger does not reflect the target (`is_followed` is false), the
+    /// target may have had any credential except the `withheld` ones and those whose issue was interrupted.
     pub(crate) async fn confirm(
         &self,
         records: &mut Records,
@@ -131,9 +159,10 @@ impl Owner<'_> {
                 }
             }
         }
+
         for (name, record) in records {
             if record.awaits_confirmation() && names.contains(name) {
-                ledger::write(&self.shared.api, &self.beside(name), &[Edit::Confirm]).await?;
+                ledger::write(&self.shared.api, &self.sibling_key(name), &[Edit::Confirm]).await?;
                 Arc::make_mut(record).confirmed = true;
             }
         }

@@ -1,5 +1,5 @@
-//! Renews a lease for as long as its state is kept. Only its service can say that it has ended, because a clock may
-//! be wrong.
+//! Renews a lease for as long as its GeneratorState is kept. Only the service can say that a lease has ended, because a
+//! clock may be wrong.
 
 use std::time::Duration;
 
@@ -18,14 +18,16 @@ use crate::credential::observe::identity;
 use crate::credential::plan::expiry;
 use crate::generator::Resolved;
 
+/// What the controller does after [`renew`].
 pub(crate) enum Renewal {
-    /// The state was changed, and its event continues the work.
+    /// The GeneratorState was changed, and the watch event of that write continues the work.
     Written,
-    /// With the time until the next attempt, if it is a lease.
+    /// Nothing was written. This has the time until the next attempt, or `None` if the credential is not a lease.
     Wait(Option<Duration>),
 }
 
-/// Whether the service says that the lease of the GeneratorState `object` has ended, which is then recorded.
+/// Tries to renew the lease of the GeneratorState `object`, and returns whether the service no longer has it. A lost
+/// lease is recorded as expired.
 pub(crate) async fn is_lost(shared: &Shared, key: &ObjectKey, object: &Object) -> Result<bool, ApiError> {
     let stored = StoredState::new(shared, key, object);
     let Some((term, issuer)) = lease(&stored) else { return Ok(false) };
@@ -43,6 +45,7 @@ pub(crate) async fn renew(stored: &StoredState<'_>) -> Result<Renewal, ApiError>
     if !wait.is_zero() {
         return Ok(Renewal::Wait(Some(wait)));
     }
+
     let extended = extend(stored, term, &issuer).await;
     let subject = crate::context::probes::subject(GENERATOR_STATES.kind, stored.key);
     match &extended {
@@ -52,7 +55,8 @@ pub(crate) async fn renew(stored: &StoredState<'_>) -> Result<Renewal, ApiError>
 
     let new = match extended {
         Ok(Some(lifetime)) => Term::new(lifetime.expires, lifetime.limit, Some(now)),
-        // A replica that lags does not know a new lease either, so nothing is revoked, and it is asked twice.
+        // A replica that lags does not know a new lease either. So the lease only counts as expired, and its record
+        // goes after a second such response.
         Ok(None) if now < term.expires => expired(now),
         Ok(None) => return forget(stored).await.map(|()| Renewal::Written),
         Err(_) if term.failing => return Ok(Renewal::Wait(Some(expiry::retry(term, now)))),
@@ -66,16 +70,17 @@ pub(crate) async fn renew(stored: &StoredState<'_>) -> Result<Renewal, ApiError>
     stored.edit(&[Edit::Term(new)]).await.map(|()| Renewal::Written)
 }
 
+/// The term of a lease that has ended `now`.
 fn expired(now: Timestamp) -> Term {
     Term::new(now, Some(now), Some(now))
 }
 
-/// `None` unless the state is that of a lease which this operator renews.
+/// The term and the generator of the lease. `None` unless the state is that of a lease which this operator renews.
 fn lease(stored: &StoredState<'_>) -> Option<(Term, Resolved)> {
     stored.record.term.zip(stored.issuer().filter(|it| it.is_ours(stored.shared)))
 }
 
-/// `None` if the service no longer has the lease.
+/// Sends the renewal request, and returns the new lifetime. `None` if the service no longer has the lease.
 async fn extend(
     stored: &StoredState<'_>,
     term: Term,
@@ -84,7 +89,12 @@ async fn extend(
     let (_, context) = stored.shared.resolver.connections.generator_context(&stored.key.namespace);
     let known = Lifetime::new(term.expires, term.limit);
     let result = match identity::permitted_login(stored, issuer.clone()).await {
-        Ok(Ok(by)) => by.generator().renew(by.spec(), &stored.spec.state, known, &by.context(&context)).await,
+        Ok(Ok(resolved)) => {
+            resolved
+                .generator()
+                .renew(resolved.spec(), &stored.spec.state, known, &resolved.context(&context))
+                .await
+        }
         Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
         Err(error) => Err(ProviderError::Retryable(error.to_string())),
     };

@@ -1,4 +1,4 @@
-//! Records who has a credential, just before a deletion removes the only evidence of that.
+//! Records who holds a credential, just before a deletion removes the only evidence of that.
 
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -8,14 +8,14 @@ use crate::context::shared::Shared;
 use crate::context::view::View;
 use crate::credential::ledger::record::{Destination, GENERATOR_STATES, Note, Record};
 use crate::credential::ledger::{self, Edit};
-use crate::credential::observe::pushed::{Copies, is_copy, may_have, places_of};
+use crate::credential::observe::pushed::{PushedCopies, is_copy, may_have, places_of};
 use crate::credential::observe::readers::Readers;
 use crate::credential::plan;
 use crate::push_record::ledger::Receipt;
 use crate::push_record::object::PushSecret;
 
-/// Notes the copies of the target of `owner`, which is being deleted. A mirror goes with its source, and no later
-/// search would find its pods.
+/// Records in the GeneratorStates of `owner`, which is being deleted, which objects have copies of its target. A
+/// mirrored Secret is deleted with its source, and no later search would find its pods.
 pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Result<(), ApiError> {
     let target = owner.target();
     let now = shared.clock.now();
@@ -23,10 +23,12 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
         let is_searched = record.retirement.awaits_holders() && plan::depends_on_holders(record, now);
         (is_searched && record.owner_uid() == owner.uid).then(|| key.clone())
     });
-    // An emergency that is still open outlasts its request.
+
+    // The emergency is an annotation of the ExternalSecret, so the states have to record it before that is gone.
     for key in states.iter().filter(|key| ledger::leaked(owner).any(|name| name == key.name)) {
         ledger::write(&shared.api, key, &[Edit::Leaked]).await?;
     }
+
     let is_needed = !states.is_empty() && shared.caches.secrets.get(&target).is_some();
     let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| is_needed) else { return Ok(()) };
 
@@ -43,7 +45,8 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
         return search.await;
     }
 
-    // The target does not wait for the finalizer then, so holding that would only hold the tool that deletes a hook.
+    // In a foreground deletion, the target does not wait for the owner's finalizer. Holding that for the search would
+    // only block the deployment tool that deletes a hook.
     let key = owner.key.clone();
     tokio::spawn(coffer_runtime::lease::within_term(async move {
         if let Err(error) = search.await {
@@ -53,8 +56,8 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
     Ok(())
 }
 
-/// Makes the stores the holder of the credentials that they may have at `receipts`, which `object` is about to drop.
-/// Nothing else would show those copies afterwards. A rotation has its own search for copies.
+/// Marks the credentials that the stores may have at `receipts` as left there, because `object` is about to drop those
+/// receipts. Nothing else would show these copies afterwards. A rotation has its own search for copies.
 ///
 /// The API server must already show `receipts` as stale or `object` as being deleted. Otherwise two PushSecrets that
 /// give up one address could each rely on the other.
@@ -62,10 +65,12 @@ pub(crate) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt
     if !view.settings.generator_state || !receipts.iter().any(|receipt| is_copy(receipt)) {
         return Ok(());
     }
+
     let namespace = &object.meta.namespace;
-    let copies = Copies::read(view, namespace).await?;
+    let copies = PushedCopies::read(view, namespace).await?;
     for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
-        let (state, name) = (Record::of(&found), found.metadata.name.as_deref().unwrap_or_default());
+        let state = Record::of(&found);
+        let name = found.metadata.name.as_deref().unwrap_or_default();
         let (Some(Destination::Secret(secret)), Some(note)) = (&state.destination, Note::of(&found)) else {
             continue;
         };
@@ -97,9 +102,11 @@ pub(crate) async fn note_readers(
     {
         return Ok(());
     }
+
     let namespace = &object.meta.namespace;
     for found in view.list(GENERATOR_STATES.path(namespace, "", "")).await? {
-        let (state, name) = (Record::of(&found), found.metadata.name.as_deref().unwrap_or_default());
+        let state = Record::of(&found);
+        let name = found.metadata.name.as_deref().unwrap_or_default();
         let holds = |receipt: &&Receipt| match &state.destination {
             Some(Destination::Secret(secret)) => {
                 receipt.source() == Some(secret) && may_have(object, receipt, name, &state)
@@ -110,6 +117,7 @@ pub(crate) async fn note_readers(
         if places.is_empty() || state.retirement.awaits_holders() || state.deadline.is_some() {
             continue;
         }
+
         let key = ObjectKey::new(namespace, name);
         let readers = Readers::of(view, &places, (namespace, state.owner_uid()), &state.readers);
         let ids = &readers.ids(Some(&state)) | &state.readers;

@@ -1,4 +1,5 @@
-//! Tries the credential that a rotation replaces while it has holders, and records a cut-over if it has ended.
+//! Checks that the replaced credential still works while it has holders. If the server rejects it, this records a
+//! cut-over, so that all holders restart at once.
 
 use std::collections::HashMap;
 
@@ -13,13 +14,14 @@ use parking_lot::Mutex;
 
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::{Owner, check_interval};
-use crate::credential::plan::predecessor::{Checks, Evidence, are_accepted, relied_on};
+use crate::credential::plan::predecessor::{CheckResult, Checks, are_accepted, relied_on};
 
-/// By the ExternalSecret, the checks of its unfinished rotation.
+/// The schedule of the predecessor checks, for each ExternalSecret with an unfinished rotation.
 pub(crate) type AllChecks = Mutex<HashMap<ObjectKey, Checks>>;
 
 impl Owner<'_> {
-    /// Makes the check that is due, and returns the time of the next. `target` has the companion's current values.
+    /// Logs in with the replaced credential if a check is due, and returns the time of the next check. `target` must
+    /// have the companion's current values.
     pub(crate) async fn check_predecessor(
         &self,
         all: &AllChecks,
@@ -40,8 +42,8 @@ impl Owner<'_> {
             return Ok(Some(checks.due));
         }
 
-        let evidence = self.try_both(companion, earlier, current).await;
-        if let Some(next) = checks.after(evidence, interval, self.shared.clock.now()) {
+        let result = self.try_both(companion, earlier, current).await;
+        if let Some(next) = checks.after(result, interval, self.shared.clock.now()) {
             all.lock().insert(key.clone(), next);
             return Ok(Some(next.due));
         }
@@ -57,18 +59,25 @@ impl Owner<'_> {
         Ok(None)
     }
 
-    /// A missing database or a rule of the server rejects every login, so the current one has to work first.
-    async fn try_both(&self, companion: &Companion, earlier: &Generation, current: &Generation) -> Evidence {
+    /// Logs in with the current generation and then with the earlier one. A missing database or a server's rule rejects
+    /// every login, so the earlier one is tried only if the current one works.
+    async fn try_both(
+        &self,
+        companion: &Companion,
+        earlier: &Generation,
+        current: &Generation,
+    ) -> CheckResult {
         let Some((old, new)) = companion.values(earlier).zip(companion.values(current)) else {
-            return Evidence::Nothing;
+            return CheckResult::Nothing;
         };
         if !are_accepted(&self.try_generation(current, new).await) {
-            return Evidence::Nothing;
+            return CheckResult::Nothing;
         }
-        Evidence::of(&self.try_generation(earlier, old).await)
+        CheckResult::of(&self.try_generation(earlier, old).await)
     }
 
-    /// The restarts of other controllers read the target's annotation, and this rotation reads its record.
+    /// Records the cut-over twice: in the target's annotation for the restarts of other controllers, and in the
+    /// companion for this rotation.
     async fn record_cut_over(&self, companion: &mut Companion, target: &mut Secret) -> Result<(), ApiError> {
         let mut wanted = target.clone();
         Checked::CutOver.write(&mut wanted.metadata);

@@ -1,4 +1,4 @@
-//! Sends the request that revokes a credential, and asks the server whether it has worked.
+//! Sends the request that revokes a credential, and checks with the server whether it has worked.
 
 use coffer_model::secret::SecretMap;
 use coffer_providers::contract::{Cause, ProviderContext, ProviderError, Relation};
@@ -16,7 +16,8 @@ use crate::credential::plan::revocation::{Attempt, Evidence};
 use crate::credential::plan::{Returned, Revocable};
 use crate::generator::{Resolved, with_last_cause};
 
-/// `progress` has what the earlier attempts have learned from the server, and is kept current.
+/// Tries once to revoke the credential of `stored`, and collects the evidence of its end. `progress` has what earlier
+/// attempts have learned from the server, and is updated.
 pub(crate) async fn attempt(
     stored: &StoredState<'_>,
     saved: Option<&Saved>,
@@ -36,7 +37,7 @@ pub(crate) async fn attempt(
     let issuer = match identity::permitted_login(stored, issuer).await? {
         Ok(issuer) => issuer,
         Err(unknown) => {
-            // Waiting for the generator gains nothing after the lease's term, so its end is reported as unconfirmed.
+            // After the lease has expired, waiting for the generator gains nothing. Its end is reported as unconfirmed.
             let has_expired = stored.record.term.is_some_and(|it| it.expires <= stored.shared.clock.now());
             let evidence = if has_expired { Evidence::StaysValid } else { Evidence::Response };
             return Ok(Attempt {
@@ -48,19 +49,22 @@ pub(crate) async fn attempt(
             });
         }
     };
-    // The present spec has the corrections and the moves since the issue.
-    let (by, former) = match stored.present(&issuer).await? {
+
+    // The generator's present spec has any corrections since the issue. If it has moved to another server, the
+    // credential is revoked on both.
+    let (resolved, former) = match stored.present(&issuer).await? {
         Some((Relation::Moved, present)) => (present, Some(issuer)),
         Some((_, present)) => (present, None),
         None => (issuer, None),
     };
     let (recording, context) = stored.cleanup_context(saved);
 
-    let needs_confirmation = by.generator().needs_confirmation();
+    // A login before the request shows whether the check works for this credential at all.
+    let needs_confirmation = resolved.generator().needs_confirmation();
     let values = saved.filter(|it| needs_confirmation && !it.is_rendered).map(|it| &it.values);
     let mut is_rejected_already = false;
     if let Some(values) = values.filter(|_| !progress.has_passed) {
-        let outcome = check(&by, values, &context).await;
+        let outcome = check(&resolved, values, &context).await;
         progress.has_passed = outcome == Outcome::Accepted;
         is_rejected_already = matches!(outcome, Outcome::Rejected(_));
     }
@@ -68,13 +72,13 @@ pub(crate) async fn attempt(
     stored.shared.caches.external_secrets.wait_synced().await;
     let is_urgent = ledger::is_leaked(stored.shared, stored.key, &stored.record);
     let (observed, cause) = with_last_cause(&context);
-    let error = request(&by, &stored.spec.state, is_urgent, &observed, &proof).await.err();
+    let error = request(&resolved, &stored.spec.state, is_urgent, &observed, &proof).await.err();
     progress.has_request_succeeded |= error.is_none();
     // A token that is not known to have worked needs only one successful request. A service can reject the next.
     let is_unproven = values.is_some() && !stored.record.confirmed && !progress.has_passed;
     let error = error.filter(|_| !(is_unproven && progress.has_request_succeeded));
 
-    // The denial of a saved login can be a passing fault of the server, so only a login that is lost counts.
+    // The rejection of a saved login can be a transient fault of the server, so only a missing login counts.
     let lacks_login = error.is_some() && recording.explains(&ProviderError::NotFound);
     let has_no_response =
         matches!(error, Some(ProviderError::Retryable(_))) && !cause.is(Cause::StatementFailed);
@@ -85,12 +89,13 @@ pub(crate) async fn attempt(
     };
 
     let evidence = match values {
-        // Its values are gone, and the next survey shows whether the server still has it.
+        // The values of a credential that has returned are gone. The next survey shows whether the server still has it.
         _ if stored.record.has_returned => Evidence::Response,
-        // The command that revokes a leftover takes the end of its state, which has no holder, for a revocation.
+        // This arm excludes the state of a leftover, which has no destination, because the command that revokes a
+        // leftover takes the end of its state for a revocation.
         _ if cause.is(Cause::StaysValid) && stored.destination.is_some() => match saved {
             Some(saved)
-                if confirm(stored, &by, &saved.values, false, &context).await? == Evidence::Refused =>
+                if confirm(stored, &resolved, &saved.values, false, &context).await? == Evidence::Refused =>
             {
                 Evidence::Refused
             }
@@ -98,21 +103,23 @@ pub(crate) async fn attempt(
         },
         // The check has rejected it before this request, so another rejection would confirm nothing.
         Some(_) if is_unproven && is_rejected_already => Evidence::Response,
-        Some(values) => confirm(stored, &by, values, progress.has_passed, &context).await?,
+        Some(values) => confirm(stored, &resolved, values, progress.has_passed, &context).await?,
         None if needs_confirmation => Evidence::NoValues,
         None => Evidence::Response,
     };
+
     let [error, former_error] = [error, former_error].map(|it| it.map(|it| it.to_string()));
     Ok(Attempt { error, evidence, former_error, lacks_login, is_unreachable })
 }
 
-/// Gives a credential that has returned a GeneratorState, whose controller revokes it.
+/// Creates a GeneratorState for a revoked credential that its server has enabled again. The controller of that state
+/// then repeats the revocation.
 pub(crate) async fn repeat(
     owner: Owner<'_>,
     Returned { surveyor, mark, action }: Returned,
 ) -> Result<(), ApiError> {
     let Owner { shared, object, .. } = owner;
-    let Some(surveyor) = ledger::get(shared, &owner.beside(&surveyor)).await? else { return Ok(()) };
+    let Some(surveyor) = ledger::get(shared, &owner.sibling_key(&surveyor)).await? else { return Ok(()) };
     let note = Note {
         generator: Note::of(&surveyor).and_then(|it| it.generator),
         ..Note::new(Destination::target_of(object))
@@ -126,39 +133,44 @@ pub(crate) async fn repeat(
     }
 }
 
-/// The operator's only call that revokes a credential. An urgent one also ends its sessions.
+/// Sends the request that revokes a credential. No other code of the operator does. An urgent request also ends the
+/// credential's sessions.
 pub(super) async fn request(
-    by: &Resolved,
+    resolved: &Resolved,
     state: &Json,
     is_urgent: bool,
     context: &ProviderContext,
     _: &Revocable,
 ) -> Result<(), ProviderError> {
-    let context = &by.context(context);
-    match is_urgent {
-        true => by.generator().cleanup_urgently(by.spec(), state, context).await,
-        false => by.generator().cleanup(by.spec(), state, context).await,
+    let context = &resolved.context(context);
+    if is_urgent {
+        resolved.generator().cleanup_urgently(resolved.spec(), state, context).await
+    } else {
+        resolved.generator().cleanup(resolved.spec(), state, context).await
     }
 }
 
-/// A service can refuse every token, so a refusal counts only if the same check passes the successor, or has just
-/// passed this credential.
+/// Logs in with the revoked `values` to see whether they have stopped working.
+///
+/// A service can reject every token, so a rejection counts only if the same check accepts the successor. Without a
+/// successor, it counts if the check accepted these values before the request (`has_passed`).
 async fn confirm(
     stored: &StoredState<'_>,
-    by: &Resolved,
+    resolved: &Resolved,
     values: &SecretMap,
     has_passed: bool,
     context: &ProviderContext,
 ) -> Result<Evidence, ApiError> {
     let inconclusive = |why: &str| Evidence::Inconclusive(format!("its revocation is not confirmed: {why}"));
-    match check(by, values, context).await {
+    match check(resolved, values, context).await {
         Outcome::Accepted => return Ok(Evidence::Accepted),
         Outcome::Rejected(_) => {}
         Outcome::Unreachable(why) => return Ok(inconclusive(&why)),
         _ => return Ok(inconclusive("its check has no result")),
     }
-    let check_works = match successor(stored, by).await? {
-        Some(values) => check(by, &values, context).await == Outcome::Accepted,
+
+    let check_works = match successor(stored, resolved).await? {
+        Some(values) => check(resolved, &values, context).await == Outcome::Accepted,
         None => has_passed,
     };
     Ok(if check_works {
@@ -168,14 +180,16 @@ async fn confirm(
     })
 }
 
-async fn check(by: &Resolved, values: &SecretMap, context: &ProviderContext) -> Outcome {
-    by.check(values, context)
+async fn check(resolved: &Resolved, values: &SecretMap, context: &ProviderContext) -> Outcome {
+    resolved
+        .check(values, context)
         .await
         .unwrap_or_else(|| Outcome::Unreachable("its generator has no check".to_owned()))
 }
 
-/// The values of the latest credential in the same destination. That of another service is never sent to this one.
-async fn successor(stored: &StoredState<'_>, by: &Resolved) -> Result<Option<SecretMap>, ApiError> {
+/// The values of the latest kept credential that has the same destination or generator entry, and the same server. A
+/// credential of another server is never sent to this one.
+async fn successor(stored: &StoredState<'_>, resolved: &Resolved) -> Result<Option<SecretMap>, ApiError> {
     let shared = stored.shared;
     let mut candidates = shared.caches.generator_states.select(&stored.key.namespace, |key, state| {
         let is_kept = state.confirmed && !state.deleting && state.deadline.is_none() && key != stored.key;
@@ -189,7 +203,7 @@ async fn successor(stored: &StoredState<'_>, by: &Resolved) -> Result<Option<Sec
     for (_, key) in candidates.iter().rev() {
         let state = ledger::get(shared, key).await?;
         let issuer = state.and_then(|it| Resolved::recorded(shared, &it.spec["resource"]));
-        if issuer.is_some_and(|it| it.relation(by) == Relation::SameServer) {
+        if issuer.is_some_and(|it| it.relation(resolved) == Relation::SameServer) {
             let saved = Saved::read(&shared.api, key).await?;
             return Ok(saved.filter(|(it, _)| !it.is_rendered).map(|(it, _)| it.values));
         }

@@ -10,9 +10,9 @@ use coffer_runtime::queue::{Urgency, WorkQueue};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::copies::Follower;
+use super::copies::CopyRefresher;
 use super::predecessor::AllChecks;
-use super::restart::{Visit, Visitor};
+use super::restart::{RestartTask, Restarter};
 use super::sessions::{self, Assignment, Watcher, Watches};
 use crate::credential::holders::{Inquiry, Rotations};
 use crate::credential::ledger::companion::Companion;
@@ -22,15 +22,17 @@ use crate::credential::plan::findings::Report;
 use crate::credential::plan::sessions::{Finding, WatchedLogin};
 use crate::credential::plan::when_unused::urgency;
 
+/// The obstacle of a rotation in a namespace where the operator does not rotate.
 pub(crate) const UNCOVERED: &str = "the operator's --rotation-namespaces does not include this namespace, and no --rotation-namespace-selector matches it";
 
+/// The background tasks of all rotations, by the key of their ExternalSecret.
 pub(crate) struct Searches {
     /// The queue of ExternalSecrets, which a task wakes when its report changes.
     queue: Arc<WorkQueue<ObjectKey, u64>>,
     stop: CancellationToken,
-    running: Mutex<HashMap<ObjectKey, Visit>>,
+    running: Mutex<HashMap<ObjectKey, RestartTask>>,
     watches: Mutex<HashMap<ObjectKey, Watches>>,
-    /// They end with the search, because only a credential with holders is checked.
+    /// The checks of replaced credentials. They end with the search, because only a credential with holders is checked.
     pub(crate) predecessor_checks: AllChecks,
 }
 
@@ -48,6 +50,7 @@ impl Searches {
         }
     }
 
+    /// Stops the tasks and the checks of the ExternalSecret `owner`.
     pub(crate) fn end(&self, owner: &ObjectKey) {
         self.running.lock().remove(owner);
         self.watches.lock().remove(owner);
@@ -58,11 +61,11 @@ impl Searches {
     pub(crate) fn restarted(&self, owner: &ObjectKey, record: &Rotation) -> BTreeSet<String> {
         let number = record.current().map(|it| it.number);
         let running = self.running.lock();
-        let visit = running.get(owner).filter(|it| Some(it.subject.0) == number);
-        visit.map(|it| it.restarted.lock().clone()).unwrap_or_default()
+        let task = running.get(owner).filter(|it| Some(it.subject.0) == number);
+        task.map(|it| it.restarted.lock().clone()).unwrap_or_default()
     }
 
-    /// The findings about `subject`, or why there can be none. A task for another subject is ended.
+    /// What the task has found about `subject`, or why there can be no search. A task for another subject is stopped.
     pub(crate) fn report(
         &self,
         owner: Owner<'_>,
@@ -76,15 +79,16 @@ impl Searches {
                 ..Report::default()
             });
         }
+
         let mut running = self.running.lock();
-        let visit = running.get(&owner.object.key).filter(|it| Some(&it.subject) == subject);
-        Ok(visit.and_then(|it| it.report(owner.shared.clock.monotonic())).unwrap_or_else(|| {
+        let task = running.get(&owner.object.key).filter(|it| Some(&it.subject) == subject);
+        Ok(task.and_then(|it| it.report(owner.shared.clock.monotonic())).unwrap_or_else(|| {
             running.remove(&owner.object.key);
             Report::waiting()
         }))
     }
 
-    /// Keeps a task running for `subject`, or for nothing.
+    /// Starts a task for `subject` unless one is running. Without a subject, this stops the owner's tasks.
     pub(crate) fn run(&self, owner: Owner<'_>, record: &Rotation, subject: Option<Subject>) {
         let Owner { shared, object, .. } = owner;
         let (Some(subject), Ok(rotations)) = (subject, settings(owner)) else { return self.end(&object.key) };
@@ -94,8 +98,8 @@ impl Searches {
 
         let (_, inquiry) = &subject;
         let replaces_values = !record.previous().is_empty() || !inquiry.issued.is_empty();
-        let visitor = Visitor {
-            follower: replaces_values.then(|| Follower::new(shared.clone())),
+        let restarter = Restarter {
+            copy_refresher: replaces_values.then(|| CopyRefresher::new(shared.clone())),
             inspection: rotations
                 .holders
                 .inspect(Inquiry { known: record.holders.clone(), ..inquiry.clone() }),
@@ -104,11 +108,13 @@ impl Searches {
             halt: Some(record.halt.clone()).filter(|halt| !halt.is_empty() && !inquiry.is_urgent),
         };
         let recorder = shared.recorder.clone();
-        let visit = Visit::start(subject, visitor, recorder, self.waker(owner), self.interruption(owner));
-        self.running.lock().insert(object.key.clone(), visit);
+        let task =
+            RestartTask::start(subject, restarter, recorder, self.waker(owner), self.interruption(owner));
+        self.running.lock().insert(object.key.clone(), task);
     }
 
-    /// What the watches have found since the search has been clear. A task from another time is ended.
+    /// What the session watches have found since the searches stopped finding holders at `clear_since`. A task that was
+    /// started for another such time is stopped.
     pub(crate) fn session_findings(&self, owner: &ObjectKey, clear_since: Option<Duration>) -> Vec<Finding> {
         let mut all = self.watches.lock();
         let watches = all.get(owner).filter(|it| Some(it.subject.clear_since) == clear_since);
@@ -118,7 +124,7 @@ impl Searches {
         })
     }
 
-    /// Keeps a task running that watches the sessions of `logins`, for as long as the search stays clear.
+    /// Keeps a task running that watches the sessions of `logins`, for as long as the searches find no holder.
     pub(crate) async fn watch(
         &self,
         owner: Owner<'_>,
@@ -159,7 +165,7 @@ impl Searches {
         Ok(())
     }
 
-    /// Causes a reconcile of `owner`.
+    /// A callback that queues a reconcile of `owner`.
     fn waker(&self, owner: Owner<'_>) -> impl Fn() + Send + Sync + use<> {
         let queue = self.queue.clone();
         let key = owner.object.key.clone();
@@ -167,7 +173,7 @@ impl Searches {
         move || queue.add(key.clone(), lane, Urgency::Fresh)
     }
 
-    /// Ends when the operator stops, or becomes idle.
+    /// A future that completes when the operator stops or becomes idle.
     fn interruption(&self, owner: Owner<'_>) -> impl Future<Output = ()> + Send + use<> {
         let mut idle = owner.shared.idle.subscribe();
         let stop = self.stop.clone();
@@ -175,6 +181,7 @@ impl Searches {
     }
 }
 
+/// The settings of rotations, or why the operator does not rotate for `owner`.
 fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
     if !owner.policy.rotates() {
         return Err(format!("the annotation {RETIRE} was removed or is invalid"));
@@ -183,10 +190,12 @@ fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
     owner.shared.rotations_in(&owner.object.key.namespace).ok_or_else(|| UNCOVERED.to_owned())
 }
 
+/// What a task has to search for in the current generation of `record`. `None` if there is no generation.
 pub(crate) fn subject(owner: Owner<'_>, record: &Rotation, values: &SearchValues) -> Option<Subject> {
     let current = record.current()?;
     let is_emergency = owner.policy.is_emergency(record);
-    // The copies that can follow by themselves are found by their old values, so those count at first.
+    // Revoked values are ignored only once their copies have blocked the rotation. Until then, the search needs them to
+    // find the copies that can still be refreshed.
     let revoked = values.revoked.iter().filter(|_| !record.revoked_copies.is_empty());
     let inquiry = Inquiry {
         secret: owner.object.target(),

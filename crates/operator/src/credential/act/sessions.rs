@@ -1,4 +1,5 @@
-//! Watches the sessions of the replaced logins while a search finds no holder, in a task that only reports.
+//! Watches the server for sessions of the replaced logins while the searches find no holder. It runs in a task that
+//! writes no record and only publishes its findings.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,26 +21,29 @@ use crate::credential::plan::clients::Clients;
 use crate::credential::plan::findings::shortened;
 use crate::credential::plan::sessions::{Coverage, Finding, WatchedLogin};
 
-/// The pause after a failure, and that between two lists of the pods, is a tenth of the time so far, within these limits.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
-/// A watch that has had no connection for this long is blind. It keeps its place in the queue.
+/// The pause after a failure, and between two lists of the pods, is a tenth of the watch's age, but at least this.
+const MIN_PAUSE: Duration = Duration::from_secs(2);
+/// The upper limit of that tenth.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// A watch that has waited this long for a connection reports that it is blind, and continues to wait.
 const CONNECTION_WAIT: Duration = Duration::from_secs(30);
-/// No session is seen while the pods are listed, so that has a limit.
+/// The time limit for listing the pods, during which the watch sees no session.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A task ends when this changes.
+/// What a task watches. The task is replaced when this changes.
 #[derive(PartialEq)]
 pub(crate) struct Subject {
-    /// See `Report::clear_since`. The sessions of an earlier time may be those of a known holder.
+    /// Since when the searches have found no holder. Sessions from before may be those of a known holder.
     pub(crate) clear_since: Duration,
     pub(crate) logins: Vec<WatchedLogin>,
 }
 
-/// One login at the start of a task.
+/// One login that a new task has to watch.
 pub(crate) struct Assignment {
     pub(crate) login: WatchedLogin,
-    /// `None` if nothing can list its sessions.
+    /// Where the login's sessions are listed. `None` if nothing can list them.
     pub(crate) source: Option<SessionSource>,
+    /// The clients of the login that the companion has recorded.
     pub(crate) recorded: Vec<Client>,
 }
 
@@ -52,7 +56,7 @@ pub(crate) struct Watcher {
     pub(crate) settling_time: Duration,
 }
 
-/// A running task. Dropping this ends it.
+/// The handle of the task that watches the logins of one rotation. Dropping it aborts the task.
 pub(crate) struct Watches {
     pub(crate) subject: Subject,
     findings: Arc<Mutex<Vec<Finding>>>,
@@ -60,7 +64,7 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// `changed` is called after each change of the findings. The task ends with `interruption`.
+    /// Spawns the task. It calls `changed` after each change of its findings, and ends when `interruption` completes.
     pub(crate) fn start(
         clear_since: Duration,
         assignments: Vec<Assignment>,
@@ -101,15 +105,17 @@ impl Watches {
         Self { subject, findings, task: AbortOnDropHandle::new(task) }
     }
 
-    /// `None` if the task has ended.
+    /// The latest finding for each login. `None` if the task has ended.
     pub(crate) fn findings(&self) -> Option<Vec<Finding>> {
         (!self.task.is_finished()).then(|| self.findings.lock().clone())
     }
 }
 
+/// Receives the clients and the coverage of one login.
 type Publish<'a> = &'a (dyn Fn(Vec<Client>, Coverage, &WatchedLogin) + Sync);
 
 impl Watcher {
+    /// Watches one login, and reconnects after a failure if the login is due for revocation.
     async fn run(&self, Assignment { login, source, recorded }: Assignment, publish: Publish<'_>) {
         let Some(source) = source else { return publish(Vec::new(), Coverage::Complete, &login) };
         let begun = self.clock.monotonic();
@@ -133,7 +139,7 @@ impl Watcher {
 
 /// Why a connection gives no further lists.
 enum End {
-    /// Sessions say nothing about the credential.
+    /// The server's sessions say nothing about this kind of credential.
     NoSessions,
     Failed(ProviderError),
 }
@@ -144,11 +150,12 @@ struct LoginWatch<'a> {
     login: &'a WatchedLogin,
     publish: Publish<'a>,
     clients: Clients,
-    /// A monotonic time.
+    /// The monotonic time at which the watch began.
     begun: Duration,
 }
 
 impl LoginWatch<'_> {
+    /// Opens one connection, and reports the clients after each list of sessions until that connection ends.
     async fn run(&mut self, source: &SessionSource) -> Result<Infallible, End> {
         let clock = self.watcher.clock.clone();
         let mut opening = Box::pin(source.watch());
@@ -163,7 +170,7 @@ impl LoginWatch<'_> {
         let mut sessions = opened.map_err(End::Failed)?.ok_or(End::NoSessions)?;
 
         let mut next_lookup = Duration::ZERO;
-        // A server that fails after each first list adds no watched time, so it has to stay blind.
+        // The first list is not reported. A server that fails after it adds no watched time, so the watch stays blind.
         let mut is_first = true;
         loop {
             let list = sessions.next().await.map_err(End::Failed)?;
@@ -184,6 +191,7 @@ impl LoginWatch<'_> {
         }
     }
 
+    /// Finds the pods behind the clients' addresses, and releases the clients whose pod and workload are gone.
     async fn look_up_pods(&mut self) -> Result<(), ApiError> {
         let Watcher { holders, secret, .. } = self.watcher;
         let has_lost_pod = self.clients.locate(holders.pod_addresses(secret).await?);
@@ -193,11 +201,12 @@ impl LoginWatch<'_> {
         Ok(())
     }
 
+    /// Publishes the clients and the coverage. `failure` says why the watch gets no lists now.
     fn report(&self, failure: Option<String>) {
         let clients = self.clients.recorded();
         let has_settled = self.clients.has_settled(self.watcher.settling_time);
         let coverage = match failure {
-            // A hold cannot end without lists, so its message gives the cause.
+            // A client's hold cannot end without lists, so the message of that hold gives the cause.
             Some(why) if !has_settled || !clients.is_empty() => Coverage::Blind(shortened(&why)),
             _ if has_settled => Coverage::Complete,
             _ => Coverage::Partial,
@@ -206,7 +215,7 @@ impl LoginWatch<'_> {
     }
 
     fn pause(&self) -> Duration {
-        (self.watcher.clock.monotonic().saturating_sub(self.begun) / 10).clamp(PAUSE.0, PAUSE.1)
+        (self.watcher.clock.monotonic().saturating_sub(self.begun) / 10).clamp(MIN_PAUSE, MAX_PAUSE)
     }
 }
 

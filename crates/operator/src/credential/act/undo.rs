@@ -23,21 +23,22 @@ use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator;
 
-/// The proof that a generation is still valid, and that the companion has the values which it replaces.
+/// The proof that a generation is still valid, and that the companion has its values and those that it would replace.
 struct Restorable<'a> {
     generation: &'a Generation,
     values: &'a SecretMap,
     replaced: &'a SecretMap,
+    /// Whether every login check has just accepted the values.
     has_logged_in: bool,
 }
 
-/// The controller that otherwise writes the target.
+/// What an undo needs from the controller that normally writes the target.
 #[async_trait]
 pub(crate) trait TargetWriter: Sync {
-    /// Gives up the values that wait for their delivery, and forgets what the target has.
+    /// Discards the values that wait for their delivery, and the controller's cached knowledge of the target.
     async fn before_undo(&self, object: &ExternalSecret);
 
-    /// Takes these `keys` of `target` for its own write, so that it does not repair them.
+    /// Makes the controller treat these `keys` of `target` as its own write, so that it does not repair them.
     fn after_undo(&self, object: &ExternalSecret, target: &Secret, keys: Box<[String]>);
 }
 
@@ -55,15 +56,15 @@ pub(crate) async fn keep_original(
     let original = Delivered { values, states: Vec::new(), annotations: Default::default(), checked: None };
     companion.follow(original, shared.clock.now());
     match companion.store(shared, object, None, false).await {
-        Err(Failure::Passing(error)) if !error.is_already_exists() => Err(error),
+        Err(Failure::Transient(error)) if !error.is_already_exists() => Err(error),
         // The rotation reports a companion that cannot be written.
         _ => Ok(()),
     }
 }
 
 impl Owner<'_> {
-    /// Restores the generation that `request` names, if that is possible. `target` has the companion's current values.
-    /// Returns the new target.
+    /// Restores the generation whose number is in `request`, and returns the new target. Returns `None` if it is
+    /// restored already or cannot be. `target` must have the companion's current values.
     pub(crate) async fn undo(
         &self,
         writer: &dyn TargetWriter,
@@ -79,28 +80,34 @@ impl Owner<'_> {
             self.event(Severity::Warning, "UndoRefused", text);
             return Ok(None);
         };
+
         writer.before_undo(self.object).await;
         let restored = self.restore(&proof, target).await?;
         writer.after_undo(self.object, &restored, proof.values.keys().cloned().collect());
         Ok(Some(restored))
     }
 
+    /// Returns `None` unless the generation `number` is kept, none of its credentials has ended or is being revoked,
+    /// and no login check rejects it.
     async fn prove_restorable<'a>(
         &self,
         companion: &'a Companion,
         number: Option<u64>,
     ) -> Result<Option<Restorable<'a>>, ApiError> {
-        let (record, now) = (&companion.record, self.shared.clock.now());
+        let record = &companion.record;
+        let now = self.shared.clock.now();
         let generation =
             record.previous().iter().find(|it| Some(it.number) == number && it.is_restorable(now));
         let Some(generation) = generation else { return Ok(None) };
+
         for name in &generation.states {
-            let key = self.beside(name);
+            let key = self.sibling_key(name);
             let Some(object) = ledger::get(self.shared, &key).await? else {
                 return Ok(None);
             };
             let Record { deadline, term, .. } = Record::of(&object);
-            // A service that cannot be asked must not prolong the outage that the undo is to end.
+            // A lease whose service is unreachable counts as valid. That must not prolong the outage that the undo
+            // ends.
             if deadline.is_some()
                 || term.is_some_and(|term| term.expires <= now)
                 || Box::pin(super::lease::is_lost(self.shared, &key, &object)).await?
@@ -108,9 +115,11 @@ impl Owner<'_> {
                 return Ok(None);
             }
         }
+
         let values = companion.values(generation).filter(|values| !values.is_empty());
         let replaced = record.current().and_then(|current| companion.values(current));
         let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
+
         let mut outcomes = Box::pin(self.try_generation(generation, values)).await;
         if outcomes.is_empty() && generation.states.is_empty() {
             outcomes = Box::pin(self.try_hand_made(companion, generation)).await?;
@@ -122,7 +131,8 @@ impl Owner<'_> {
         Ok(Some(Restorable { generation, values, replaced, has_logged_in }))
     }
 
-    /// Runs the annotation's check, and that of each generator whose output the `values` contain.
+    /// Logs in with the `values` of `generation`. This runs the check of `coffer.dev/check-login`, and that of each
+    /// generator whose output the values contain.
     pub(super) async fn try_generation(&self, generation: &Generation, values: &SecretMap) -> Vec<Outcome> {
         let Self { object, spec, .. } = *self;
         let context = LoginContext::new(self.shared, object);
@@ -132,29 +142,35 @@ impl Owner<'_> {
         {
             outcomes.push(setting.try_login(&login, &context).await);
         }
+
         let mut earlier = Secret::new(&object.key.namespace, &object.target().name);
-        (earlier.data, earlier.metadata.annotations) = (values.clone(), Some(generation.annotations.clone()));
+        earlier.data = values.clone();
+        earlier.metadata.annotations = Some(generation.annotations.clone());
         let Some(provenance) = Provenance::of(&earlier, object) else { return outcomes };
         let generators = generator::resolve_all(self.shared, object, spec).await.unwrap_or_default();
         for source in writer::sources(spec) {
-            if let Some(Ok(by)) = generators.get(&source.index)
+            if let Some(Ok(resolved)) = generators.get(&source.index)
                 && let Some((generated, _)) = provenance.recover(&source, &earlier)
             {
-                outcomes.extend(by.check(&generated, &context.provider).await);
+                outcomes.extend(resolved.check(&generated, &context.provider).await);
             }
         }
         outcomes
     }
 
+    /// Writes the values and the annotations of the proven generation into `target`, and returns the stored Secret.
     async fn restore(
         &self,
         Restorable { generation, values, replaced, has_logged_in }: &Restorable<'_>,
         target: &Secret,
     ) -> Result<Secret, ApiError> {
         let Self { object, spec, .. } = *self;
-        let (mut wanted, now, name) = (target.clone(), self.shared.clock.now(), &object.key.name);
+        let name = &object.key.name;
+        let now = self.shared.clock.now();
+        let mut wanted = target.clone();
         wanted.data.retain(|key, _| !replaced.contains_key(key));
         wanted.data.extend(SecretMap::clone(values));
+
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         annotations
             .retain(|key, _| *key != provenance::annotation(object) && *key != credentials::annotation(name));
@@ -163,19 +179,22 @@ impl Owner<'_> {
         if *has_logged_in {
             Checked::Accepted.write(&mut wanted.metadata);
         }
-        // The next refresh counts from now, or it would end the undo at once.
-        // The import accepts only a later write than the recorded one, and a clock can go back.
+
+        // The write is dated now, or the next refresh would end the undo at once. It is also dated after the last
+        // recorded write, because the import accepts no earlier one and a clock can go back.
         let last = Provenance::of(target, object).and_then(|it| it.time()).max(object.status.refresh_time);
         let later = last
             .and_then(|it| it.checked_add(std::time::Duration::from_nanos(1)).ok())
             .map_or(now, |it| it.max(now));
         Provenance::restate(object, spec, values, later, &mut wanted);
+
         let mut record = Credentials::of(&wanted.metadata, name).unwrap_or_default();
         record.entries.values_mut().for_each(|credential| credential.since = now);
         record.write(&mut wanted.metadata, name);
         if self.shared.settings.record_key_changes {
             key_changes::record(target, &mut wanted, now);
         }
+
         let manager = managed::field_manager(object, Some(target));
         let stored = self.shared.api.update(&SECRETS, &object.target(), &wanted, &manager).await?;
         let text = format!("the values of generation {} were restored", generation.number);

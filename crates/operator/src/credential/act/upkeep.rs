@@ -23,12 +23,13 @@ use crate::internal;
 /// How often the copy of the administrator's login is brought up to date.
 const LOGIN_REFRESH: Duration = Duration::from_secs(300);
 
-/// Returns what is saved, if the values of the credential are known.
+/// Saves the credential's values and a current copy of the administrator's login. Returns what is saved, or `None` if
+/// this credential saves nothing or its values are not known.
 pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
     let Some(note) = Note::of(stored.object) else { return Ok(None) };
-    // The generators that save nothing have only this copy in memory.
+    // Cache the administrator's Secrets in memory. A generator that saves nothing has no other copy.
     for name in &note.logins {
-        stored.shared.resolver.connections.remember_credential(&stored.beside(name)).await;
+        stored.shared.resolver.connections.remember_credential(&stored.sibling_key(name)).await;
     }
     if !is_wanted(stored) {
         return Ok(None);
@@ -42,21 +43,20 @@ pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiE
         },
     };
     copy_login(stored, &note, &mut saved.login).await?;
-    let owner = stored
-        .record
-        .owner
-        .as_ref()
-        .and_then(|(name, _)| stored.shared.caches.external_secrets.get(&stored.beside(name)));
+
+    let owner = stored.record.owner.as_ref();
+    let owner =
+        owner.and_then(|(name, _)| stored.shared.caches.external_secrets.get(&stored.sibling_key(name)));
     let labels = owner.map(|it| stored.shared.own_labels_for(&it)).unwrap_or_default();
     saved.write(&stored.shared.api, stored.key, &stored.record.uid, secret.as_ref(), &labels).await;
     Ok(Some(saved))
 }
 
-/// Saves the values of a credential that was issued before the annotation. A Grafana token would otherwise be revoked
-/// when a store delivers it instead of its generator.
+/// Saves the values of a credential that was issued before its owner had `coffer.dev/retire`. Without them, a Grafana
+/// token would be revoked when a store delivers it instead of its generator.
 pub(crate) async fn save_missing_values(owner: Owner<'_>, name: &str) -> Result<(), ApiError> {
     let shared = owner.shared;
-    let key = owner.beside(name);
+    let key = owner.sibling_key(name);
     if owner.saved(name).await?.is_none()
         && let Some(object) = ledger::get(shared, &key).await?
         && let stored = StoredState::new(shared, &key, &object)
@@ -70,7 +70,7 @@ pub(crate) async fn save_missing_values(owner: Owner<'_>, name: &str) -> Result<
 /// The time until [`save`] has to run again.
 pub(crate) fn next(stored: &StoredState<'_>, note: &Note, is_saved: bool) -> Option<Duration> {
     if is_wanted(stored) && !is_saved {
-        // No event of the state tells when the companion has its values.
+        // The state gets no watch event when the companion receives its values, so this polls with a growing pause.
         let created = stored.object.metadata.creation_timestamp.as_ref()?.0;
         return Some(
             schedule::span(created, stored.shared.clock.now()).clamp(Duration::from_secs(1), LOGIN_REFRESH),
@@ -79,6 +79,7 @@ pub(crate) fn next(stored: &StoredState<'_>, note: &Note, is_saved: bool) -> Opt
     (!note.logins.is_empty()).then_some(LOGIN_REFRESH)
 }
 
+/// Whether this operator keeps the values of the credential in a Secret of their own.
 fn is_wanted(stored: &StoredState<'_>) -> bool {
     !stored.record.is_copy
         && stored
@@ -86,11 +87,11 @@ fn is_wanted(stored: &StoredState<'_>) -> bool {
             .is_some_and(|it| it.is_ours(stored.shared) && stored.record.retirement.saves_values_of(&it))
 }
 
-/// An object that has been deleted keeps its last copy.
+/// Updates `login` from the administrator's Secrets and the CA ConfigMaps. The copy of a deleted object is kept.
 async fn copy_login(stored: &StoredState<'_>, note: &Note, login: &mut SavedLogin) -> Result<(), ApiError> {
     let api = &stored.shared.api;
     for name in &note.logins {
-        if let Some(secret) = api.get::<Secret>(&SECRETS, &stored.beside(name)).await? {
+        if let Some(secret) = api.get::<Secret>(&SECRETS, &stored.sibling_key(name)).await? {
             let mut copy = Secret::new(&stored.key.namespace, name);
             copy.data = secret.data;
             copy.metadata.labels = secret.metadata.labels;
@@ -98,7 +99,7 @@ async fn copy_login(stored: &StoredState<'_>, note: &Note, login: &mut SavedLogi
         }
     }
     for name in authorities(&stored.spec.resource) {
-        if let Some(map) = api.get::<ConfigMap>(&CONFIG_MAPS, &stored.beside(name)).await? {
+        if let Some(map) = api.get::<ConfigMap>(&CONFIG_MAPS, &stored.sibling_key(name)).await? {
             login.config_maps.insert(name.to_owned(), map.data.unwrap_or_default());
         }
     }
@@ -115,7 +116,7 @@ fn authorities(generator: &Json) -> Vec<&str> {
 /// Recovers the values that were not saved at their issue, such as those of an earlier release or an adopted lease.
 async fn recover(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
     let Some(Destination::Secret(target)) = &stored.destination else { return Ok(None) };
-    let sections = match Record::read(&stored.shared.api, &stored.beside(target)).await {
+    let sections = match Record::read(&stored.shared.api, &stored.sibling_key(target)).await {
         Err(internal::Error::Api(_, error)) => return Err(error),
         record => record.map(|it| it.sections).unwrap_or_default(),
     };
@@ -128,11 +129,12 @@ async fn recover(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
     }
 }
 
-/// The record of a target has only its current values.
+/// Recovers the values from the owner's companion, which also has earlier generations. If the generator's output cannot
+/// be extracted, this returns the rendered values of the generation.
 async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
     let Some((owner, _)) = &stored.record.owner else { return Ok(None) };
     let companion =
-        stored.shared.api.get::<Secret>(&SECRETS, &stored.beside(&rotation::companion(owner))).await?;
+        stored.shared.api.get::<Secret>(&SECRETS, &stored.sibling_key(&rotation::companion(owner))).await?;
     let Some(companion) = companion.and_then(|it| Companion::read(&it).ok()) else { return Ok(None) };
     let generations = &companion.record.generations;
     let Some(generation) = generations.iter().rfind(|it| it.states.contains(&stored.key.name)) else {
@@ -143,7 +145,7 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
     target.data = companion.values(generation).cloned().unwrap_or_default();
     target.metadata.annotations = Some(generation.annotations.clone());
     let issued = || {
-        let owner = stored.shared.caches.external_secrets.get(&stored.beside(owner))?;
+        let owner = stored.shared.caches.external_secrets.get(&stored.sibling_key(owner))?;
         let (index, _) =
             generation.credentials()?.entries.into_iter().find(|(_, it)| it.state == stored.key.name)?;
         let (values, keys) = Provenance::of(&target, &owner)?.recover_at(&index, &target)?;

@@ -25,23 +25,26 @@ use crate::internal;
 
 /// The API server's limit for the data of a Secret.
 const MAX_BYTES: usize = 1 << 20;
-/// Beyond this, the oldest generations without a credential to revoke are forgotten.
+/// A companion with more generations than this drops the oldest ones that have no credential to revoke.
 const MAX_GENERATIONS: usize = 8;
-/// For more keys, the record does not say which were replaced.
+/// If a generation has more keys than this, the record does not say which of them its successor has changed.
 const MAX_COMPARED: usize = 64;
-/// The start of the keys that have the secrets of revoked credentials.
+/// The prefix of the companion's keys that hold the secrets of revoked credentials.
 pub(super) const REVOKED_PREFIX: &str = "generation-revoked.";
 
+/// The key of the companion Secret of `owner`.
 pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
     ObjectKey::new(&owner.key.namespace, rotation::companion(&owner.key.name))
 }
 
-/// Changes with each edit of `owner` that asks for undone values. A label, a setting or a deployment tool does not.
+/// A digest of the spec's generation and the annotations that request new values. When it changes, undone values may be
+/// delivered again. A label, a setting or a deployment tool's annotation does not change it.
 fn request_digest(owner: &ExternalSecret) -> String {
     digest_with(owner, requests::is_request)
 }
 
-/// Whether no edit of `owner` has asked for the `undone` values, which an earlier release may have recorded.
+/// Whether `owner` has had no edit since the undo that requests the `undone` values again. An earlier release may have
+/// recorded the undo, so the digest is compared by the rules of each release.
 pub(crate) fn stays_undone(owner: &ExternalSecret, undone: &Undone) -> bool {
     let rules_of_releases: [fn(&str) -> bool; 3] =
         [requests::is_request, requests::was_request_in_0_1_1, |name| {
@@ -58,7 +61,7 @@ fn digest_with(owner: &ExternalSecret, counts: fn(&str) -> bool) -> String {
     requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
 }
 
-/// The undo that keeps values out of `target`, unless an edit of `owner` has asked for them since.
+/// The undo that keeps values out of `target`, unless an edit of `owner` has requested them since.
 pub(crate) fn undo_in_force(owner: &ExternalSecret, companion: &Secret, target: &Secret) -> Option<Undone> {
     let undone = Companion::read(companion).ok()?.undone(target).cloned();
     undone.filter(|it| stays_undone(owner, it))
@@ -80,44 +83,49 @@ pub(crate) async fn delete(owner: Owner<'_>, existing: Option<&Secret>) -> Resul
         .map(drop)
 }
 
-/// Why the present values could not be recorded.
+/// Why the target's values could not be recorded in the companion.
 pub(crate) enum Failure {
     /// The next attempt may succeed.
-    Passing(ApiError),
-    Lasting(String),
+    Transient(ApiError),
+    /// The failure lasts until a person acts, as with a denial or a damaged companion.
+    Permanent(String),
 }
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         if is_denial(&error) {
-            Self::Lasting(without_rendered_text(&error.message))
+            Self::Permanent(without_rendered_text(&error.message))
         } else {
-            Self::Passing(error)
+            Self::Transient(error)
         }
     }
 }
 
-/// What the target has now.
+/// The values that the target has now, with what it records about them.
 pub(crate) struct Delivered {
     pub(crate) values: SecretMap,
+    /// The names of the GeneratorStates of the credentials among the values.
     pub(crate) states: Vec<String>,
+    /// The target's provenance and credentials annotations, which an undo puts back.
     pub(crate) annotations: BTreeMap<String, String>,
     pub(crate) checked: Option<Checked>,
 }
 
+/// The parsed content of a companion Secret.
 #[derive(Default)]
 pub(crate) struct Companion {
     pub(crate) record: Rotation,
-    /// By the number of their generation.
+    /// The values of each generation, by its number.
     values: BTreeMap<u64, SecretMap>,
-    /// The secrets that were revoked while somebody may have held them, under their keys in the Secret.
+    /// The secrets that were revoked while somebody may have held them, under their keys in the companion.
     pub(crate) revoked: SecretMap,
-    /// The generation that `coffer rotate --undo` has requested, until the request is carried out or refused.
+    /// The generation that `coffer rotate --undo` has requested, until the request is carried out or rejected.
     pub(crate) undo: Option<String>,
 }
 
 impl Companion {
-    /// Fails for a Secret that must not be overwritten.
+    /// Parses a companion. Fails for a Secret that must not be overwritten, because it is foreign or has lost its
+    /// record.
     pub(crate) fn read(secret: &Secret) -> Result<Self, &'static str> {
         if secret.secret_type.as_deref() != Some(COMPANION_TYPE) {
             return Err("it belongs to somebody else; rename it, or the ExternalSecret");
@@ -140,34 +148,40 @@ impl Companion {
         self.values(self.record.current()?)
     }
 
-    /// The undo that is in force. A target that has lost the restored values needs any.
+    /// The values that the last undo has taken back. `None` if `target` has lost the restored values, because any
+    /// values are then better than none.
     pub(crate) fn undone(&self, target: &Secret) -> Option<&Undone> {
         let has_values =
             self.current_values()?.iter().all(|(key, value)| target.data.get(key) == Some(value));
         self.record.previous().last()?.undone.as_ref().filter(|_| has_values)
     }
 
-    /// Makes what the target has the current generation.
+    /// Makes the delivered values the current generation. If they are new, the one before them becomes `Kept`.
     pub(crate) fn follow(
         &mut self,
         Delivered { values, states, annotations, checked }: Delivered,
         now: Timestamp,
     ) {
-        let (verified, Self { record, values: all, .. }) = (self.record.verified, self);
+        let Self { record, values: all, .. } = self;
+        let verified = record.verified;
         let is_same = |it: &Generation| it.states == states && all.get(&it.number) == Some(&values);
         if let Some(current) = record.generations.last_mut().filter(|it| is_same(it)) {
             current.annotations = annotations;
             return;
         }
+
         let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
         let restored =
             record.generations.iter().rfind(|it| (it.fate == Fate::Kept || it.spare) && is_same(it));
         new.restores = restored.map(|it| it.number);
         new.restored_from = restored.and_then(Generation::created);
-        (new.logged_in, new.cut_over) = (checked.is_some(), checked == Some(Checked::CutOver));
+        new.logged_in = checked.is_some();
+        new.cut_over = checked == Some(Checked::CutOver);
         let mut sharing =
             record.generations.iter().filter(|it| it.states.iter().any(|name| states.contains(name)));
         new.inherits_check = !new.logged_in && sharing.any(|it| it.logged_in || it.inherits_check);
+
+        // Update the generation that is being replaced, and note which of its keys have changed.
         record.generations.iter_mut().for_each(|it| it.spare = false);
         let was_rolling =
             record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
@@ -182,8 +196,11 @@ impl Companion {
             replaced.fate = Fate::Kept;
             replaced.failed |= new.restores.is_some();
         }
+
+        // Drop the generations that nobody needs any more, and one that has just been restored under the new number.
         record.generations.retain(|it| !is_settled(it, verified) && Some(it.number) != new.restores);
-        (new.states, new.annotations) = (states, annotations);
+        new.states = states;
+        new.annotations = annotations;
         all.insert(new.number, values);
         record.generations.push(new);
         record.halt.clear();
@@ -202,8 +219,8 @@ impl Companion {
         }
     }
 
-    /// Writes the Secret if it differs from `existing`. If it `was_blocked`, it is written in any case, because only
-    /// that shows whether the denial has ended.
+    /// Writes the companion Secret if it differs from `existing`. If the last step `was_blocked`, this writes in any
+    /// case, because only a write shows whether the denial has ended.
     pub(crate) async fn store(
         &mut self,
         shared: &Shared,
@@ -211,7 +228,7 @@ impl Companion {
         existing: Option<&Secret>,
         was_blocked: bool,
     ) -> Result<(), Failure> {
-        let mut wanted = self.write(owner, existing).map_err(|why| Failure::Lasting(why.to_owned()))?;
+        let mut wanted = self.write(owner, existing).map_err(|why| Failure::Permanent(why.to_owned()))?;
         internal::label(&mut wanted, &shared.own_labels_for(owner));
         if self.undo.is_none() {
             wanted.metadata.annotations.get_or_insert_default().remove(UNDO);
@@ -224,14 +241,15 @@ impl Companion {
         Ok(())
     }
 
-    /// `existing`, or a new Secret, with this content.
+    /// Builds the Secret with this content, from `existing` if there is one. Old generations without a credential to
+    /// revoke are dropped until it fits.
     fn write(&mut self, owner: &ExternalSecret, existing: Option<&Secret>) -> Result<Secret, &'static str> {
         let mut data = self.data();
         while MAX_BYTES < budget::size(&data) || MAX_GENERATIONS < self.record.generations.len() {
             let is_dispensable = |it: &Generation| it.states.is_empty() || it.fate == Fate::Revoked;
-            // The latest predecessor is the one that somebody is about to revoke.
+            // The latest predecessor always stays, because it is the one that somebody is about to revoke.
             let older = self.record.previous().split_last().map_or(&[][..], |(_, older)| older);
-            // Its holders may have worked with no other, so it goes last.
+            // The fallback is dropped last, because its holders may have worked with no other generation.
             let fallback = fallback(&self.record);
             let dispensable = older.iter().enumerate().filter(|(_, it)| is_dispensable(it));
             match dispensable.min_by_key(|(_, it)| Some(it.number) == fallback) {
@@ -241,16 +259,19 @@ impl Companion {
             }
             data = self.data();
         }
+
         let key = key(owner);
         let mut secret = existing.cloned().unwrap_or_else(|| Secret::new(&key.namespace, &key.name));
-        (secret.data, secret.secret_type) = (data, Some(COMPANION_TYPE.to_owned()));
+        secret.data = data;
+        secret.secret_type = Some(COMPANION_TYPE.to_owned());
         secret.metadata.owner_references = Some(vec![controller_reference(owner)]);
         let record = serde_json::to_string(&self.record).unwrap_or_default();
         secret.metadata.annotations.get_or_insert_default().insert(RECORD.to_owned(), record);
         Ok(secret)
     }
 
-    /// The values of the latest good predecessor also have their own keys, for programs that accept two passwords.
+    /// The data of the Secret: each generation's values under its prefix. The latest good predecessor's values also
+    /// appear under their plain keys, for programs that accept two passwords.
     fn data(&self) -> SecretMap {
         let held = self.record.generations.iter().filter(|it| !is_settled(it, self.record.verified));
         let held = Vec::from_iter(held.filter_map(|it| Some((it, self.values(it)?))));
@@ -258,10 +279,12 @@ impl Companion {
         let previous = kept.max_by_key(|(it, _)| (!it.failed, !it.interrupted));
         let mut data = previous.map(|(_, values)| SecretMap::clone(values)).unwrap_or_default();
         data.retain(|key, _| !key.starts_with("generation-"));
+
         for (generation, values) in held {
             data.extend(values.iter().map(|(key, value)| (generation.prefix() + key, value.clone())));
         }
-        // The history of the target can lead the next rotation's search to the same copy.
+        // Revoked secrets stay while a search may meet their copies. The target's history can lead the next rotation's
+        // search to the same copy.
         if !self.record.is_verified() || !self.record.revoked_copies.is_empty() {
             data.extend(self.revoked.clone());
         }
@@ -269,7 +292,8 @@ impl Companion {
     }
 }
 
-/// The number of the oldest good generation that is kept, from the last one that everybody has used.
+/// The number of the generation to fall back on: the oldest kept one that has not failed, counting from the last
+/// verified generation. If there is none, it is the latest such generation before that.
 pub(crate) fn fallback(record: &Rotation) -> Option<u64> {
     let good = record.previous().iter().filter(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number);
     good.min_by_key(|number| (*number < record.verified, number.abs_diff(record.verified)))
@@ -291,7 +315,7 @@ pub(crate) fn is_listed(record: &Rotation, state: &String) -> bool {
     record.generations.iter().any(|it| it.states.contains(state))
 }
 
-/// Whether nobody holds it, and nothing is left to revoke or to restore.
+/// Whether nobody holds `generation`, and nothing of it is left to revoke or to restore.
 fn is_settled(generation: &Generation, verified: u64) -> bool {
     generation.fate.has_ended() && generation.number < verified && !generation.spare
 }
@@ -305,7 +329,8 @@ mod tests {
     #[test]
     fn passwords_that_never_worked_do_not_displace_the_one_in_use() {
         let owner = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": {}})).unwrap();
-        let (mut companion, mut secret) = (Companion::default(), None);
+        let mut companion = Companion::default();
+        let mut secret = None;
         for number in 1..=20 {
             let values = SecretMap::from([("password".to_owned(), number.to_string().into())]);
             let delivered =

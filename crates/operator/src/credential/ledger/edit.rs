@@ -19,13 +19,13 @@ use crate::context::shared::FIELD_MANAGER;
 /// One change to a GeneratorState.
 #[derive(Clone)]
 pub(crate) enum Edit {
-    /// Has the credential revoked at this time. Only `plan` constructs this, which `check-arrows` enforces.
+    /// Orders the credential's revocation at this time. Only `plan` constructs this, which `check-arrows` enforces.
     Revoke(Timestamp),
     /// The credential has reached its destination.
     Confirm,
     /// The credential may be delivered although its values could not be saved.
     Unsaved,
-    /// A team has made the credential, and Coffer only retires it.
+    /// A team has created the credential by hand, and Coffer only retires it.
     Original,
     /// A store that gets no new values keeps the credential.
     LeftInStore,
@@ -35,8 +35,10 @@ pub(crate) enum Edit {
     Withdrawn(Timestamp),
     /// The target had these copies when its ExternalSecret was deleted.
     Copies(Vec<String>),
+    /// The lease has this lifetime now.
     Term(Term),
     Note(Note),
+    /// Replaces the signatures that vouch for the recorded generator.
     Signatures(Vec<String>),
     /// The server has these credentials without a record.
     Leftovers(Vec<Leftover>),
@@ -47,11 +49,13 @@ pub(crate) enum Edit {
     Leaked,
     /// The credential was revoked before, and its server has it again.
     Returned,
+    /// Stores the progress of a deleted state, and its conditions.
     Progress(Progress, Vec<Condition>),
     Finalizers(Vec<String>),
 }
 
 impl Edit {
+    /// Adds this change to a merge patch.
     fn add_to(&self, patch: &mut Json) {
         let flag = || Some("true".to_owned());
         let encoded = |value: Json| Some(value.to_string());
@@ -95,7 +99,7 @@ pub(crate) async fn create(api: &Api, key: &ObjectKey, manifest: &Json) -> Resul
     api.create(&GENERATOR_STATES, key, "", manifest, FIELD_MANAGER).await
 }
 
-/// Applies `edits` in one request. A state that has gone needs none.
+/// Applies `edits` in one request. It succeeds if the state no longer exists.
 pub(crate) async fn write(api: &Api, key: &ObjectKey, edits: &[Edit]) -> Result<(), ApiError> {
     match write_unchanged(api, key, None, edits).await {
         Err(error) if !error.is_not_found() => Err(error),
@@ -103,7 +107,7 @@ pub(crate) async fn write(api: &Api, key: &ObjectKey, edits: &[Edit]) -> Result<
     }
 }
 
-/// Applies `edits` in one request, and fails if the state has gone or no longer has this `version`.
+/// Applies `edits` in one request. It fails if the state is gone, or if a `version` is given and is out of date.
 pub(crate) async fn write_unchanged(
     api: &Api,
     key: &ObjectKey,

@@ -15,14 +15,16 @@ use super::stored::StoredState;
 use crate::context::shared::FIELD_MANAGER;
 use crate::credential::ledger;
 
+/// How often a write to the companion is tried after conflicts.
 const MAX_ATTEMPTS: usize = 5;
-/// The revocations that a companion remembers.
+/// The most revocations that a companion records.
 const MAX_REVOCATIONS: usize = 20;
-/// The bytes of a remembered mark. Those of the servers that can be surveyed are shorter.
+/// The largest recorded mark, in bytes. The marks of the servers that can be surveyed are shorter.
 const MAX_MARK: usize = 1024;
-/// The bytes of revoked secrets in a companion.
+/// The most bytes of revoked secrets that a companion keeps.
 const MAX_REVOKED_BYTES: usize = 16 << 10;
 
+/// Records in the companions of the credential's writers that its server has confirmed the revocation.
 pub(crate) async fn note_revoked(stored: &StoredState<'_>, saved: Option<&Saved>) -> Result<(), ApiError> {
     let name = &stored.key.name;
     edit(stored, |owner, record, data| {
@@ -43,7 +45,10 @@ pub(crate) async fn note_revoked(stored: &StoredState<'_>, saved: Option<&Saved>
     .await
 }
 
-/// No server lists its leases, and the mark of an original password is that of any password which a person sets.
+/// Records the revoked credential's mark, so that a survey notices if a restore of the server enables it again.
+///
+/// Leases are left out, because no server lists them. So is an original password, whose mark is that of any password
+/// which a person sets.
 fn remember(stored: &StoredState<'_>, owner: &ExternalSecret, record: &mut Rotation) {
     let mark = &stored.spec.state;
     let can_return =
@@ -51,6 +56,7 @@ fn remember(stored: &StoredState<'_>, owner: &ExternalSecret, record: &mut Rotat
     if !can_return || record.revocations.iter().any(|it| it.mark == *mark && it.owner == owner.uid) {
         return;
     }
+
     let mut revocation = Revocation::default();
     revocation.mark = mark.clone();
     revocation.owner.clone_from(&owner.uid);
@@ -70,18 +76,21 @@ fn keep_secrets(name: &str, saved: &Saved, data: &mut SecretMap) {
     }
 }
 
-/// A rotation notices that by itself only for a state that one of its generations lists.
+/// Records in the companions that the credential has ended without its server's confirmation. A rotation notices that
+/// by itself only for a state that one of its generations lists.
 pub(crate) async fn note_unconfirmed(stored: &StoredState<'_>) -> Result<(), ApiError> {
     edit(stored, |_, record, _| record.unconfirmed.extend([stored.key.name.clone()])).await
 }
 
+/// Applies `change` to the companion of each writer of the credential.
 async fn edit(
     stored: &StoredState<'_>,
     change: impl Fn(&ExternalSecret, &mut Rotation, &mut SecretMap),
 ) -> Result<(), ApiError> {
     for writer in stored.writers().await {
-        let key = stored.beside(&rotation::companion(&writer.key.name));
-        // The rotation writes it too, and a later pass could no longer see the credential pass its check.
+        let key = stored.sibling_key(&rotation::companion(&writer.key.name));
+        // The rotation writes the companion too. A conflict is retried here, because a later pass could no longer see
+        // the credential pass its check.
         let mut attempts = 1;
         while let Err(error) =
             try_edit(&stored.shared.api, &key, |record, data| change(&writer, record, data)).await

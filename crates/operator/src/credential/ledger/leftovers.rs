@@ -1,4 +1,5 @@
-//! The leftovers that the surveys of one ExternalSecret have recorded, and a person's request to revoke one.
+//! Leftovers are credentials that a server has enabled although no GeneratorState records them. This module lists those
+//! of one ExternalSecret, and builds a person's request to revoke one.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,14 @@ use super::record::{FINALIZER, GENERATOR_STATES, Record};
 /// A leftover, with the generator that can revoke it.
 #[non_exhaustive]
 pub struct SurveyedLeftover {
-    /// As the last survey has found it.
+    /// The credential as the last survey has found it.
     pub leftover: Leftover,
     generator: Json,
 }
 
 impl SurveyedLeftover {
-    /// Those of `owner`, by their names. `states` are the GeneratorStates of its namespace.
+    /// The leftovers that the surveys of `owner` have found, by name. `states` are the GeneratorStates of its
+    /// namespace.
     pub fn all(owner: &ExternalSecret, states: &[Object]) -> BTreeMap<String, Self> {
         let mut own = Vec::from_iter(states.iter().map(|state| (Record::of(state), &state.spec)));
         own.retain(|(record, _)| record.owner_uid() == owner.uid && !record.is_copy);
@@ -38,12 +40,13 @@ impl SurveyedLeftover {
         found
     }
 
-    /// The name of [`Self::request`]. A repeated request has the same one.
+    /// The name of the GeneratorState that [`Self::request`] builds. A repeated request has the same name.
     pub fn request_name(&self) -> String {
         format!("leftover-{:.12}", hash::text_hash(&self.leftover.state.to_string()))
     }
 
-    /// A GeneratorState whose deadline has passed. The operator revokes the leftover, and then lets the state go.
+    /// The manifest of a GeneratorState whose deadline has passed. Once it is created, the operator revokes the
+    /// leftover and then lets the state go.
     pub fn request(&self) -> Json {
         let mut spec = StateSpec::default();
         spec.resource = self.generator.clone();

@@ -33,16 +33,16 @@ use crate::context::view::View;
 /// Records by the names of their GeneratorStates.
 pub(crate) type Records = BTreeMap<String, Arc<Record>>;
 
-/// What the plan decides about. [`Ledger::read`] and [`Ledger::of`] are the only ways to build one.
+/// The records that the plan decides about. [`Ledger::read`] and [`Ledger::of`] are the only ways to build one.
 pub(crate) struct Ledger {
     pub(crate) records: Records,
-    /// It is empty unless a rotation has read the ledger.
+    /// The owner's companion. It is empty unless a rotation has read the ledger.
     pub(crate) companion: Companion,
 }
 
 impl Ledger {
-    /// For the rotation of a living `owner`: its companion, and all credentials that [belong to](Record::belongs_to)
-    /// it. `named` is what its target records.
+    /// Reads the ledger for the rotation of `owner`: all credentials that [belong to](Record::belongs_to) it, that its
+    /// `companion` still lists, or that its target has `named`.
     pub(crate) async fn read(
         owner: Owner<'_>,
         companion: Companion,
@@ -58,7 +58,8 @@ impl Ledger {
         Ok(Self { records: read_records(owner, BTreeSet::from_iter(names)).await?, companion })
     }
 
-    /// For credentials without a rotation: their owner is deleted, retires them by age, or has not delivered them.
+    /// A ledger for credentials without a rotation: their owner is deleted, retires them by age, or has not delivered
+    /// them.
     pub(crate) fn of(records: Records) -> Self {
         Self { records, companion: Companion::default() }
     }
@@ -70,12 +71,12 @@ pub(crate) fn records<'a>(states: impl IntoIterator<Item = &'a Object>) -> Recor
     states.into_iter().filter_map(named).collect()
 }
 
-/// Reads past the cache where that lacks a state or its confirmation. An absent state counts as ended, and an
-/// undelivered credential is revoked without a search for its values.
+/// Reads the records of the GeneratorStates `names`. A state that the cache lacks or shows as unconfirmed is read from
+/// the API server, because a missing one counts as ended, and an unconfirmed one is revoked without a search.
 pub(crate) async fn read_records(owner: Owner<'_>, names: BTreeSet<String>) -> Result<Records, ApiError> {
     let mut records = Records::new();
     for name in names.into_iter().filter(|it| !it.is_empty()) {
-        let key = owner.beside(&name);
+        let key = owner.sibling_key(&name);
         let record = match owner.shared.caches.generator_states.get(&key) {
             Some(cached) if !cached.awaits_confirmation() => Some(cached),
             _ => get(owner.shared, &key).await?.map(|it| Arc::new(Record::of(&it))),
@@ -90,7 +91,7 @@ pub(crate) fn terms(records: &Records) -> BTreeMap<String, Term> {
     records.iter().filter_map(|(name, record)| Some((name.clone(), record.term?))).collect()
 }
 
-/// Reads one GeneratorState past the cache.
+/// Reads one GeneratorState from the API server, not from the cache.
 pub(crate) async fn get(view: &View, key: &ObjectKey) -> Result<Option<Object>, ApiError> {
     view.api.get(&GENERATOR_STATES, key).await
 }

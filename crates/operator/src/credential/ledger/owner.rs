@@ -23,7 +23,7 @@ use super::saved::Saved;
 use crate::context::shared::Shared;
 use crate::context::view::View;
 
-/// An ExternalSecret with a valid spec.
+/// An ExternalSecret with a valid spec, as the owner of credentials.
 #[derive(Clone, Copy)]
 pub(crate) struct Owner<'a> {
     pub(crate) shared: &'a Arc<Shared>,
@@ -33,14 +33,14 @@ pub(crate) struct Owner<'a> {
 }
 
 impl Owner<'_> {
-    /// The key of another object of its namespace.
-    pub(crate) fn beside(&self, name: &str) -> ObjectKey {
+    /// The key of the object `name` in the owner's namespace.
+    pub(crate) fn sibling_key(&self, name: &str) -> ObjectKey {
         ObjectKey::new(&self.object.key.namespace, name)
     }
 
     /// What is saved for the GeneratorState `name`.
     pub(crate) async fn saved(&self, name: &str) -> Result<Option<Saved>, ApiError> {
-        Ok(Saved::read(&self.shared.api, &self.beside(name)).await?.map(|(saved, _)| saved))
+        Ok(Saved::read(&self.shared.api, &self.sibling_key(name)).await?.map(|(saved, _)| saved))
     }
 
     pub(crate) fn event(&self, severity: Severity, reason: &str, message: impl Into<String>) {
@@ -51,11 +51,12 @@ impl Owner<'_> {
 /// What the annotations of an ExternalSecret say about its credentials.
 #[derive(Default)]
 pub(crate) struct Policy {
-    /// The policy of the credentials that it issues now.
+    /// The policy of the credentials that the owner issues now.
     pub(crate) retirement: Retirement,
-    /// Whether it has `coffer.dev/retire` at all. A mistyped value is no request to forget the earlier values.
+    /// Whether the owner has `coffer.dev/retire`, with any value. A mistyped value must not drop the earlier values.
     pub(crate) is_annotated: bool,
-    /// Whether that annotation is gone, and a credential that was issued under it has not ended. Rotations go on until then.
+    /// Whether `coffer.dev/retire` was removed, and a credential that was issued under it has not ended. Rotations
+    /// continue until it has.
     pub(crate) is_leaving: bool,
     /// `coffer.dev/keep-for`: the least time for which a replaced credential stays valid.
     pub(crate) keep_for: Option<Duration>,
@@ -78,6 +79,7 @@ impl Policy {
         let retire_after = text(RETIRE_AFTER).and_then(values::retire_after);
         let keep_for = text(KEEP_FOR).and_then(duration::parse);
         let is_deadline_early = retire_after.is_some() && retire_after < keep_for;
+
         let is_leaving = !is_annotated
             && is_rotatable(spec)
             && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused && it.follows_edits);
@@ -108,12 +110,13 @@ impl Policy {
             || generation.states.iter().any(|name| self.leaked.contains(name))
     }
 
-    /// Whether somebody may still have a replaced value that an emergency names. The annotation outlasts that.
+    /// Whether somebody may still hold a replaced value that an emergency names. The emergency's annotation stays after
+    /// that has ended, so it is not enough by itself.
     pub(crate) fn is_emergency(&self, record: &Rotation) -> bool {
         record.previous().iter().any(|it| record.verified <= it.number && self.has_leaked(it))
     }
 
-    /// Whether the pause stops the rotation.
+    /// Whether `coffer.dev/paused` stops the rotation. An emergency overrides a pause.
     pub(crate) fn pauses(&self, record: &Rotation) -> bool {
         self.is_paused && !self.is_emergency(record)
     }
@@ -121,7 +124,7 @@ impl Policy {
 
 /// The request of `coffer rotate`, until the operator has accepted or rejected it.
 pub(crate) struct Request<'a> {
-    /// What an emergency names, or "".
+    /// The value for `coffer.dev/revoke` if the request is an emergency, or else "".
     revoked: &'a str,
 }
 
@@ -152,7 +155,7 @@ pub(crate) fn has_moved(view: &View, owner: &ExternalSecret, spec: &Spec) -> boo
     spec.has_generators() && owns_any(view, owner, |it| it.survey.has_moved)
 }
 
-/// Whether the cache has such a credential of `owner`.
+/// Whether the cache has a credential of `owner` for which `is_such` holds. Copied states do not count.
 fn owns_any(view: &View, owner: &ExternalSecret, is_such: impl Fn(&Record) -> bool) -> bool {
     let is_own = |record: &Record| is_such(record) && record.owner_uid() == owner.uid && !record.is_copy;
     !view.caches.generator_states.select(&owner.key.namespace, |_, it| is_own(it).then_some(())).is_empty()
@@ -168,6 +171,7 @@ fn own_check_interval(owner: &ExternalSecret) -> Option<Duration> {
     values::check_interval(owner.annotations.get(CHECK_INTERVAL)?)
 }
 
+/// Whether a rotation can replace the target's values: it is a Secret, is written, and is not immutable.
 pub(crate) fn is_rotatable(spec: &Spec) -> bool {
     spec.target.manifest.is_none() && !spec.target.immutable && spec.target.creation != CreationPolicy::None
 }

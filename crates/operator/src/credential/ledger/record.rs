@@ -21,49 +21,54 @@ pub(crate) const GENERATOR_STATES: Resource =
     Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 pub(super) const FINALIZER: &str = credentials::STATE_FINALIZER;
 const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
-/// Holds a [`Note`].
+/// The annotation that holds a state's [`Note`].
 pub(super) const NOTE: &str = credentials::NOTE;
-/// Present until the credential is known to have reached every destination.
+/// An annotation that is present until the credential is known to have reached every destination.
 pub(super) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
-/// Its value while the credential cannot be delivered before its values are saved. Otherwise that is "true".
+/// The value of [`UNCONFIRMED`] if the credential is not delivered before its values are saved. Otherwise it is "true".
 pub(super) const SAVING: &str = "saving";
-/// Present if a store that no longer gets new values may still have the credential.
+/// An annotation that is present if a store that no longer gets new values may still have the credential.
 pub(super) const LEFT: &str = "coffer.dev/left-in-store";
-/// Present if Coffer has not issued the credential. No target names it, so only its values show where it is.
+/// An annotation that is present if Coffer has not issued the credential. No target names such a credential, so only
+/// its values show where it is.
 pub(super) const ORIGINAL: &str = "coffer.dev/original";
-/// Earlier releases set this if a search found no copy of the credential just before its Secret was deleted.
+/// An annotation that earlier releases set if a search found no copy of the credential just before its Secret was
+/// deleted.
 pub(super) const UNCOPIED: &str = "coffer.dev/uncopied";
-/// Identifies the targets that were written from a destination while the credential was valid, with commas between them.
+/// The annotation with the IDs of the targets that were written from a destination while the credential was valid,
+/// separated by commas.
 pub(super) const READERS: &str = "coffer.dev/readers";
-/// Since when no destination has the credential, if other ExternalSecrets may have read it from one.
+/// The annotation with the time since which no destination has the credential. It is set if other ExternalSecrets may
+/// have read the credential from one.
 pub(super) const WITHDRAWN: &str = "coffer.dev/withdrawn";
-/// The [`Term`] of a lease, which the operator renews.
+/// The annotation with the [`Term`] of a lease, which the operator renews.
 pub(super) const TERM: &str = "coffer.dev/term";
-/// As the value of [`credentials::LEFTOVERS`], it asks for a new list at once.
+/// The value of [`credentials::LEFTOVERS`] that requests a new survey at once.
 pub(super) const SURVEY_WANTED: &str = "[]";
-/// The copies that the target had when its ExternalSecret was deleted, with commas between them.
+/// The annotation with the copies that the target had when its ExternalSecret was deleted, separated by commas.
 pub(super) const COPIES: &str = "coffer.dev/copies";
-/// Holds the progress of a deleted state.
+/// The annotation that holds the [`Progress`] of a deleted state.
 pub(super) const PROGRESS: &str = "coffer.dev/ending";
-/// The signatures of a state, from the newest, with commas between them.
+/// The annotation with the signatures of a state, newest first and separated by commas.
 pub(super) const SIGNATURES: &str = "coffer.dev/generator-signatures";
-/// Holds a [`Survey`] that has found something.
+/// The annotation that holds a [`Survey`], unless that has found nothing.
 pub(super) const SURVEY: &str = "coffer.dev/survey";
-/// Present if an emergency has named the credential. It outlasts the ExternalSecret that has the request.
+/// An annotation that is present if an emergency has named the credential. It outlasts the ExternalSecret that has the
+/// request.
 pub(super) const LEAKED: &str = "coffer.dev/leaked";
-/// Present if the state only repeats a revocation that a restore of the server has undone.
+/// An annotation that is present if the state only repeats a revocation that a restore of the server has undone.
 pub(super) const RETURNED: &str = "coffer.dev/returned";
-/// The API server shortens a `generateName` to this length too.
+/// The longest start of a state's name before its digest. The API server shortens a `generateName` to this length too.
 const PREFIX_LENGTH: usize = 58;
 
 /// The policy under which a credential was issued. It says when the credential ends after it was replaced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "bool", into = "bool")]
 pub(crate) enum Retirement {
-    /// Nothing looks at pods, so it ends when its successor has been in use for a refresh interval.
+    /// Pods are not inspected. A credential ends when its successor has been in use for a refresh interval.
     #[default]
     ByAge,
-    /// A rotation restarts its holders, and it ends when a search finds none.
+    /// A rotation restarts the holders of a credential, which ends when a search finds none.
     WhenUnused,
 }
 
@@ -77,9 +82,10 @@ impl Retirement {
         *self == Self::ByAge
     }
 
-    /// Whether the values that `by` issues get a Secret of their own. A manifest that ESO could run too gets none.
-    pub(crate) fn saves_values_of(self, by: &Resolved) -> bool {
-        self == Self::WhenUnused || group_of(by.kind()) == OWN_GROUP
+    /// Whether the values that this generator issues are saved in a Secret of their own. Without a rotation, that
+    /// holds only for Coffer's own kinds, so that a manifest which ESO could run too gets no further Secret.
+    pub(crate) fn saves_values_of(self, resolved: &Resolved) -> bool {
+        self == Self::WhenUnused || group_of(resolved.kind()) == OWN_GROUP
     }
 }
 
@@ -125,7 +131,7 @@ impl Destination {
     }
 }
 
-/// What Coffer adds to a GeneratorState. Those of ESO and of earlier releases have none.
+/// What Coffer adds to a GeneratorState, in an annotation. The states of ESO and of earlier releases have no note.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Note {
@@ -134,7 +140,7 @@ pub(crate) struct Note {
     /// The UID of the state that this was written on. A copy or a restored state has another.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) uid: String,
-    /// Orders credentials more finely than `creationTimestamp`.
+    /// The time of the issue. It orders credentials more finely than `creationTimestamp`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) issued: String,
     /// The Secrets that the generator logged in with.
@@ -142,11 +148,11 @@ pub(crate) struct Note {
     pub(crate) logins: Vec<String>,
     #[serde(default, rename = "traced", skip_serializing_if = "Retirement::is_by_age")]
     pub(crate) retirement: Retirement,
-    /// Whether a new address of its generator replaces it, and its rotation outlasts `coffer.dev/retire`. Earlier
-    /// releases have not set this, so an upgrade acts on no edit from before.
+    /// Whether a new address of the generator replaces the credential, and its rotation outlasts the removal of
+    /// `coffer.dev/retire`. Earlier releases have not set this, so an upgrade acts on no edit from before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) follows_edits: bool,
-    /// Where the corrections of the generator's spec are found once the owner has gone.
+    /// The generator object, in which corrections of the spec can still be found once the owner is gone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) generator: Option<GeneratorName>,
 }
@@ -169,29 +175,30 @@ impl Note {
     }
 }
 
-/// What one pass over a deleted GeneratorState has to tell the next, also across a restart. The times are Unix times.
+/// What one pass over a deleted GeneratorState stores for the next, also across a restart. The times are Unix times.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Progress {
     /// The holders that the last search has named. The pods of a copy keep the value when the copy is deleted.
     pub(crate) holders: Vec<String>,
-    /// Since when the namespace has been waiting although no pod has the credential.
+    /// Since when the terminating namespace has been waiting although no pod has the credential.
     pub(crate) namespace_waits_since: Option<i64>,
+    /// When the first attempt to revoke the credential began.
     pub(crate) first_attempt: Option<i64>,
     /// Since when no attempt has reached the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable_since: Option<i64>,
-    /// Whether the credential has passed its check since the first attempt began.
+    /// Whether the credential has passed its login check since the first attempt began.
     pub(crate) has_passed: bool,
-    /// Whether the server has accepted a request to revoke it.
+    /// Whether the server has accepted a request to revoke the credential.
     pub(crate) has_request_succeeded: bool,
     /// When the condition was last written.
     pub(crate) reported: Option<i64>,
 }
 
 impl Progress {
-    /// Restarts each short wait that seems to begin after `now`. Its limit would otherwise be late by as much as the
-    /// clock has gone back. `unreachable_since` stays, so that a clock that is briefly far behind cannot use up its days.
+    /// Moves the start of each short wait back to `now` if it lies in the future, because the clock has gone back.
+    /// `unreachable_since` stays, so that a clock that is briefly far behind cannot use up its seven days.
     pub(crate) fn not_after(mut self, now: i64) -> Self {
         for start in [&mut self.namespace_waits_since, &mut self.first_attempt].into_iter().flatten() {
             *start = now.min(*start);
@@ -214,7 +221,7 @@ pub(crate) struct Survey {
 pub(crate) struct SurveyFailure {
     /// The Unix time of the first failure of this kind.
     pub(crate) since: i64,
-    /// Whether the server has not answered. Any other failure lasts until a person acts.
+    /// Whether the server has not responded. Any other failure lasts until a person acts.
     pub(crate) is_outage: bool,
     pub(crate) message: String,
 }
@@ -228,48 +235,51 @@ pub(crate) struct Record {
     pub(crate) issued: Option<Timestamp>,
     /// Whether the credential is known to have reached its destination.
     pub(crate) confirmed: bool,
-    /// Whether its values are saved before any delivery, so that their absence shows an interrupted issue.
+    /// Whether the credential is unconfirmed and its values are saved before any delivery. If they are missing, its
+    /// issue was interrupted.
     pub(crate) is_saved_first: bool,
-    /// See [`LEFT`].
+    /// Whether a store that no longer gets new values may still have the credential.
     pub(crate) left: bool,
-    /// See [`READERS`].
+    /// The IDs of the targets that may have read the credential from one of its destinations.
     pub(crate) readers: BTreeSet<String>,
-    /// See [`WITHDRAWN`].
+    /// Since when no destination has the credential, if readers may still have it.
     pub(crate) withdrawn: Option<Timestamp>,
     /// Whether the GeneratorState is being deleted: with its owner or its namespace, or at its deadline.
     pub(crate) deleting: bool,
-    /// `None` for a state that ESO has written, and for one that only revokes a leftover.
+    /// Where the credential was delivered. `None` for a state that ESO has written, and for one that only revokes a
+    /// leftover.
     pub(crate) destination: Option<Destination>,
     /// `spec.garbageCollectionDeadline`. The plan or a person sets it to order the revocation.
     pub(crate) deadline: Option<Timestamp>,
-    /// The name and UID of its owner.
+    /// The name and UID of the ExternalSecret or PushSecret that owns the state.
     pub(crate) owner: Option<(String, String)>,
     /// The lifetime of a lease.
     pub(crate) term: Option<Term>,
     pub(crate) retirement: Retirement,
-    /// Whether it is retired when unused, and only a search with its values can rule out copies.
+    /// Whether the credential is retired when unused, and only a search with its values can rule out copies.
     pub(crate) needs_search: bool,
-    /// Whether it was copied or restored.
+    /// Whether the GeneratorState was copied or restored from a backup. It then revokes nothing.
     pub(crate) is_copy: bool,
-    /// See [`ORIGINAL`].
+    /// Whether a team has created the credential by hand, and Coffer only retires it.
     pub(crate) is_original: bool,
     pub(crate) failure: Option<FailedRevocation>,
-    /// The credentials that its server has without a record.
+    /// The credentials that the same server has enabled without a GeneratorState.
     pub(crate) leftovers: Vec<Leftover>,
     pub(crate) survey: Survey,
-    /// See [`Note::follows_edits`].
+    /// Whether the credential reacts to edits of its generator and its owner; see [`Note::follows_edits`].
     pub(crate) follows_edits: bool,
-    /// A digest of `spec.state`, by which its server knows it.
+    /// A digest of `spec.state`, which identifies the credential on its server.
     pub(crate) mark: u64,
-    /// See [`LEAKED`].
+    /// Whether the state itself records that an emergency has named the credential.
     pub(crate) is_leaked: bool,
-    /// See [`RETURNED`].
+    /// Whether the state only repeats a revocation that a restore of the server has undone.
     pub(crate) has_returned: bool,
 }
 
 impl Record {
     pub(crate) fn of(object: &Object) -> Self {
-        let (metadata, note) = (&object.metadata, Note::of(object));
+        let metadata = &object.metadata;
+        let note = Note::of(object);
         let spec: StateSpec = eso::decode_partly(&object.spec);
         let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
         let text = |key: &str| metadata.annotations.as_ref()?.get(key);
@@ -277,6 +287,7 @@ impl Record {
         let term = text(TERM).and_then(|text| serde_json::from_str(text).ok());
         let retirement = note.as_ref().map(|note| note.retirement).unwrap_or_default();
         let owner = metadata.owner_references.iter().flatten().next();
+
         Self {
             uid: metadata.uid.clone().unwrap_or_default(),
             term,
@@ -343,13 +354,14 @@ impl Record {
     }
 }
 
-/// See [`Record::mark`].
+/// A digest of a GeneratorState's `spec.state` that does not depend on the order of its members.
 pub(crate) fn mark(state: &Json) -> u64 {
     let mut sorted = state.clone();
     sorted.sort_all_objects();
     hash::digest(&sorted.to_string())
 }
 
+/// Converts a GeneratorState into what the informer caches.
 pub(crate) fn keep(object: Object) -> Option<Kept<Record>> {
     let state = Record::of(&object);
     wire::keep(object, state)
@@ -360,7 +372,8 @@ pub(crate) fn owner_key(owner: &Reference, key: &str) -> String {
     hash::text_hash(&format!("{}-{}-{}-{key}", owner.kind, owner.namespace, owner.name))
 }
 
-/// A new GeneratorState. Its name follows from its content, so a repeated request cannot record a credential twice.
+/// The manifest of a new GeneratorState. Its name follows from its content, so a repeated request cannot record a
+/// credential twice.
 pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Json, state: &Json) -> Json {
     let Reference { api_version, kind, name, uid, .. } = owner;
     let prefix = format!("gen-{}-{name}-", kind.to_lowercase());
@@ -368,7 +381,9 @@ pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
     let name_of_state: String = prefix.chars().take(PREFIX_LENGTH).chain(digest.chars().take(12)).collect();
     let unconfirmed = if note.retirement == Retirement::WhenUnused { SAVING } else { "true" };
     let mut spec = StateSpec::default();
-    (spec.resource, spec.state) = (resource.clone(), state.clone());
+    spec.resource = resource.clone();
+    spec.state = state.clone();
+
     json!({
         "apiVersion": GENERATOR_STATES.api_version(),
         "kind": GENERATOR_STATES.kind,

@@ -22,10 +22,10 @@ use crate::internal::{self, CREDENTIAL, STATE};
 const FINALIZER: &str = "coffer.dev/saved-credential";
 /// The only key of the Secret. Another format gets another key.
 const KEY: &str = "v1.json";
-/// How the name of a secret value ends, in lower case and without separators.
+/// The endings of key names that mark a value as secret, in lower case and without separators.
 const SECRET_ENDINGS: [&str; 8] =
     ["password", "pass", "pwd", "secret", "secretid", "token", "key", "accesskeyid"];
-/// How the name of a value ends that many credentials can share, or that lets nobody log in.
+/// The endings of key names whose values many credentials can share, or that let nobody log in.
 const PUBLIC_ENDINGS: [&str; 11] =
     ["id", "accessor", "name", "user", "login", "host", "database", "bucket", "region", "role", "account"];
 /// The length from which a value under any other name is taken for a secret, if it also looks like one.
@@ -33,17 +33,20 @@ const MIN_RANDOM_LENGTH: usize = 16;
 /// A shorter value under the name of a secret is a placeholder, such as the `null` in Vault's `security_token`.
 const MIN_SECRET_LENGTH: usize = 8;
 
+/// What is saved for one credential, so that it can be searched for and revoked after everything else is deleted.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Saved {
     /// What the generator has issued, before any rewrite or template.
     #[serde(with = "crate::generated::encoded")]
     pub(crate) values: SecretMap,
-    /// Whether `values` are those of the target instead. They then serve a search, but no check.
+    /// Whether `values` are the target's rendered values instead. Those serve a search, but no login check.
     pub(crate) is_rendered: bool,
+    /// A copy of the Secrets and ConfigMaps with which the generator logs in as the administrator.
     pub(crate) login: SavedLogin,
 }
 
+/// The key of the Secret that is saved for the GeneratorState `state`.
 pub(crate) fn key(state: &ObjectKey) -> ObjectKey {
     internal::key(state, CREDENTIAL)
 }
@@ -75,7 +78,8 @@ fn percent_decoded(text: &[u8]) -> Vec<u8> {
     decoded
 }
 
-/// Whether a value lets its holder log in. A service or a manifest chooses the keys, so its form counts too.
+/// Whether a value lets its holder log in. A service or a manifest chooses the key names, so a value that looks random
+/// counts under other names too.
 fn is_secret(key: &str, value: &SecretBytes) -> bool {
     let key = key.to_lowercase().replace(['_', '-'], "");
     let ends_with = |endings: &[&str]| endings.iter().any(|word| key.ends_with(word));
@@ -88,16 +92,17 @@ fn is_secret(key: &str, value: &SecretBytes) -> bool {
 }
 
 impl Saved {
-    /// The values that let a holder log in. A host or a user name can be part of another credential too. If none is
-    /// recognized, any may be the secret.
+    /// The values that let a holder log in, which a host or a user name does not. If none is recognized as secret, this
+    /// returns every value that is long enough to be one.
     pub(crate) fn secrets(&self) -> Vec<&SecretBytes> {
         let recognized = Vec::from_iter(self.recognized_secrets());
-        match recognized.is_empty() {
-            true => self.values.values().filter(|it| MIN_SECRET_LENGTH <= it.len()).collect(),
-            false => recognized,
+        if !recognized.is_empty() {
+            return recognized;
         }
+        self.values.values().filter(|it| MIN_SECRET_LENGTH <= it.len()).collect()
     }
 
+    /// The values whose name or form shows that they are secret.
     pub(crate) fn recognized_secrets(&self) -> impl Iterator<Item = &SecretBytes> {
         self.values
             .iter()
@@ -118,7 +123,8 @@ impl Saved {
 
     /// Updates `existing`, or creates the Secret for the GeneratorState `state` with this `uid`.
     ///
-    /// Returns whether it has. A failure is no error, because a full quota must not withhold a credential or its revocation.
+    /// Returns whether the values are saved. A failure is only logged, because a full quota must not block a
+    /// credential's delivery or revocation.
     pub(crate) async fn write(
         &self,
         api: &Api,
@@ -148,7 +154,7 @@ impl Saved {
     }
 }
 
-/// Lets the Secret `key` go with its owner.
+/// Removes the finalizer of the saved Secret `key`, so that it can be deleted with its GeneratorState.
 pub(crate) async fn remove_finalizer(api: &Api, key: &ObjectKey) -> Result<(), ApiError> {
     let Some(mut secret) = api.get::<Secret>(&SECRETS, key).await? else { return Ok(()) };
     let finalizers = secret.metadata.finalizers.get_or_insert_default();

@@ -26,6 +26,7 @@ use crate::credential::ledger;
 use crate::generator::{self, GeneratorName, Resolved, Unresolved};
 use crate::push_record::object::PUSH_SECRETS;
 
+/// A GeneratorState as it was read from the API server, with its parsed spec and annotations.
 pub(crate) struct StoredState<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) key: &'a ObjectKey,
@@ -43,8 +44,8 @@ impl<'a> StoredState<'a> {
         Self { shared, key, object, spec: eso::decode_partly(&object.spec), record, destination }
     }
 
-    /// The key of another object of its namespace.
-    pub(crate) fn beside(&self, name: &str) -> ObjectKey {
+    /// The key of the object `name` in the state's namespace.
+    pub(crate) fn sibling_key(&self, name: &str) -> ObjectKey {
         ObjectKey::new(&self.key.namespace, name)
     }
 
@@ -64,7 +65,8 @@ impl<'a> StoredState<'a> {
         })
     }
 
-    /// The generators that those use, or without any the one that has issued the credential.
+    /// The generators that the credential's [writers](Self::writers) use. If there are none, this is the generator that
+    /// has issued it.
     pub(crate) async fn generators(&self) -> Vec<GeneratorRef> {
         let writers = self.writers().await;
         let specs = writers.iter().filter_map(|it| it.spec.as_ref().ok());
@@ -75,13 +77,15 @@ impl<'a> StoredState<'a> {
         references
     }
 
-    /// The one of these that has taken the place of `issuer`, if it can act on this credential.
+    /// The present version of `issuer` among [`Self::generators`], if one can act on this credential. A generator for
+    /// the same server is preferred to one that has moved.
     pub(crate) async fn present(&self, issuer: &Resolved) -> Result<Option<(Relation, Resolved)>, ApiError> {
-        let mut moved = None;
         // Most kinds cannot compare their specs, and so cost no request.
         if issuer.relation(issuer) == Relation::Unrelated {
             return Ok(None);
         }
+
+        let mut moved = None;
         for reference in self.generators().await {
             let present = match generator::resolve(self.shared, &self.key.namespace, &reference).await {
                 Ok(present) => present,
@@ -97,14 +101,15 @@ impl<'a> StoredState<'a> {
         Ok(moved)
     }
 
-    /// Whether one of its writers will issue the next credential with `generator`.
+    /// Whether a writer of the credential will issue the next one with `generator`.
     pub(crate) async fn is_still_used(&self, generator: &GeneratorName) -> bool {
         let writers = self.writers().await;
         let mut used = writers.iter().filter_map(|it| it.spec.as_ref().ok()).flat_map(|it| it.generators());
         used.any(|(_, it)| it.kind == generator.kind && it.name == generator.name)
     }
 
-    /// The context for the calls that lead to its revocation. `saved` stands in for an administrator's deleted Secret.
+    /// The context for the calls that revoke the credential. If the administrator's Secret was deleted, it uses the
+    /// copy in `saved`.
     pub(crate) fn cleanup_context(&self, saved: Option<&Saved>) -> (Arc<Recording>, ProviderContext) {
         let (recording, context) = self.shared.resolver.connections.cleanup_context(&self.key.namespace);
         saved.inspect(|it| recording.fall_back_on(&it.login));
@@ -120,6 +125,7 @@ impl<'a> StoredState<'a> {
         self.object.metadata.annotations.as_ref()?.get(name).map(String::as_str)
     }
 
+    /// The items of an annotation that separates them with commas.
     fn items(&self, annotation: &str) -> Vec<String> {
         self.annotation(annotation).into_iter().flat_map(|it| it.split(',')).map(str::to_owned).collect()
     }
@@ -128,7 +134,7 @@ impl<'a> StoredState<'a> {
         self.annotation(PROGRESS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
     }
 
-    /// See [`Edit::Copies`].
+    /// The copies that the target had when its ExternalSecret was deleted.
     pub(crate) fn copies(&self) -> Vec<String> {
         self.items(COPIES)
     }
@@ -148,19 +154,16 @@ impl<'a> StoredState<'a> {
     pub(crate) async fn set_finalizer(&self, wanted: bool) -> Result<Outcome, ApiError> {
         let mut finalizers = self.object.metadata.finalizers.clone().unwrap_or_default();
         finalizers.retain(|name| name != FINALIZER);
-        finalizers.extend(wanted.then(|| FINALIZER.to_owned()));
+        if wanted {
+            finalizers.push(FINALIZER.to_owned());
+        }
         self.edit(&[Edit::Finalizers(finalizers)]).await.map(|()| Outcome::Done)
     }
 
-    /// Fails if the state has changed since it was read.
+    /// Applies `edits` to the GeneratorState. Fails if it has changed since it was read.
     pub(crate) async fn edit(&self, edits: &[Edit]) -> Result<(), ApiError> {
-        ledger::write_unchanged(
-            &self.shared.api,
-            self.key,
-            self.object.metadata.resource_version.as_deref(),
-            edits,
-        )
-        .await
+        let version = self.object.metadata.resource_version.as_deref();
+        ledger::write_unchanged(&self.shared.api, self.key, version, edits).await
     }
 
     pub(crate) async fn delete(&self, preconditions: Preconditions<'_>) -> Result<(), ApiError> {
@@ -173,7 +176,7 @@ impl<'a> StoredState<'a> {
     }
 }
 
-/// The destination of a state without a note, as ESO writes it.
+/// Derives the destination from the owner reference, for a state without a note such as ESO writes.
 fn destination_by_owner(shared: &Shared, key: &ObjectKey, object: &Object) -> Option<Destination> {
     let owner = object.metadata.owner_references.as_ref()?.first()?;
     if owner.kind == PUSH_SECRETS.kind {

@@ -9,7 +9,7 @@ use coffer_providers::contract::Relation;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::{ApiError, SECRETS};
 
-use super::pushed::Copies;
+use super::pushed::PushedCopies;
 use super::readers::{self, Lag, Readers};
 use crate::credential::holders::{Inquiry, MAX_HOLDERS, Sighting};
 use crate::credential::ledger;
@@ -20,16 +20,18 @@ use crate::credential::plan::{Hold, Seen};
 use crate::generator::Resolved;
 use crate::push_record::object::PUSH_SECRETS;
 
-/// Looks at the destination, its pods, the whole cluster and the readers, and stops at the first holder.
+/// Finds the first holder of the credential. It checks the destination and its pods, the whole cluster, and the
+/// readers.
 ///
-/// `known` has the holders that the last search has named, and gets those of this one.
+/// `known` has the holders that the last search has named, and is replaced by those that this search finds.
 pub(crate) async fn holders(
     stored: &StoredState<'_>,
     saved: Option<&Saved>,
     known: &mut Vec<String>,
 ) -> Result<Seen, ApiError> {
-    // It has no owner, so a person has deleted it.
+    // A state without a destination has no owner, so a person has deleted it.
     let Some(destination) = &stored.destination else { return Ok(Seen::default()) };
+
     let mut holder = of_destination(stored, destination, saved).await?;
     if let Some(name) = destination.secret()
         && holder.is_none()
@@ -47,34 +49,37 @@ pub(crate) async fn holders(
     }
 }
 
-/// Whether the credential is retired when unused, and a pod still uses its Secret. That does not depend on the
-/// namespaces of rotations, because a namespace can lose its label while its pods run. `None` if that is unknown.
+/// Whether the credential is retired when unused, and a pod still uses its Secret. `None` if the pods cannot be listed.
+///
+/// This ignores whether the operator rotates in the namespace, which can lose its label while its pods run.
 pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     match (&stored.shared.settings.rotations, &stored.destination) {
         (Some(rotations), Some(Destination::Secret(name))) if stored.record.retirement.awaits_holders() => {
-            rotations.holders.is_consumed(&stored.beside(name)).await
+            rotations.holders.is_consumed(&stored.sibling_key(name)).await
         }
         _ => Some(false),
     }
 }
 
+/// The hold that the `destination` causes: it exists or will again, its pods run, or a PushSecret has copied it.
 async fn of_destination(
     stored: &StoredState<'_>,
-    holder: &Destination,
+    destination: &Destination,
     saved: Option<&Saved>,
 ) -> Result<Option<Hold>, ApiError> {
     let api = &stored.shared.api;
     if let Err(stale) = stored.shared.caches.require_current() {
         return Ok(Some(Hold::Stale(stale)));
     }
-    if stored.writers().await.iter().any(|it| creates(it, holder)) {
+    if stored.writers().await.iter().any(|it| creates(it, destination)) {
         return Ok(Some(Hold::Successor));
     }
-    match holder {
+
+    match destination {
         Destination::Stores if stored.record.withdrawn.is_some() && !stored.record.left => Ok(None),
         Destination::Stores => Ok(Some(Hold::Stores { is_for_good: is_left_in_stores(stored).await? })),
         Destination::Secret(name) => {
-            match api.get::<Secret>(&SECRETS, &stored.beside(name)).await? {
+            match api.get::<Secret>(&SECRETS, &stored.sibling_key(name)).await? {
                 // The search finds the pods that are older than this Secret.
                 Some(secret) if is_unrelated(stored, &secret, saved) => {}
                 Some(_) => {
@@ -86,12 +91,15 @@ async fn of_destination(
                     Some(false) => {}
                 },
             }
-            let copies = Copies::read(stored.shared, &stored.key.namespace).await?;
+            let copies = PushedCopies::read(stored.shared, &stored.key.namespace).await?;
             Ok(copies.holder(name, &stored.key.name, &stored.record).map(|it| Hold::Pushed(it.to_owned())))
         }
         Destination::Object { api_version, kind, name } => {
-            let found =
-                stored.shared.kinds.get(api, &Manifest::new(api_version, kind), &stored.beside(name)).await;
+            let found = stored
+                .shared
+                .kinds
+                .get(api, &Manifest::new(api_version, kind), &stored.sibling_key(name))
+                .await;
             match found {
                 Err(error) if error.is_not_found() => Ok(None),
                 found => Ok(found?.1.map(|_| Hold::Target { kind: kind.clone(), name: name.clone() })),
@@ -103,8 +111,8 @@ async fn of_destination(
 /// Whether somebody has created `secret` in the place of the deleted target, with other values.
 fn is_unrelated(stored: &StoredState<'_>, secret: &Secret, saved: Option<&Saved>) -> bool {
     let secrets = saved.filter(|it| !it.is_rendered).map(Saved::secrets).unwrap_or_default();
-    // The search asks the cache whether there is such a Secret.
-    let key = stored.beside(secret.metadata.name.as_deref().unwrap_or_default());
+    // The cache has to know the Secret too, because the search uses the cache to tell whether it exists.
+    let key = stored.sibling_key(secret.metadata.name.as_deref().unwrap_or_default());
     let cached = stored.shared.caches.secrets.get(&key);
     stored.record.retirement.awaits_holders()
         && stored.object.metadata.deletion_timestamp <= secret.metadata.creation_timestamp
@@ -114,34 +122,38 @@ fn is_unrelated(stored: &StoredState<'_>, secret: &Secret, saved: Option<&Saved>
         && !secrets.into_iter().any(|it| contains(&secret.data, it))
 }
 
-/// The GeneratorState of a kept credential that has the same identifier on the same server.
+/// The name of the GeneratorState of a kept credential that has the same identifier on the same server. Revoking this
+/// credential would end that one too.
 pub(crate) async fn twin(stored: &StoredState<'_>) -> Result<Option<String>, ApiError> {
     let StoredState { shared, record, .. } = stored;
-    // A state without an identifier revokes nothing, and a person has requested one without a destination.
+    // A state without an identifier revokes nothing. One without a destination is a person's explicit request.
     let applies = !stored.spec.state.is_null() && record.destination.is_some();
     let Some(issuer) = stored.issuer().filter(|_| applies) else { return Ok(None) };
+
     let candidates = shared.caches.generator_states.select(&stored.key.namespace, |key, other| {
-        // Of several that are deleted together, the last one is revoked.
+        // If several twins are deleted together, the one that was issued last is revoked.
         let outlives = !other.deleting || record.deadline.is_some() || record.issued < other.issued;
         let is_kept = other.deadline.is_none() && !other.is_copy && outlives;
         (other.mark == record.mark && is_kept && key != stored.key).then(|| key.clone())
     });
+
     for key in candidates {
         let other =
             ledger::get(shared, &key).await?.and_then(|it| Resolved::recorded(shared, &it.spec["resource"]));
-        if other
-            .is_some_and(|it| it.resource == issuer.resource || issuer.relation(&it) != Relation::Unrelated)
-        {
+        let is_same_server = |other: Resolved| {
+            other.resource == issuer.resource || issuer.relation(&other) != Relation::Unrelated
+        };
+        if other.is_some_and(is_same_server) {
             return Ok(Some(key.name));
         }
     }
     Ok(None)
 }
 
-/// Whether `object` will write `holder` again, so that its readers outlast a gap, as in a rename.
-fn creates(object: &ExternalSecret, holder: &Destination) -> bool {
+/// Whether `object` will create `destination` again. Its consumers then outlast the gap, as in a rename.
+fn creates(object: &ExternalSecret, destination: &Destination) -> bool {
     let policy = object.spec.as_deref().ok().map(|spec| spec.target.creation);
-    Destination::target_of(object) == *holder
+    Destination::target_of(object) == *destination
         && policy.is_some_and(|it| !matches!(it, CreationPolicy::Merge | CreationPolicy::None))
 }
 
@@ -150,7 +162,7 @@ pub(crate) async fn is_orphaned(stored: &StoredState<'_>) -> Result<bool, ApiErr
     match (&stored.destination, &stored.record.owner) {
         (None, _) => Ok(false),
         (Some(Destination::Stores), Some((name, _))) => {
-            Ok(stored.shared.look_up(&PUSH_SECRETS, &stored.beside(name)).await?.is_none())
+            Ok(stored.shared.look_up(&PUSH_SECRETS, &stored.sibling_key(name)).await?.is_none())
         }
         _ => Ok(stored.writers().await.is_empty()),
     }
@@ -160,7 +172,9 @@ pub(crate) async fn is_orphaned(stored: &StoredState<'_>) -> Result<bool, ApiErr
 async fn is_left_in_stores(stored: &StoredState<'_>) -> Result<bool, ApiError> {
     match &stored.record.owner {
         _ if stored.record.deadline.is_some() => Ok(false),
-        Some((name, _)) => Ok(stored.shared.look_up(&PUSH_SECRETS, &stored.beside(name)).await?.is_none()),
+        Some((name, _)) => {
+            Ok(stored.shared.look_up(&PUSH_SECRETS, &stored.sibling_key(name)).await?.is_none())
+        }
         None => Ok(true),
     }
 }
@@ -183,7 +197,7 @@ async fn search(
     let mut earlier = BTreeSet::from_iter(known.iter().cloned());
     earlier.extend(stored.copies());
     let inquiry = Inquiry {
-        secret: stored.beside(name),
+        secret: stored.sibling_key(name),
         since: deleted.map_or(stored.shared.clock.now(), |time| time.0),
         rereads_files: false,
         is_urgent: false,
@@ -191,7 +205,7 @@ async fn search(
         known: Vec::from_iter(earlier),
         issued: vec![saved.values.clone()],
         ignored: Vec::new(),
-        is_deleted: stored.shared.caches.secrets.get(&stored.beside(name)).is_none_or(|it| it.managed),
+        is_deleted: stored.shared.caches.secrets.get(&stored.sibling_key(name)).is_none_or(|it| it.managed),
     };
     match rotations.holders.inspect(inquiry).search().await {
         Sighting::Nobody { .. } | Sighting::Untried => None,
@@ -206,7 +220,7 @@ async fn search(
 /// Looks for the ExternalSecrets that have read the credential, which neither `secret` nor any store has now.
 async fn of_readers(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Seen, ApiError> {
     let StoredState { shared, key, record, .. } = stored;
-    let copies = Copies::read(shared, &key.namespace).await?;
+    let copies = PushedCopies::read(shared, &key.namespace).await?;
     let readers =
         Readers::find(shared, &copies, (&key.namespace, record.owner_uid()), secret, &[], &record.readers);
     let holder = match readers.lag(record) {

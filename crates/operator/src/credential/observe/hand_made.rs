@@ -1,7 +1,7 @@
 //! Tries a login that Coffer has not issued at the server of the generator that has replaced it.
 //!
-//! Nothing records which keys such values have their login under. But the present values are in the same keys, so the
-//! place of each generated value shows where its predecessor was.
+//! Nothing records the keys in which a hand-made Secret has its login. But the generated values have replaced it in the
+//! same keys, so the key of each generated value shows where its predecessor was.
 
 use coffer_model::annotations::rotation::Generation;
 use coffer_model::secret::SecretMap;
@@ -9,12 +9,13 @@ use coffer_providers::login::{Outcome, Target};
 use coffer_runtime::api::ApiError;
 use coffer_types::SecretBytes;
 
-use super::sessions::Issued;
+use super::sessions::IssuedLogin;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::Owner;
 
 impl Owner<'_> {
-    /// The outcome for each current credential that has taken the place of a login in `earlier`.
+    /// Logs in with the hand-made values of `earlier`, once for each current credential that has replaced one of its
+    /// logins.
     pub(crate) async fn try_hand_made(
         &self,
         companion: &Companion,
@@ -27,20 +28,21 @@ impl Owner<'_> {
 
         for name in companion.record.current().into_iter().flat_map(|it| &it.states) {
             let Some(saved) = self.saved(name).await?.filter(|it| !it.is_rendered) else { continue };
-            let Some(Issued { by, context, .. }) = self.issued(name).await? else { continue };
-            let keeps_name = by.generator().account(by.spec()).is_some();
+            let Some(IssuedLogin { resolved, context, .. }) = self.issued(name).await? else { continue };
+            let keeps_name = resolved.generator().account(resolved.spec()).is_some();
             let Some(login) = replaced_login(&saved.values, old, new, keeps_name) else { continue };
 
-            let checked = by.generator().check(by.spec(), &login, &context).await;
+            let checked = resolved.generator().check(resolved.spec(), &login, &context).await;
             outcomes.extend(checked.ok().flatten());
         }
         Ok(outcomes)
     }
 }
 
-/// The `generated` values with the user and the password that `old` has where `new` has theirs.
+/// Builds the login of the `old` values: a copy of `generated` with the user and the password that `old` has in the
+/// keys where `new` has the generated ones.
 ///
-/// `None` if that is unknown or for another server, because a rejection would then say nothing about `old`.
+/// `None` if those keys are unknown or `old` is for another server, because a rejection would then prove nothing.
 fn replaced_login(
     generated: &SecretMap,
     old: &SecretMap,

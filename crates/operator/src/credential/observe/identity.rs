@@ -18,7 +18,8 @@ use crate::credential::ledger::record::Note;
 use crate::credential::ledger::stored::StoredState;
 use crate::generator::{self, CLUSTER_GENERATORS, Resolved, Unresolved};
 
-/// Operators with different keys must not keep replacing each other's.
+/// The most signatures that a state keeps. It keeps several, so that operators with different keys do not keep
+/// replacing each other's.
 const MAX_SIGNATURES: usize = 8;
 /// The pause after a failure to sign.
 pub(crate) const RETRY: Duration = Duration::from_secs(30);
@@ -34,18 +35,20 @@ pub(crate) struct UnknownServer {
     condition: &'static str,
 }
 
+/// Whether the generator that a state records may log in, and as which generator.
 enum Authority {
+    /// This generator may log in for the state.
     Granted(Resolved),
-    /// A generator has the recorded spec, and the state does not show that yet.
+    /// This existing generator has the recorded spec and may log in, but the state has no signature for it yet.
     Unsigned(Resolved),
     Denied(UnknownServer),
 }
 
-/// Signs the state if it needs that. Returns whether it has.
+/// Signs the state if its generator needs a signature and it has no valid one. Returns whether it wrote one.
 pub(crate) async fn sign(stored: &StoredState<'_>) -> Result<bool, ApiError> {
     let Some(issuer) = stored.issuer().filter(|it| it.is_ours(stored.shared)) else { return Ok(false) };
-    let Authority::Unsigned(by) = authority(stored, issuer).await? else { return Ok(false) };
-    let new = signature(stored, by.is_cluster_wide()).await?;
+    let Authority::Unsigned(resolved) = authority(stored, issuer).await? else { return Ok(false) };
+    let new = signature(stored, resolved.is_cluster_wide()).await?;
     let all = Vec::from_iter([new].into_iter().chain(stored.signatures()).take(MAX_SIGNATURES));
     stored.edit(&[Edit::Signatures(all)]).await.map(|()| true)
 }
@@ -56,12 +59,14 @@ pub(crate) async fn permitted_login(
     issuer: Resolved,
 ) -> Result<Result<Resolved, UnknownServer>, ApiError> {
     Ok(match authority(stored, issuer).await? {
-        Authority::Granted(by) | Authority::Unsigned(by) => Ok(by.with_administrator(stored.shared).await?),
+        Authority::Granted(resolved) | Authority::Unsigned(resolved) => {
+            Ok(resolved.with_administrator(stored.shared).await?)
+        }
         Authority::Denied(why) => Err(why),
     })
 }
 
-/// [`permitted_login`] for the GeneratorState `object`. `None` if there is none.
+/// The [`permitted_login`] of the GeneratorState `object`. `None` if its kind is unknown or it may not log in.
 pub(crate) async fn generator_of(
     shared: &Shared,
     key: &ObjectKey,
@@ -72,18 +77,22 @@ pub(crate) async fn generator_of(
     Ok(permitted_login(&stored, issuer).await?.ok())
 }
 
+/// Decides with whose authority `issuer`, the generator that `stored` records, may log in.
 async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authority, ApiError> {
     let namespace = &stored.key.namespace;
     let recipient = |it: &Resolved| it.generator().identity_recipient(it.spec(), &stored.spec.state);
     let server = recipient(&issuer);
     let is_isolated = stored.shared.is_isolated(namespace);
+
+    // A generator that needs neither the operator's identity nor an administrator's rights needs no proof.
     let noted = Note::of(stored.object).and_then(|it| it.generator).map(GeneratorRef::from);
     let may_be_shared = noted.as_ref().is_none_or(|it| it.kind == CLUSTER_GENERATORS.kind);
     let needs_administrator = is_isolated && may_be_shared && !generator::is_local(issuer.kind());
     if server.is_none() && !needs_administrator {
         return Ok(Authority::Granted(issuer));
     }
-    // While the key cannot be read, a generator that exists still decides.
+
+    // A valid signature is proof. An error in reading the signing key waits until no existing generator has matched.
     let is_shared = is_signed(stored, true).await;
     if matches!(is_shared, Ok(true)) {
         return Ok(Authority::Granted(issuer.cluster_wide()));
@@ -92,6 +101,7 @@ async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authori
         return Ok(Authority::Granted(issuer));
     }
 
+    // An existing generator with the same spec is proof too, and an edited one may act as a substitute.
     let mut substitute = None;
     for reference in noted.iter().chain(&candidates(stored).await) {
         let present = match generator::resolve(stored.shared, namespace, reference).await {
@@ -126,7 +136,8 @@ async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authori
     Ok(substitute.map_or(Authority::Denied(unknown), Authority::Granted))
 }
 
-/// The generators of its owner. The state that revokes a leftover has none, so it may be of any that is shared.
+/// The generators that may vouch for the state, which are those of its owner. A state that revokes a leftover has no
+/// owner, so any ClusterGenerator that its namespace uses may.
 async fn candidates(stored: &StoredState<'_>) -> Vec<GeneratorRef> {
     let mut references = stored.generators().await;
     if references.is_empty() {
@@ -143,13 +154,15 @@ async fn candidates(stored: &StoredState<'_>) -> Vec<GeneratorRef> {
     references
 }
 
-/// It covers the UID, so that it is worth nothing on another state or in another namespace.
+/// Signs the recorded generator and identifier. The signature covers the state's UID, so it is invalid on another state
+/// or in another namespace.
 async fn signature(stored: &StoredState<'_>, is_cluster_wide: bool) -> Result<String, ApiError> {
     let mut message = json!([stored.record.uid, is_cluster_wide, stored.spec.resource, stored.spec.state]);
     message.sort_all_objects();
     stored.shared.signer.sign(&stored.shared.api, message.to_string()).await
 }
 
+/// Whether the state has a valid signature for a generator of this scope.
 async fn is_signed(stored: &StoredState<'_>, is_cluster_wide: bool) -> Result<bool, ApiError> {
     if stored.signatures().is_empty() {
         return Ok(false);

@@ -13,7 +13,8 @@ use crate::push_record::ledger::{Ownership, Receipt, Tokens};
 use crate::push_record::object::{FINALIZER, PUSH_SECRETS, PushSecret};
 
 impl Tokens {
-    /// Those of a receipt of `object` that names none, as from upstream or an earlier release.
+    /// The credentials that a receipt of `object` may stand for if it names none, as one from upstream or an earlier
+    /// release does.
     pub(crate) fn unknown(object: &PushSecret, now: Timestamp) -> Self {
         let pushed = object.pushed().filter(|_| object.writes_once() && !object.has_failed());
         let until = pushed.map_or(now.as_second(), |time| time.as_second() + READ_DELAY);
@@ -21,11 +22,11 @@ impl Tokens {
     }
 }
 
-/// The PushSecrets of one namespace.
-pub(crate) struct Copies(Vec<PushSecret>);
+/// The PushSecrets of one namespace, which may have copied credentials into stores.
+pub(crate) struct PushedCopies(Vec<PushSecret>);
 
-impl Copies {
-    /// Reads past the cache, because a revocation depends on the result.
+impl PushedCopies {
+    /// Lists the PushSecrets from the API server and not from the cache, because a revocation depends on the result.
     pub(crate) async fn read(view: &View, namespace: &str) -> Result<Self, ApiError> {
         if !view.settings.push_secrets {
             return Ok(Self(Vec::new()));
@@ -35,13 +36,15 @@ impl Copies {
         Ok(Self(parsed.map(|kept| kept.object).collect()))
     }
 
-    /// A PushSecret whose stores may have the credential of the GeneratorState `name`, which was delivered to `secret`.
+    /// The name of a PushSecret whose stores may have the credential of the GeneratorState `name`, which was delivered
+    /// to `secret`.
     pub(crate) fn holder(&self, secret: &str, name: &str, state: &Record) -> Option<&str> {
         let holds = |it: &&PushSecret| receipts(it, secret).any(|receipt| may_have(it, receipt, name, state));
         self.0.iter().find(holds).map(|object| object.meta.name.as_str())
     }
 
-    /// Where the Secret `secret` is pushed to, or without one, the values that the PushSecret `issuer` generates.
+    /// The locations to which the Secret `secret` is pushed. If that is `None`, these are the locations of the values
+    /// that the PushSecret with the UID `issuer` generates.
     pub(crate) fn places(&self, view: &View, secret: Option<&str>, issuer: &str) -> Vec<Place> {
         let mut places = Vec::new();
         for object in &self.0 {
@@ -64,7 +67,8 @@ impl Copies {
         })
     }
 
-    /// Whether another PushSecret than `object` wants the address of `receipt`, and keeps the credential `name` valid.
+    /// Whether a PushSecret other than `object` pushes the credential `name` to the address of `receipt`, and so keeps
+    /// it valid.
     pub(crate) fn has_heir(&self, object: &PushSecret, receipt: &Receipt, name: &str) -> bool {
         let covers = |other: &Receipt| {
             !other.stale
@@ -78,7 +82,7 @@ impl Copies {
     }
 }
 
-/// Where the `receipts` of `object` lead.
+/// The locations in stores that the `receipts` of `object` describe. A receipt whose store is gone is skipped.
 pub(crate) fn places_of<'a>(
     view: &View,
     object: &PushSecret,
@@ -92,6 +96,7 @@ pub(crate) fn places_of<'a>(
     receipts.into_iter().filter_map(place).collect()
 }
 
+/// Whether the template of `object` reads the Secret `secret`.
 fn renders(object: &PushSecret, secret: &str) -> bool {
     let mut sources = object.spec.iter().flat_map(|spec| &spec.template).flat_map(|it| it.sources());
     sources.any(|(kind, name)| kind == SourceKind::Secret && name == secret)
@@ -102,7 +107,8 @@ pub(crate) fn is_copy(receipt: &Receipt) -> bool {
     receipt.tokens.as_ref().is_some_and(Tokens::has_names)
 }
 
-/// The receipts whose values may come from `secret`. One from upstream does not name its source.
+/// The receipts of `object` whose values may come from `secret`. A receipt from upstream does not name its source, so
+/// the selector decides for it.
 fn receipts<'a>(object: &'a PushSecret, secret: &'a str) -> impl Iterator<Item = &'a Receipt> {
     let is_selected = object.spec.as_ref().map_or(true, |spec| {
         spec.selector.secret.as_ref().is_some_and(|it| it.name.as_ref().is_none_or(|name| name.0 == secret))
@@ -113,17 +119,20 @@ fn receipts<'a>(object: &'a PushSecret, secret: &'a str) -> impl Iterator<Item =
     })
 }
 
+/// Whether the store may have the credential of the GeneratorState `name` at the address of `receipt`.
 pub(crate) fn may_have(object: &PushSecret, receipt: &Receipt, name: &str, state: &Record) -> bool {
     let Some(issued) = state.issued.map(Timestamp::as_second) else { return true };
     let tokens = receipt.tokens.clone().unwrap_or_else(|| Tokens::unknown(object, Timestamp::MAX));
     let is_written = !receipt.stale && Ownership::Skipped < receipt.ownership;
     let follows = is_written && !object.writes_once();
+
     // A write can take effect although it fails, or before its receipt is saved.
     let may_be_unrecorded = if is_written && object.has_failed() {
         tokens.issued.is_none_or(|[first, _]| first <= issued)
     } else {
         follows && tokens.issued.is_some_and(|[_, last]| last <= issued)
     };
+
     // No Secret names a credential that upstream or an earlier release has issued.
     let may_be_unnamed = state.destination.is_none() && !(follows && tokens.has_names());
     tokens.states.contains(name) || Some(issued) <= tokens.until || may_be_unrecorded || may_be_unnamed

@@ -1,5 +1,5 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
-//! It sends no request, and where two places cannot be told apart, they count as one.
+//! This module sends no request. If two locations cannot be told apart, they count as the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use super::pushed::Copies;
+use super::pushed::PushedCopies;
 use crate::api::conditions::Received;
 use crate::context::view::View;
 use crate::credential::ledger::record::Record;
@@ -23,23 +23,23 @@ use crate::push_record::guards;
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
 pub(crate) const READ_DELAY: i64 = 60;
 
-/// The characters of a reader's UID that are recorded. An annotation then has room for 10,000 readers.
+/// How many characters of a reader's UID are recorded. An annotation can then hold 10,000 readers.
 const ID_LENGTH: usize = 10;
 
-/// Where a credential was delivered.
+/// A location to which a credential was delivered: a Kubernetes Secret, or a key in a store.
 #[derive(Clone)]
 pub(crate) enum Place {
     Secret(ObjectKey),
     Remote {
         store: Arc<Store>,
         key: String,
-        /// What the server calls it, as with the store's prefix.
+        /// The server's name for the remote secret, which includes the store's prefix.
         name: String,
     },
 }
 
 impl Place {
-    /// Where a push to `destination` in `store` leads. `address` is the one that it has recorded.
+    /// The location that a push to `destination` in `store` writes. `address` is the one that its receipt has recorded.
     pub(crate) fn pushed(
         view: &View,
         store: Arc<Store>,
@@ -53,6 +53,7 @@ impl Place {
         Self::Remote { store, name: address.map_or(&key, |it| &it.object).clone(), key }
     }
 
+    /// Whether this is a Secret that the template of `object` reads.
     fn is_template_of(&self, object: &ExternalSecret) -> bool {
         let Self::Secret(secret) = self else { return false };
         let mut sources =
@@ -60,6 +61,7 @@ impl Place {
         secret.namespace == object.key.namespace && sources.any(|it| it == (SourceKind::Secret, &secret.name))
     }
 
+    /// Whether `read` from `store` may return the value at this location.
     fn is_read(&self, view: &View, store: &Store, read: Read<'_>) -> bool {
         let Some(reader) = Backend::of(view, store) else { return false };
         let names: [&str; 2] = match self {
@@ -73,17 +75,15 @@ impl Place {
             Read::Find(find) if reader.provider.name_filter(find).admits_any(&names) => names[0],
             _ => return false,
         };
+
         match self {
             Self::Secret(secret) => {
                 let remote = PushRef { key: key.to_owned(), property: String::new() };
                 reader.secret(&Destination::new(remote, "", None)).as_ref() == Some(secret)
             }
             Self::Remote { store, key: pushed, .. } => Backend::of(view, store).is_some_and(|writer| {
-                match writer
-                    .provider
-                    .locate(writer.spec, pushed)
-                    .zip(reader.provider.locate(reader.spec, key))
-                {
+                let written = writer.provider.locate(writer.spec, pushed);
+                match written.zip(reader.provider.locate(reader.spec, key)) {
                     Some((written, read)) => written == read,
                     None => resemble(key, pushed) && writer.server() == reader.server(),
                 }
@@ -98,6 +98,7 @@ fn resemble(one: &str, other: &str) -> bool {
     one.ends_with(other) || other.ends_with(one) || one.starts_with("arn:") && one.contains(other)
 }
 
+/// The provider of a store, with its part of the store's spec.
 struct Backend<'a> {
     provider: &'a Arc<dyn Provider>,
     spec: &'a Json,
@@ -109,6 +110,7 @@ impl<'a> Backend<'a> {
         Some(Self { provider: view.resolver.connections.provider_by_key(key)?, spec })
     }
 
+    /// The Kubernetes Secret that `destination` stands for, if the provider keeps its values in Secrets.
     fn secret(&self, destination: &Destination) -> Option<ObjectKey> {
         let mut providers = guards::with_built_in(self.provider);
         let (namespace, name) = providers.find_map(|it| it.kubernetes_secret(self.spec, destination))?;
@@ -120,53 +122,60 @@ impl<'a> Backend<'a> {
     }
 }
 
-/// What the readers mean for a credential that no destination has any more.
+/// Whether a reader may still have a credential that no destination has any more.
 pub(crate) enum Lag<'a> {
-    /// None of them can have it.
+    /// No reader can have the credential.
     None,
-    /// One may have it, and only a refresh after this moment will show that it does not.
+    /// A reader may have the credential, and no time of withdrawal is recorded yet to compare its refreshes with.
     Undated,
-    /// This target may have it, and was not refreshed since it was withdrawn.
+    /// This target may have the credential, and was not refreshed since its withdrawal.
     Behind(&'a ObjectKey),
 }
 
-/// An object that may have a copy.
+/// An ExternalSecret or PushSecret that may have read a credential and written it to its own target.
 pub(crate) struct Reader {
-    /// `SECRET:WRITER` with the ends of their UIDs, or `SECRET+WRITER` if it merges, which nothing succeeds. A generic
-    /// target has no first part. A collision only keeps a credential valid for longer.
+    /// `SECRET:WRITER` with the ends of their UIDs, or `SECRET+WRITER` for a writer that merges, whose values no later
+    /// writer replaces. A generic target has no first part. A collision only keeps a credential valid for longer.
     id: String,
-    /// Whether it replaces what an earlier writer has left in the Secret.
+    /// Whether this reader replaces what an earlier writer has left in the Secret.
     succeeds: bool,
     target: ObjectKey,
-    /// The start of its last successful refresh, in seconds since 1970.
+    /// The start of the reader's last successful refresh, as a Unix time.
     read: i64,
-    /// Whether it has what that refresh found. A failure hides whether it had.
+    /// Whether the target has what that refresh found. After a failure that is unknown, and this is false.
     is_current: bool,
-    /// If its ExternalSecret reads one of the places, the latest issue of a credential that it can get from there.
+    /// The latest time of issue of a credential that the reader can get from the locations. `None` if its spec reads
+    /// none of them.
     declared_until: Option<i64>,
 }
 
+/// The end of `uid`, which is all that a reader's ID records.
 fn id(uid: &str) -> &str {
     uid.get(uid.len().saturating_sub(ID_LENGTH)..).unwrap_or(uid)
 }
 
 impl Reader {
-    /// `None` unless `object` has written a target that may still exist.
+    /// The reader that `object` is, or `None` unless it has written a target that may still exist. `home` is the
+    /// namespace of the credential.
     fn of(view: &View, object: &ExternalSecret, places: &[Place], home: &str) -> Option<Self> {
-        let (read, target) = (object.status.refresh_time?.as_second(), object.target());
+        let read = object.status.refresh_time?.as_second();
+        let target = object.target();
         let creation = object.spec.as_ref().ok().map(|spec| spec.target.creation);
         if creation == Some(CreationPolicy::None) {
             return None;
         }
-        let secret = match object.targets_secret(&target) {
-            true => view.caches.secrets.get(&target)?.uid.clone(),
-            false => String::new(),
+
+        let secret = if object.targets_secret(&target) {
+            view.caches.secrets.get(&target)?.uid.clone()
+        } else {
+            String::new()
         };
         let merges = creation.is_some_and(CreationPolicy::keeps_foreign_keys);
         let id = format!("{}{}{}", id(&secret), if merges { '+' } else { ':' }, id(&object.uid));
         let keeps_target =
             object.status.conditions.iter().any(|it| Received::decode(&it.message) == Received::Nothing);
         let is_current = object.status.ready() == "True" && !keeps_target;
+
         let names_place = |object: &ExternalSecret| {
             places.iter().any(|place| place.is_template_of(object))
                 || object.reads().any(|(store, read)| {
@@ -174,20 +183,24 @@ impl Reader {
                         .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
                 })
         };
-        // An edit that has not synced can name any place. Without the earlier spec or its store, it may be true.
+        // An edit that has not synced can name any location. So in another namespace, the last synced spec has to read
+        // the location too, unless that spec or one of its stores is unknown.
         let may_have_read = |synced: Arc<ExternalSecret>| {
             names_place(&synced) || synced.stores().iter().any(|it| view.store(it).is_none())
         };
         let is_declared = names_place(object)
             && (target.namespace == home || view.caches.last_synced(object).is_none_or(may_have_read));
-        // While it keeps its target, only its first sync is certain to have read anything.
+
+        // If the reader keeps its target while its source is missing, only its first sync is certain to have read
+        // anything.
         let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
         let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
         let succeeds = !secret.is_empty() && creation.is_some() && !merges;
         Some(Self { id, succeeds, target, read, is_current, declared_until })
     }
 
-    /// A PushSecret whose template reads the credential. `first` is its creation, if it replaces no value.
+    /// The reader for a PushSecret whose template reads the credential. `first` is the time of its creation, if it
+    /// never replaces a value.
     pub(crate) fn pushing(
         uid: &str,
         target: ObjectKey,
@@ -208,11 +221,17 @@ impl Reader {
 
     /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
     fn departed(id: &str, target: &ObjectKey) -> Self {
-        let (id, target) = (id.to_owned(), target.clone());
-        Self { id, succeeds: false, target, read: i64::MAX, is_current: false, declared_until: None }
+        Self {
+            id: id.to_owned(),
+            succeeds: false,
+            target: target.clone(),
+            read: i64::MAX,
+            is_current: false,
+            declared_until: None,
+        }
     }
 
-    /// Those of the `recorded` readers that it is, or has taken the place of.
+    /// The `recorded` IDs that stand for this reader, or for an earlier writer whose values it replaces.
     fn among<'r>(&self, recorded: &'r BTreeSet<String>) -> impl Iterator<Item = &'r String> {
         let (secret, writer) = self.id.split_once([':', '+']).unwrap_or_default();
         let from = recorded.range::<str, _>((Bound::Included(secret), Bound::Unbounded));
@@ -228,11 +247,11 @@ impl Reader {
 pub(crate) struct Readers(Vec<Reader>);
 
 impl Readers {
-    /// The readers of `secret` and its pushed copies, or without one, of what the `issuer` pushes or has pushed to its
-    /// `former` places.
+    /// Finds the readers of `secret` and of its pushed copies. If `secret` is `None`, this finds the readers of what
+    /// the PushSecret `issuer` pushes, or has pushed to its `former` locations.
     pub(crate) fn find(
         view: &View,
-        copies: &Copies,
+        copies: &PushedCopies,
         (namespace, issuer): (&str, &str),
         secret: Option<&str>,
         former: &[Place],
@@ -246,8 +265,8 @@ impl Readers {
         readers
     }
 
-    /// Leaves out the ExternalSecret with the UID `issuer`. A `recorded` Secret that no ExternalSecret has written
-    /// any more, as after a rename or under `Orphan`, keeps what it has.
+    /// Finds the readers of `places`, except for the ExternalSecret with the UID `issuer`. A `recorded` Secret that has
+    /// lost its writer, as after a rename or under `Orphan`, keeps its values and so stays a reader.
     pub(crate) fn of(
         view: &View,
         places: &[Place],
@@ -257,6 +276,7 @@ impl Readers {
         let all = view.caches.external_secrets.select("", |_, it| (it.uid != issuer).then(|| it.clone()));
         let mut readers =
             Vec::from_iter(all.iter().filter_map(|object| Reader::of(view, object, places, namespace)));
+
         let continued = BTreeSet::from_iter(readers.iter().flat_map(|reader| reader.among(recorded)));
         let mut left = BTreeMap::<&str, Vec<_>>::new();
         for reader in recorded.iter().filter(|it| !continued.contains(it)) {
@@ -272,12 +292,12 @@ impl Readers {
         Self(readers)
     }
 
-    /// The readers of `state`, or of a new credential. Each records them, because a mistyped edit, a deleted store or a
-    /// moved push hides a reader and leaves its Secret as it is.
+    /// The IDs of the readers of the credential `state`, or of a new one if that is `None`. Each credential records
+    /// them, because a mistyped edit, a deleted store or a moved push hides a reader and leaves its Secret as it is.
     pub(crate) fn ids(&self, state: Option<&Record>) -> BTreeSet<String> {
         let mut ids = BTreeSet::new();
         for reader in self.of_credential(state) {
-            // Until it has refreshed, the Secret is as its earlier policy or its predecessor has left it.
+            // Until the reader has refreshed, its Secret is as its earlier policy or its predecessor has left it.
             let earlier =
                 state.filter(|_| !reader.is_current).into_iter().flat_map(|it| reader.among(&it.readers));
             ids.extend(earlier.chain([&reader.id]).cloned());
@@ -285,6 +305,7 @@ impl Readers {
         ids
     }
 
+    /// The readers that can get the credential `state` by their spec, or that its GeneratorState has recorded.
     fn of_credential<'a>(&'a self, state: Option<&Record>) -> impl Iterator<Item = &'a Reader> {
         self.0.iter().filter(move |reader| {
             Some(state.map_or(i64::MAX, issued)) <= reader.declared_until
@@ -293,11 +314,11 @@ impl Readers {
     }
 
     /// Who may still have the replaced credential of the GeneratorState `key`, which was delivered to `secret` or to
-    /// stores. Pods are not looked at.
+    /// stores. Pods are not inspected.
     pub(crate) fn holder(
         &self,
         view: &View,
-        copies: &Copies,
+        copies: &PushedCopies,
         (key, record): (&ObjectKey, &Record),
         secret: Option<&str>,
     ) -> Option<Hold> {
@@ -318,6 +339,7 @@ impl Readers {
         }
     }
 
+    /// Whether a reader that has refreshed since the issue of `state` may still have that credential.
     pub(crate) fn lag(&self, state: &Record) -> Lag<'_> {
         let mut later =
             self.of_credential(Some(state)).filter(|it| issued(state) <= it.read.saturating_add(READ_DELAY));
@@ -330,11 +352,12 @@ impl Readers {
     }
 }
 
-/// How to name `reader` in `namespace`, which must not learn the names in others.
+/// Names `reader` in a message for `namespace`, which must not learn the names of objects in other namespaces.
 pub(crate) fn describe(reader: &ObjectKey, namespace: &str) -> String {
-    match reader.namespace == namespace {
-        true => format!("the reader {}", reader.name),
-        false => "a target in another namespace".to_owned(),
+    if reader.namespace == namespace {
+        format!("the reader {}", reader.name)
+    } else {
+        "a target in another namespace".to_owned()
     }
 }
 

@@ -1,4 +1,5 @@
-//! Finds the server that has the sessions of an earlier user, and counts them. Their absence proves nothing.
+//! Finds the server that has the sessions of a replaced login, and counts them. A login without sessions may still have
+//! holders.
 
 use coffer_model::annotations::rotation::{Fate, Generation};
 use coffer_providers::contract::{ProviderContext, ProviderError};
@@ -15,31 +16,32 @@ use crate::credential::plan::sessions::{WatchedLogin, is_in_use};
 use crate::generator::Resolved;
 
 /// An issued credential, with the generator that may query its server.
-pub(crate) struct Issued {
-    pub(super) by: Resolved,
+pub(crate) struct IssuedLogin {
+    pub(super) resolved: Resolved,
     pub(super) context: ProviderContext,
     state: Json,
 }
 
-/// The way to the sessions of one login.
+/// Who lists the sessions of one replaced login.
 pub(crate) enum SessionSource {
-    /// Its generator's administrator lists them, and those of the logins with these later states.
-    Issued(Issued, Vec<Json>),
-    /// The administrator of the credential that has replaced a hand-made login lists them.
-    Replacement(Issued),
-    /// The login of `coffer.dev/check-login` lists its own.
+    /// The administrator of the login's generator lists them, along with the sessions of the later logins that have
+    /// these `spec.state` values.
+    Issued(IssuedLogin, Vec<Json>),
+    /// The login is hand-made, and the administrator of the credential that has replaced it lists its sessions.
+    Replacement(IssuedLogin),
+    /// The login is that of `coffer.dev/check-login`, and lists its own sessions.
     Annotated(Box<Target>, Credential, ProviderContext),
 }
 
 impl SessionSource {
-    /// `None` if sessions say nothing about the credential.
+    /// Opens a watch of the sessions. `None` if sessions say nothing about this kind of credential.
     pub(crate) async fn watch(&self) -> Result<Option<Box<dyn SessionWatch>>, ProviderError> {
         match self {
-            Self::Issued(Issued { by, context, state }, successors) => {
-                by.generator().watch_sessions(by.spec(), Some(state), successors, context).await
+            Self::Issued(IssuedLogin { resolved, context, state }, successors) => {
+                resolved.generator().watch_sessions(resolved.spec(), Some(state), successors, context).await
             }
-            Self::Replacement(Issued { by, context, .. }) => {
-                by.generator().watch_sessions(by.spec(), None, &[], context).await
+            Self::Replacement(IssuedLogin { resolved, context, .. }) => {
+                resolved.generator().watch_sessions(resolved.spec(), None, &[], context).await
             }
             Self::Annotated(target, credential, context) => target.watch_sessions(credential, context).await,
         }
@@ -47,12 +49,14 @@ impl SessionSource {
 }
 
 impl Owner<'_> {
-    /// Describes the sessions that a kept generation has or may have, unless a client holds it anyway.
+    /// A message about the first kept generation that has open sessions, or whose sessions are unknown. A generation
+    /// that a known client holds anyway is skipped.
     pub(crate) async fn open_sessions(&self, companion: &Companion) -> Result<Option<String>, ApiError> {
         // After a cut-over, the earlier credential has ended already.
         let Some(current) = companion.record.current().filter(|it| !it.cut_over) else {
             return Ok(None);
         };
+
         let kept = companion.record.previous().iter().filter(|it| it.fate == Fate::Kept && !is_in_use(it));
         for earlier in kept.filter(|it| has_checked_successor(&companion.record, it)) {
             let number = earlier.number;
@@ -74,7 +78,8 @@ impl Owner<'_> {
         Ok(None)
     }
 
-    /// What the generators of `earlier` say, or else the server of the annotation.
+    /// Counts the sessions of `earlier` through its generators. If they cannot, this queries the server of
+    /// `coffer.dev/check-login`.
     async fn sessions(
         &self,
         companion: &Companion,
@@ -83,8 +88,8 @@ impl Owner<'_> {
     ) -> Result<Vec<Sessions>, ApiError> {
         let mut all = Vec::new();
         for name in earlier.states.iter().filter(|it| !current.states.contains(it)) {
-            if let Some(Issued { by, context, state }) = self.issued(name).await? {
-                let sessions = by.generator().sessions(by.spec(), &state, &context).await;
+            if let Some(IssuedLogin { resolved, context, state }) = self.issued(name).await? {
+                let sessions = resolved.generator().sessions(resolved.spec(), &state, &context).await;
                 all.extend(sessions.unwrap_or_else(|error| Some(Sessions::Unknown(error.to_string()))));
             }
         }
@@ -97,7 +102,7 @@ impl Owner<'_> {
         Ok(all)
     }
 
-    /// `None` if no server can be queried about `login`.
+    /// Chooses who lists the sessions of `login`. `None` if no server can be queried about it.
     pub(crate) async fn session_source(
         &self,
         companion: &Companion,
@@ -117,7 +122,7 @@ impl Owner<'_> {
         let Some(issued) = self.issued(&login.state).await? else { return Ok(None) };
         let mut successors = Vec::new();
         for name in Vec::from_iter(later_states) {
-            let key = self.beside(name);
+            let key = self.sibling_key(name);
             let object = ledger::get(self.shared, &key).await?;
             successors.extend(object.map(|it| StoredState::new(self.shared, &key, &it).spec.state));
         }
@@ -135,18 +140,19 @@ impl Owner<'_> {
         Some(SessionSource::Annotated(Box::new(target), old.credential, context.provider))
     }
 
-    /// The credential of the GeneratorState `name`.
-    pub(super) async fn issued(&self, name: &str) -> Result<Option<Issued>, ApiError> {
-        let key = self.beside(name);
+    /// The credential of the GeneratorState `name`. `None` if the state is gone or its generator may not log in.
+    pub(super) async fn issued(&self, name: &str) -> Result<Option<IssuedLogin>, ApiError> {
+        let key = self.sibling_key(name);
         let Some(object) = ledger::get(self.shared, &key).await? else { return Ok(None) };
-        let Some(by) = Box::pin(super::identity::generator_of(self.shared, &key, &object)).await? else {
+        let Some(resolved) = Box::pin(super::identity::generator_of(self.shared, &key, &object)).await?
+        else {
             return Ok(None);
         };
 
-        // After a failover, only the new address answers.
+        // After a failover, only the generator's new address responds.
         let stored = StoredState::new(self.shared, &key, &object);
-        let by = stored.present(&by).await?.map_or(by, |(_, present)| present);
+        let resolved = stored.present(&resolved).await?.map_or(resolved, |(_, present)| present);
         let (_, context) = stored.cleanup_context(self.saved(name).await?.as_ref());
-        Ok(Some(Issued { context: by.context(&context), by, state: stored.spec.state }))
+        Ok(Some(IssuedLogin { context: resolved.context(&context), resolved, state: stored.spec.state }))
     }
 }

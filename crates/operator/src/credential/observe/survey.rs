@@ -1,5 +1,5 @@
 //! Logs in as the administrator, and lists the credentials that the server has enabled without a GeneratorState.
-//! It also asks whether the generator could issue a successor, as an emergency would have to.
+//! It also checks whether the generator could issue a successor, as an emergency would have to.
 //!
 //! The results go into the surveying state. A leftover is only shown, because another cluster may be using it.
 
@@ -29,7 +29,7 @@ use crate::generator::{self, GeneratorName, Resolved, Unresolved};
 /// The longest pause after a failed survey.
 const RETRY: Duration = Duration::from_secs(300);
 
-/// The surveys of the states whose servers can list their credentials.
+/// The schedule of surveys, for the GeneratorStates whose servers can list their credentials.
 #[derive(Default)]
 pub(crate) struct Surveys {
     schedule: Mutex<HashMap<ObjectKey, Scheduled>>,
@@ -39,7 +39,7 @@ pub(crate) struct Surveys {
 struct Scheduled {
     /// The monotonic time of the next survey.
     next: Duration,
-    /// With their digest at the last survey.
+    /// The objects that the survey depends on, with their digest at the last survey.
     inputs: Option<(Inputs, u64)>,
 }
 
@@ -61,7 +61,7 @@ impl Inputs {
         })
     }
 
-    /// Their digest, and the generator as it is now.
+    /// Returns a digest of the generator and the versions of its Secrets, and the generator as it is now.
     async fn read(&self, view: &View) -> Result<(u64, Result<Resolved, Unresolved>), ApiError> {
         let generator = match generator::resolve(view, &self.namespace, &self.generator.clone().into()).await
         {
@@ -84,7 +84,7 @@ impl Surveys {
         saved: Option<&Saved>,
     ) -> Result<Option<Duration>, ApiError> {
         let StoredState { shared, record, .. } = stored;
-        // A copy does not keep its credential, and must not tell the server that it does.
+        // A copied state does not keep its credential, and a survey would signal to the server that it does.
         let issuer = stored.issuer().filter(|it| it.is_ours(shared) && record.confirmed && !record.is_copy);
         let Some(issuer) = issuer else { return Ok(None) };
         let wait =
@@ -103,13 +103,15 @@ impl Surveys {
             }
             None => (0, None),
         };
-        let (relation, by) = stored.present(&issuer).await?.unwrap_or((Relation::SameServer, issuer));
-        let login = |by: &Resolved| LoginId {
-            account: hash::digest(&(&stored.key.namespace, by.digest())),
+
+        let (relation, resolved) = stored.present(&issuer).await?.unwrap_or((Relation::SameServer, issuer));
+        // List the leftovers, and check that the next issue would work unless the same login has shown that.
+        let login = |resolved: &Resolved| LoginId {
+            account: hash::digest(&(&stored.key.namespace, resolved.digest())),
             attempt: hash::digest(&(&record.uid, digest)),
         };
-        let issues_next = matches!(&next_issuer, Some(Ok(next)) if next.is_same(&by));
-        let (leftovers, error) = match find(stored, &by, issues_next, saved, login(&by)).await {
+        let issues_next = matches!(&next_issuer, Some(Ok(next)) if next.is_same(&resolved));
+        let (leftovers, error) = match find(stored, &resolved, issues_next, saved, login(&resolved)).await {
             Ok(None) => return Ok(None),
             Ok(Some(Found { leftovers, check: Some(check) })) => (leftovers, check.err()),
             Ok(Some(Found { leftovers, check: None })) => match next_issuer {
@@ -122,7 +124,8 @@ impl Surveys {
                 (record.leftovers.clone(), Some(error))
             }
         };
-        let pause = match shared.lockouts.wait(login(&by), shared.clock.monotonic()) {
+
+        let pause = match shared.lockouts.wait(login(&resolved), shared.clock.monotonic()) {
             Some((wait, _)) => wait,
             None if error.is_some() => until_next(stored).min(RETRY),
             None => until_next(stored),
@@ -140,12 +143,12 @@ impl Surveys {
         Ok(Some(pause))
     }
 
-    /// Makes the surveys of the chosen states due, and returns those.
+    /// Removes the chosen states from the schedule, which makes their surveys due, and returns their keys.
     pub(crate) fn forget(&self, is_chosen: impl Fn(&ObjectKey) -> bool) -> Vec<ObjectKey> {
         self.schedule.lock().extract_if(|key, _| is_chosen(key)).map(|(key, _)| key).collect()
     }
 
-    /// The inputs of all surveys, once there are any.
+    /// The inputs of all scheduled surveys. This waits until there are any.
     pub(crate) async fn inputs(&self) -> BTreeSet<Inputs> {
         loop {
             let all = BTreeSet::from_iter(
@@ -158,7 +161,7 @@ impl Surveys {
         }
     }
 
-    /// Makes the surveys due that have seen another version of `inputs`, and returns their states.
+    /// Makes the surveys due whose `inputs` have changed since they ran, and returns the keys of their states.
     pub(crate) async fn forget_outdated(&self, view: &View, inputs: &Inputs) -> Vec<ObjectKey> {
         let Ok((digest, _)) = inputs.read(view).await else { return Vec::new() };
         let is_outdated =
@@ -167,14 +170,16 @@ impl Surveys {
     }
 }
 
-/// A survey comes together with its owner's login check. With checks off, it is daily.
+/// The time until the next survey, which runs together with the owner's login check. With checks off, it is daily.
 fn until_next(stored: &StoredState<'_>) -> Duration {
-    let key = stored.beside(stored.record.owner.as_ref().map_or("", |(name, _)| name));
+    let key = stored.sibling_key(stored.record.owner.as_ref().map_or("", |(name, _)| name));
     let interval = check_interval(stored.shared, stored.shared.caches.external_secrets.get(&key).as_deref());
     let interval = if interval.is_zero() { MAX_CHECK_INTERVAL } else { interval.min(MAX_CHECK_INTERVAL) };
     schedule::until_phase(&key, interval, stored.shared.clock.now())
 }
 
+/// The record of a failed survey.
+///
 /// A scheduled survey shows its own error. One that a refresh has requested on a full server keeps the known message,
 /// because a message with a request ID would change the rotation's record, and so cause the next refresh and survey.
 fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
@@ -208,34 +213,42 @@ async fn with_back_off<T>(
     result
 }
 
-/// Unlike a revocation, an issue cannot use the saved copy of an administrator's deleted Secret.
-async fn check_issue(stored: &StoredState<'_>, by: &Resolved, login: LoginId) -> Result<(), ProviderError> {
+/// Checks whether the generator could issue a credential now. Unlike a revocation, an issue cannot use the saved copy
+/// of an administrator's deleted Secret.
+async fn check_issue(
+    stored: &StoredState<'_>,
+    resolved: &Resolved,
+    login: LoginId,
+) -> Result<(), ProviderError> {
     let (_, context) = stored.shared.resolver.connections.generator_context(&stored.key.namespace);
-    with_back_off(stored.shared, login, by.generator().check_issue(by.spec(), &by.context(&context))).await
+    let context = resolved.context(&context);
+    with_back_off(stored.shared, login, resolved.generator().check_issue(resolved.spec(), &context)).await
 }
 
+/// The result of one survey.
 struct Found {
     leftovers: Vec<Leftover>,
-    /// What [`check_issue`] would return, if the same login has shown that.
+    /// What [`check_issue`] would return, if the survey's own login has shown that already.
     check: Option<Result<(), ProviderError>>,
 }
 
-/// Logs in as a revocation would. `None` if the service cannot list its credentials.
+/// Logs in as a revocation would, and lists the credentials that have no GeneratorState. `None` if the service cannot
+/// list its credentials. With `issues_next`, the same login also checks whether an issue would work.
 async fn find(
     stored: &StoredState<'_>,
-    by: &Resolved,
+    resolved: &Resolved,
     issues_next: bool,
     saved: Option<&Saved>,
     login: LoginId,
 ) -> Result<Option<Found>, ProviderError> {
     let StoredState { shared, key, .. } = stored;
     let (recording, context) = stored.cleanup_context(saved);
-    let context = by.context(&context);
-    let survey = || by.generator().survey(by.spec(), &stored.spec.state, &context);
+    let context = resolved.context(&context);
+    let survey = || resolved.generator().survey(resolved.spec(), &stored.spec.state, &context);
     let first = async {
         if issues_next
             && let Some(CheckedSurvey { others, check, .. }) =
-                by.generator().survey_and_check(by.spec(), &stored.spec.state, &context).await?
+                resolved.generator().survey_and_check(resolved.spec(), &stored.spec.state, &context).await?
         {
             // An issue cannot use saved copies, so a check that has used one is repeated without them.
             return Ok(Some((others, Some(check).filter(|_| !recording.has_missed_an_object()))));
@@ -252,7 +265,7 @@ async fn find(
         states.retain(|it| matches!(Record::of(it), Record { is_copy: false, has_returned: false, .. }));
         unknown.retain(|valid| states.iter().all(|it| it.spec["state"] != valid.state));
     }
-    // It does lack the state of a credential that was revoked in between.
+    // That list does lack the state of a credential that was revoked in between, so a second survey has to confirm.
     if !unknown.is_empty() {
         let still_valid = survey().await?.unwrap_or_default();
         unknown.retain(|valid| still_valid.iter().any(|it| it.state == valid.state));
@@ -272,6 +285,7 @@ fn leftover(valid: ValidCredential) -> Leftover {
     leftover
 }
 
+/// Updates the metric of leftovers, and writes the results into the GeneratorState if they have changed.
 async fn store(stored: &StoredState<'_>, leftovers: Vec<Leftover>, survey: Survey) -> Result<(), ApiError> {
     stored.shared.metrics.rotations.set_leftovers(stored.key, &leftovers);
     if stored.record.leftovers == leftovers && stored.record.survey == survey && !stored.wants_survey() {

@@ -1,4 +1,5 @@
-//! Finds which credentials a target has. Its annotation names those from generators, and only the values show others.
+//! Finds which credentials a target has. Its annotation names those that came from its generators. Any other is found
+//! only by its values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +20,18 @@ use crate::generator;
 /// What a search needs beyond the values in the companion.
 #[derive(Default)]
 pub(crate) struct SearchValues {
-    /// The values of replaced credentials that no generation has as they were issued.
+    /// The issued values of the replaced credentials that no generation of the companion has in that form.
     pub(crate) issued: Vec<SecretMap>,
-    /// The secrets that the target still has from another source. Under their former keys, they would look replaced.
+    /// The secrets that the target still has, but from another source. Under their former keys, they would look
+    /// replaced.
     pub(crate) carried: Vec<SecretBytes>,
     /// The secrets that are revoked, and that the target does not have.
     pub(crate) revoked: Vec<SecretBytes>,
 }
 
 impl Owner<'_> {
-    /// What is known about each credential that the ledger names. `undelivered` are those that a refresh is about to write.
+    /// Finds for each credential of the ledger whether the target has it, and collects the extra values that a search
+    /// needs. `undelivered` names the credentials that a refresh is about to write.
     pub(crate) async fn observe(
         &self,
         ledger: &Ledger,
@@ -40,10 +43,12 @@ impl Owner<'_> {
         let mut all = BTreeMap::new();
         for name in ledger.records.keys().chain(rotation.generations.iter().flat_map(|it| &it.states)) {
             let is_named = named.is_none_or(|it| it.states().any(|it| it == name));
-            let presence = match is_named || found.contains(name) {
-                true => Presence::Delivered,
-                false if undelivered.contains(name) => Presence::Awaited,
-                false => Presence::Absent,
+            let presence = if is_named || found.contains(name) {
+                Presence::Delivered
+            } else if undelivered.contains(name) {
+                Presence::Awaited
+            } else {
+                Presence::Absent
             };
             let is_leaked = self.policy.leaked.contains(name) && !awaits_successor(self.policy, named);
             all.insert(name.clone(), Seen { presence, is_leaked, ..Seen::default() });
@@ -57,6 +62,7 @@ impl Owner<'_> {
 
         let mut values = SearchValues::default();
         for (name, record) in ledger.records.iter().filter(|(_, it)| is_sought(it) && it.deadline.is_none()) {
+            // A credential needs no extra values if each generation that lists it has it from a generator.
             let listing = Vec::from_iter(rotation.generations.iter().filter(|it| it.states.contains(name)));
             let is_generated =
                 |it: &&Generation| it.credentials().is_none_or(|it| it.states().any(|it| it == name));
@@ -74,16 +80,13 @@ impl Owner<'_> {
                 None => {}
             }
         }
-        let revoked = ledger
-            .companion
-            .revoked
-            .values()
-            .filter(|secret| target.is_some_and(|it| !contains(&it.data, secret)));
-        values.revoked.extend(revoked.cloned());
+
+        let is_absent = |secret: &&SecretBytes| target.is_some_and(|it| !contains(&it.data, secret));
+        values.revoked.extend(ledger.companion.revoked.values().filter(is_absent).cloned());
         Ok((all, values))
     }
 
-    /// Whether a generator issues the credentials of one account, which has room for two.
+    /// Whether a generator of the owner issues the credentials of one account, which can have only two at a time.
     pub(crate) async fn has_two_slots(&self) -> bool {
         let generators =
             generator::resolve_all(self.shared, self.object, self.spec).await.unwrap_or_default();
@@ -100,18 +103,15 @@ impl Owner<'_> {
         let credentials = target.and_then(|it| Credentials::of(&it.metadata, &self.object.key.name));
         if let Some((delivered, credentials)) = ledger.companion.current_values().zip(credentials) {
             let named = credentials.states().collect();
-            let kept = ledger
-                .records
-                .iter()
-                .filter(|(_, it)| it.deadline.is_none())
-                .map(|(name, _)| name.as_str())
-                .collect();
+            let kept = ledger.records.iter().filter(|(_, it)| it.deadline.is_none());
+            let kept = kept.map(|(name, _)| name.as_str()).collect();
             found.extend(self.delivered_by_other_sources(delivered, &named, &kept).await?);
         }
         Ok(found)
     }
 
-    /// The original credentials that `target` has or may have, as before the first delivery and after its undo.
+    /// The GeneratorStates of the hand-made credentials that `target` has or may have, as before the first delivery and
+    /// after its undo.
     async fn originals_in(&self, target: Option<&Secret>, ledger: &Ledger) -> Result<Vec<String>, ApiError> {
         let mut names = Vec::new();
         for (name, _) in ledger.records.iter().filter(|(_, it)| it.is_original && it.deadline.is_none()) {
@@ -123,8 +123,8 @@ impl Owner<'_> {
         Ok(names)
     }
 
-    /// The credentials of valid generations that `delivered` still has, beside the `named` ones. The generation of these
-    /// values lists them, so that their revocation also ends that generation and its undo.
+    /// The credentials of valid generations that `delivered` still has, other than the `named` ones. The new generation
+    /// lists them, so that their revocation also ends that generation and rules out its undo.
     pub(crate) async fn carried_over(
         &self,
         record: &Rotation,
@@ -162,7 +162,9 @@ impl Owner<'_> {
                 let values = self.saved(successor).await?.unwrap_or_default().values;
                 found.retain(|secret| values.values().all(|it| it != *secret));
             }
-            names.extend((!found.is_empty()).then(|| name.to_owned()));
+            if !found.is_empty() {
+                names.push(name.to_owned());
+            }
         }
         Ok(names)
     }

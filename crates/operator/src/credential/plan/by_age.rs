@@ -1,4 +1,4 @@
-//! The policy of an owner without a rotation. It does not look at pods, so a credential's age stands for them.
+//! The policy of an owner without a rotation. Pods are not inspected, so the age of a credential decides instead.
 //!
 //! Of three credentials A, B and C that follow each other at the refresh interval, the delivery of C retires A. B stays,
 //! because pods may still have it. On a server with two slots, A is retired before C is issued.
@@ -14,12 +14,12 @@ use crate::context::schedule;
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::record::{Destination, Record, Retirement};
 
-/// The refresh that issues a credential.
-pub(crate) struct Issue {
-    /// When it has delivered the credential, or found the server full.
+/// What the plan needs to know about the refresh that issues a credential.
+pub(crate) struct IssueFacts {
+    /// When the refresh has delivered the credential, or found the server full.
     pub(crate) time: Timestamp,
     pub(crate) owner_uid: String,
-    /// See [`Record::owner_key`].
+    /// The label that the credentials of this generator entry share.
     pub(crate) owner_key: String,
     pub(crate) destination: Destination,
     pub(crate) retirement: Retirement,
@@ -36,12 +36,12 @@ pub(crate) enum Reserved {
     #[default]
     None,
     States(BTreeSet<String>),
-    /// The record that would name them cannot be read or written.
+    /// All states are reserved, for example because the companion that would name them cannot be read or written.
     All,
 }
 
-impl Issue {
-    /// Whether a credential has been in use for so long that its pods have let go of its predecessor.
+impl IssueFacts {
+    /// Whether a credential that was `issued` at this time has been in use for so long that no pod has its predecessor.
     fn has_served(&self, issued: Timestamp) -> bool {
         self.interval.saturating_sub(self.grace_period) <= schedule::span(issued, self.time)
     }
@@ -61,9 +61,9 @@ impl Issue {
     }
 }
 
-/// Pods may still use the last delivered credential that has served its interval, and any later one. The ledger has
-/// the credentials that the delivery has replaced and [may retire](Issue::may_retire).
-pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &Issue) -> Needs<'a> {
+/// Says which replaced credentials pods may still use: the last delivered one that has served its interval, and any
+/// later one. The ledger has the credentials that the delivery has replaced and [may retire](IssueFacts::may_retire).
+pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &IssueFacts) -> Needs<'a> {
     let delivered = ledger.records.values().filter(|record| {
         // Creating the owner again is no request for a new credential, so its pods may have any of the inherited ones.
         let has_replaced = record.owner_uid() == issue.owner_uid || !issue.interval.is_zero();
@@ -77,23 +77,24 @@ pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &Issue) -> Needs<'a>
         .collect()
 }
 
-/// The credential that would free a slot, unless only the end of a leftover can. Under a rotation, it ends here only
-/// in an emergency or at its deadline.
+/// Chooses the credential whose end would free a slot on a full server. The result is empty if only the end of a
+/// leftover can. Under a rotation, the credential ends here only in an emergency or at its deadline.
 pub(super) fn first_in_line<'a>(
     ledger: &'a Ledger,
     observed: &Observed<'_>,
-    issue: &Issue,
+    issue: &IssueFacts,
     has_leftover: bool,
 ) -> Needs<'a> {
     let is_current =
         |name: &String| observed.credentials.get(name).is_none_or(|it| it.presence != Presence::Absent);
+    // The order prefers credentials that are replaced, past their deadline, unconfirmed, and then old.
     let mut line = Vec::from_iter(&ledger.records);
     line.sort_by_key(|(name, it)| {
         (is_current(name), !it.is_past_deadline(issue.time), it.confirmed, it.issued)
     });
     let Some((&(name, first), &(last_name, last))) = line.first().zip(line.last()) else { return Vec::new() };
 
-    // Beside a leftover, no successor shows that a delivered credential has been replaced for long enough.
+    // If a leftover takes the other slot, no successor shows that a delivered credential was replaced long enough ago.
     let may_be_in_use = match issue.retirement {
         Retirement::WhenUnused => is_current(name),
         Retirement::ByAge => first.confirmed && !first.is_past_deadline(issue.time),

@@ -22,18 +22,21 @@ use coffer_types::time::Timestamp;
 
 use crate::credential::holders::PodAddress;
 
+/// A client stops holding a login after this much watched time without a session.
 const QUIET: Duration = Duration::from_secs(24 * 3600);
-/// It is also the step in which a record has the quiet time, so that a hold causes few writes.
+/// The same time for a client that also uses a later login, as a pooler does. Recorded quiet times are rounded down to
+/// multiples of it, so that a hold causes few writes.
 const SHARED_QUIET: Duration = Duration::from_secs(300);
-/// A pooler can open a few connections at once for a client that has just gone. Those within this time count as one.
+/// A pooler can open a few connections at once for a client that has just gone. Connections within this time count as
+/// one.
 const BURST: Duration = Duration::from_secs(2);
 /// A longer gap between two lists counts as this much watched time.
 const MAX_GAP: Duration = Duration::from_secs(5);
 /// An address can pass to another pod, so only a client that was seen this recently is looked up.
 const ADDRESS_LIFETIME: Duration = Duration::from_secs(60);
-/// The clients of one login in a record. A further one takes the place of the quietest.
+/// The most clients of one login that are tracked. A further one replaces the one that has been quiet for longest.
 const MAX_CLIENTS: usize = 10;
-/// The peers that are remembered for each purpose.
+/// The most peers that are cached as users of a later login, and as sources of stray sessions.
 const MAX_PEERS: usize = 1000;
 
 /// All that a server shows about the other end of a session.
@@ -48,16 +51,18 @@ impl Peer {
         Self { address: session.address.clone(), application: session.application.clone() }
     }
 
-    /// A pooler's connection has no application's name until a client uses it.
+    /// Whether this may be the same peer as `other`. A pooler's connection has no application name until a client uses
+    /// it.
     fn may_be(&self, other: &Self) -> bool {
         self.address == other.address
             && (self.application.is_empty() || self.application == other.application)
     }
 }
 
+/// A client that holds the old login.
 struct Tracked {
     client: Client,
-    /// The watched time since it was last seen with the old login.
+    /// The watched time since the client was last seen with the old login.
     quiet: Duration,
 }
 
@@ -66,31 +71,32 @@ impl Tracked {
         Peer { address: self.client.address.clone(), application: self.client.application.clone() }
     }
 
-    /// Whether it was in a pod that is no longer among `pods`.
+    /// Whether the client was in a pod that is no longer among `pods`.
     fn has_lost_pod(&self, pods: &[PodAddress]) -> bool {
         let Client { pod, address, .. } = &self.client;
         !pod.is_empty() && !pods.iter().any(|it| it.pod == *pod && it.address == *address)
     }
 }
 
-/// The clients of one login.
+/// Tracks the clients of one replaced login across the server's lists of sessions.
 #[derive(Default)]
 pub(crate) struct Clients {
-    /// See [`Client::state`].
+    /// The name of the login's GeneratorState, or "" for a hand-made login.
     state: String,
     /// When the target lost the login.
     replaced: Timestamp,
     tracked: Vec<Tracked>,
-    /// The monotonic time of the last list, with the IDs in it that prove nothing new.
+    /// The monotonic time of the last list, with the IDs of its sessions that no longer count as new.
     last: Option<(Duration, BTreeSet<u64>)>,
     /// The watched time since the start, or since a client has last left.
     watched: Duration,
+    /// The peers that have used a later login.
     successor_peers: BTreeSet<Peer>,
-    /// When each of those has first opened a session with the old login.
+    /// When each peer that also uses a later login first opened a session with the old one.
     first_strays: BTreeMap<Peer, Duration>,
     /// Whether a session has had an address, which may be that of a pod.
     has_seen_address: bool,
-    /// `None` until the pods have been listed.
+    /// The addresses of the namespace's pods. `None` until they have been listed.
     pods: Option<Vec<PodAddress>>,
 }
 
@@ -101,7 +107,7 @@ impl Clients {
         Self { state, replaced, tracked: recorded.into_iter().map(track).collect(), ..Self::default() }
     }
 
-    /// As a record has them.
+    /// The clients in the form that the companion records, with rounded quiet times.
     pub(crate) fn recorded(&self) -> Vec<Client> {
         let record = |Tracked { client, quiet }: &Tracked| {
             let mut client = client.clone();
@@ -111,17 +117,19 @@ impl Clients {
         self.tracked.iter().map(record).collect()
     }
 
-    /// Whether the absence of further clients rests on a whole `settling_time` of lists.
+    /// Whether the server has been watched for a whole `settling_time` since the start, or since a client last left.
     pub(crate) fn has_settled(&self, settling_time: Duration) -> bool {
         settling_time <= self.watched
     }
 
-    /// Makes the next list a first one. After a broken connection, the address may lead to another server.
+    /// Makes the next list count as a first one, whose sessions prove nothing. After a broken connection, the address
+    /// may lead to another server.
     pub(crate) fn interrupt(&mut self) {
         self.last = None;
     }
 
-    /// Takes the list of the monotonic time `now` into account. Returns whether it shows a further client.
+    /// Updates the clients from a list of sessions that arrived at the monotonic time `now`. Returns whether it shows a
+    /// new client.
     pub(crate) fn observe(&mut self, list: &SessionList, now: Duration) -> bool {
         let (then, known) =
             self.last.take().unwrap_or_else(|| (now, list.watched.iter().map(|it| it.id).collect()));
@@ -189,7 +197,8 @@ impl Clients {
         true
     }
 
-    /// Whether `peer` is a pod that has got the Secret after the login was replaced, and so cannot have it from there.
+    /// Whether `peer` is a pod that started using the Secret after the login was replaced, and so cannot have the old
+    /// login from that Secret.
     ///
     /// A pooler that was restarted meanwhile has sessions of earlier holders, but does not use their Secret.
     fn is_later_consumer(&self, peer: &Peer) -> bool {
@@ -197,6 +206,7 @@ impl Clients {
         pods.any(|pod| Some(self.replaced) <= pod.consumer_since)
     }
 
+    /// Stops tracking the clients that now use a later login, or whose workload does after their pod has gone.
     fn release_switched(&mut self, now: Duration) {
         let has_switched = |tracked: &mut Tracked| {
             let mut successors = self.successor_peers.iter();
@@ -229,7 +239,8 @@ impl Clients {
         is_first_lookup || self.tracked.iter().any(|it| !it.client.pod.is_empty() || may_be_named(it))
     }
 
-    /// Names the clients that are among `pods`. Returns whether the pod of one has gone.
+    /// Notes the pod and the workload of each client whose address is among `pods`. Returns whether a client's pod has
+    /// gone.
     pub(crate) fn locate(&mut self, pods: Vec<PodAddress>) -> bool {
         for Tracked { client, .. } in self.tracked.iter_mut().filter(|it| it.quiet < ADDRESS_LIFETIME) {
             let found = pods.iter().find(|it| it.address == client.address);
@@ -263,6 +274,7 @@ mod tests {
 
     const SETTLING_TIME: Duration = Duration::from_secs(30);
 
+    /// Feeds lists of sessions to the [`Clients`] under test, on its own clock.
     #[derive(Default)]
     struct Server {
         clients: Clients,

@@ -12,10 +12,11 @@ use crate::credential::ledger::companion::has_checked_successor;
 /// The seconds by which clocks may differ, and a kubelet's cache may lag.
 const MARGIN: i64 = 300;
 
-/// The numbers of the generations that the Secret did not have during any of these `reads`.
+/// The numbers of the retirable generations that the Secret did not have during any of these `reads`, so that no
+/// remaining holder can have them.
 pub(crate) fn unread(record: &Rotation, reads: &[RangeInclusive<i64>]) -> BTreeSet<u64> {
     let is_unread = |generation: &&Generation| {
-        // Its issue precedes its delivery. One that an undo has restored was in the Secret earlier too.
+        // A generation is in the Secret only after its issue. One that an undo has restored was there earlier too.
         let credentials = generation.credentials().filter(|_| generation.restores.is_none());
         let issued = credentials.and_then(|it| it.entries.values().map(|it| it.since).min());
         let start = issued.map_or(i64::MIN, |time| time.as_second() - MARGIN);
@@ -25,16 +26,19 @@ pub(crate) fn unread(record: &Rotation, reads: &[RangeInclusive<i64>]) -> BTreeS
     retirable(record).filter(is_unread).map(|it| it.number).collect()
 }
 
-/// What the deadline does now.
+/// What `coffer.dev/retire-after` does in this step.
 #[derive(Default)]
 pub(crate) struct Deadlines {
-    /// The generations that get their warning, with the times of their revocation.
+    /// The generations that get their warning now, with the times of their revocation.
     pub(crate) warnings: Vec<(u64, Timestamp)>,
+    /// The generations whose deadline has passed.
     pub(crate) overdue: BTreeSet<u64>,
     /// The times of the later warnings and revocations.
     pub(crate) next: Vec<Timestamp>,
 }
 
+/// Sets the deadline of each kept generation from `limit`, and returns what is due.
+///
 /// A generation gets a warning after half of `limit`, and the other half counts from that warning. So neither a new
 /// annotation nor the end of a pause or a halt revokes anything at once.
 pub(crate) fn apply_deadline(record: &mut Rotation, limit: Option<Duration>, now: Timestamp) -> Deadlines {
@@ -54,11 +58,16 @@ pub(crate) fn apply_deadline(record: &mut Rotation, limit: Option<Duration>, now
         let warning = generation.warned.unwrap_or(now);
         let end = later(warning.max(halfway));
         warned.insert(generation.number, warning);
-        deadlines.warnings.extend(generation.warned.is_none().then_some((generation.number, end)));
-        deadlines.overdue.extend((end <= now).then_some(generation.number));
+        if generation.warned.is_none() {
+            deadlines.warnings.push((generation.number, end));
+        }
+        if end <= now {
+            deadlines.overdue.insert(generation.number);
+        }
         deadlines.next.push(end);
         ends.insert(generation.number, end);
     }
+
     for generation in &mut record.generations {
         generation.warned = warned.remove(&generation.number);
         generation.deadline = ends.remove(&generation.number);
@@ -72,7 +81,7 @@ fn retirable(record: &Rotation) -> impl Iterator<Item = &Generation> {
     kept.filter(|it| record.halt.is_empty() && has_checked_successor(record, it))
 }
 
-/// When the target lost `generation`, or a later time.
+/// When `generation` was replaced in the target. If that is not recorded, this returns a later time.
 pub(super) fn replaced(record: &Rotation, generation: &Generation) -> Timestamp {
     let successor = record.generations.iter().find(|it| generation.number < it.number);
     generation.replaced.or(successor.map(|it| it.delivered)).unwrap_or(Timestamp::MAX)

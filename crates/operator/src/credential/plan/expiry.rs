@@ -10,12 +10,14 @@ use coffer_types::time::Timestamp;
 
 use crate::context::schedule::span;
 
-/// The shortest and longest time between two renewals of a lease.
-const RENEWAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(3600));
+/// The shortest time between two renewals of a lease.
+const MIN_RENEWAL_PAUSE: Duration = Duration::from_secs(2);
+/// The longest time between two renewals of a lease.
+const MAX_RENEWAL_PAUSE: Duration = Duration::from_secs(3600);
 /// A credential that ends early is replaced no sooner than this after its issue.
 const SHORTEST_USE: Duration = Duration::from_secs(10);
 
-/// A percentage of a lifetime.
+/// The percentage of its lifetime after which a credential is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Share(u32);
 
@@ -26,7 +28,7 @@ impl Default for Share {
 }
 
 impl Share {
-    /// From the annotations of an ExternalSecret. `None` if it sets no valid share.
+    /// Reads `coffer.dev/refresh-at` from the annotations of an ExternalSecret. `None` if it is missing or invalid.
     pub(crate) fn of(annotations: &BTreeMap<String, String>) -> Option<Self> {
         values::refresh_at(annotations.get(REFRESH_AT)?).map(Self)
     }
@@ -37,7 +39,8 @@ impl Share {
     }
 }
 
-/// The term of `credential`. `recorded` is that of its GeneratorState.
+/// The present term of `credential`, or `None` if it does not expire. `recorded` is the term in its GeneratorState,
+/// which has the renewals.
 pub(crate) fn term(credential: &Credential, recorded: Option<Term>) -> Option<Term> {
     let first = credential.term?;
     // A lease loses its GeneratorState only when it ends.
@@ -46,10 +49,13 @@ pub(crate) fn term(credential: &Credential, recorded: Option<Term>) -> Option<Te
 
 /// When `credential` has to be replaced: after the `share` of its longest lifetime, or earlier if renewals fail.
 pub(crate) fn replacement(credential: &Credential, term: Term, share: Share) -> Option<Timestamp> {
-    let (since, first) = (credential.since, credential.term.filter(|_| !credential.fixed)?);
+    let since = credential.since;
+    let first = credential.term.filter(|_| !credential.fixed)?;
+
     let unrenewed = Share::default().between(term.renewed.unwrap_or(since).max(since), term.expires);
     let by_limit = term.limit.map(|limit| share.between(since, limit));
     let due = by_limit.into_iter().chain((!term.is_final()).then_some(unrenewed)).min()?;
+
     let shortest =
         span(since, share.between(since, first.expires)).clamp(Duration::from_secs(1), SHORTEST_USE);
     Some(due.max(since.checked_add(shortest).ok()?))
@@ -60,12 +66,13 @@ pub(crate) fn renewal(term: Term, now: Timestamp) -> Duration {
     let Some(last) = term.renewed.filter(|last| *last <= now) else { return Duration::ZERO };
     // The service can still have a lease that should have ended. The wait then doubles.
     let wait = (span(last, term.expires) / 3).max(span(term.expires, last));
-    wait.clamp(RENEWAL.0, RENEWAL.1).saturating_sub(span(last, now))
+    wait.clamp(MIN_RENEWAL_PAUSE, MAX_RENEWAL_PAUSE).saturating_sub(span(last, now))
 }
 
 /// The time until a failed renewal is tried again.
 pub(crate) fn retry(term: Term, now: Timestamp) -> Duration {
-    (span(now, term.expires).max(span(term.expires, now)) / 10).clamp(RENEWAL.0, Duration::from_secs(60))
+    (span(now, term.expires).max(span(term.expires, now)) / 10)
+        .clamp(MIN_RENEWAL_PAUSE, Duration::from_secs(60))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use coffer_types::time::Timestamp;
 
 use super::findings::shortened;
 
-/// How long refreshes may fail before a person has to look at them.
+/// How long refreshes may fail before the rotation counts as stuck.
 const TOLERANCE: Duration = Duration::from_secs(120);
 
 /// Since when the refreshes for one version of an ExternalSecret have failed.
@@ -19,12 +19,12 @@ pub(crate) struct Failing {
     version: String,
     since: Timestamp,
     cause: String,
-    /// When `cause` was taken.
+    /// When `cause` was last updated.
     noted: Timestamp,
 }
 
 impl Failing {
-    /// Counts one more failure after the `earlier` ones.
+    /// Adds one more failure to the `earlier` ones. The count starts again for another `version`.
     pub(crate) fn after(
         earlier: Option<Box<Self>>,
         version: String,
@@ -41,7 +41,8 @@ impl Failing {
     }
 }
 
-/// Notes in `record` whether the refresh is stuck, and returns when it will be. `before` is the stored record.
+/// Notes in `record` whether the refresh is stuck, and returns the time from which a failing refresh counts as stuck.
+/// `before` is the stored record, and `is_held` says whether the refresh waits for an earlier rotation.
 pub(crate) fn note(
     object: &ExternalSecret,
     (before, record): (&Rotation, &mut Rotation),
@@ -51,15 +52,18 @@ pub(crate) fn note(
     record.stuck_refresh.clear();
     let ready =
         Condition::ready(&object.status.conditions).filter(|it| !it.holds() || it.reason == WAITING)?;
+
     let version = object.synced_version(None);
     let failing = failing.filter(|it| it.version == version);
     let time = failing.as_ref().and_then(|it| it.since.checked_add(TOLERANCE).ok());
-    let keeps_failing = time.is_some_and(|time| time <= now)
-        || before.stuck_refresh == version && before.stage <= Stage::Delivering;
-    // It must not hide a rotation that is under way.
+    let was_stuck = before.stuck_refresh == version && before.stage <= Stage::Delivering;
+    let keeps_failing = time.is_some_and(|time| time <= now) || was_stuck;
+
+    // A failing refresh must not hide the stage of a rotation that is under way.
     if keeps_failing && !record.stuck && (record.is_verified() || record.stage == Stage::Delivering) {
         let cause = failing.map(|it| it.cause).filter(|it| !it.is_empty());
-        (record.stage, record.stuck) = (Stage::Issuing, true);
+        record.stage = Stage::Issuing;
+        record.stuck = true;
         record.obstacle = cause.unwrap_or_else(|| ready.message.clone());
     }
     if keeps_failing || is_held && record.stuck {

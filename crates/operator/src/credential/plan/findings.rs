@@ -3,30 +3,34 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The characters of a message in a record.
+/// The most characters of a message that a record stores.
 const MAX_MESSAGE: usize = 1000;
 
+/// The latest findings of the task that restarts workloads and searches for holders.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Report {
     /// Whether no workload needs a restart.
     pub(crate) has_rolled: bool,
     /// Whether the last search has found nobody.
     pub(crate) is_clear: bool,
-    /// If so, the monotonic time since which every search has.
+    /// The monotonic time since which every search has found nobody.
     pub(crate) clear_since: Option<Duration>,
+    /// What the rotation waits for, as a message.
     pub(crate) obstacle: String,
-    /// `None` until a search has named them or found nobody.
+    /// The names of the holders. `None` until a search has named some or found nobody.
     pub(crate) holders: Option<Vec<String>>,
-    /// Why a restart has failed.
+    /// Why a restart has failed, which halts the rotation.
     pub(crate) halt: Option<String>,
-    /// The workload of that restart, or "". It is `None` while the halt is one that an earlier task has found.
+    /// The workload whose restart has failed, or "". It is `None` while the halt is one that an earlier task has found.
     pub(crate) failed_workload: Option<String>,
     /// Whether the restarts have continued since a halt.
     pub(crate) has_resumed: bool,
     /// Whether the obstacle has needed a person for a settling time.
     pub(crate) is_stuck: bool,
-    pub(crate) proof: Option<Unheld>,
-    pub(crate) pinned: Option<Pinned>,
+    /// Present once the searches have proven that nobody holds an earlier value.
+    pub(crate) proof: Option<NoHolderProof>,
+    /// Present once the searches have settled on the same holders, which need a person.
+    pub(crate) stuck_holders: Option<StuckHolders>,
 }
 
 impl Report {
@@ -37,28 +41,49 @@ impl Report {
             ..Self::default()
         }
     }
+
+    /// Notes a search that has found no holder. It comes with a `proof` if it confirms an earlier such search.
+    pub(crate) fn note_nobody(&mut self, proof: Option<NoHolderProof>) {
+        self.proof = proof;
+        self.is_clear = true;
+        self.has_rolled = true;
+        self.holders = Some(Vec::new());
+        "nobody holds an earlier value; a second search will confirm that".clone_into(&mut self.obstacle);
+    }
+
+    /// Notes a search that has found holders. If it has no `names`, as after a failure, the earlier names stay.
+    pub(crate) fn note_holders(&mut self, names: Vec<String>, obstacle: &str) {
+        self.proof = None;
+        self.is_clear = false;
+        self.clear_since = None;
+        if !names.is_empty() {
+            self.holders = Some(names);
+        }
+        self.obstacle = shortened(obstacle);
+    }
 }
 
 /// Two searches, a settling time apart, have found nobody, and so has every one between them.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Unheld {
-    /// The monotonic time at which the last one ended.
+pub(crate) struct NoHolderProof {
+    /// The monotonic time at which the last search ended.
     pub(crate) at: Duration,
     /// Whether a pod runs with the current value.
     pub(crate) is_in_use: bool,
-    /// Whether a workload will need it, and no pod has worked with it.
+    /// Whether a workload will need the current value, and no pod has worked with it.
     pub(crate) is_untried: bool,
 }
 
 /// Two searches, a settling time apart, have found only the same pods and copies, which need a person.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Pinned {
-    /// The monotonic time at which the last one ended.
+pub(crate) struct StuckHolders {
+    /// The monotonic time at which the last search ended.
     pub(crate) at: Duration,
-    /// See `Inspection::stale_reads`.
+    /// For each holder, the Unix times between which it has read the Secret.
     pub(crate) reads: Vec<RangeInclusive<i64>>,
 }
 
+/// Cuts `message` to the length that a record stores.
 pub(crate) fn shortened(message: &str) -> String {
     message.chars().take(MAX_MESSAGE).collect()
 }

@@ -11,7 +11,8 @@ use super::expiry::{self, Share};
 use crate::context::schedule;
 use crate::generated::writer;
 
-/// When the interval or an expiry will next cause an issue. Only its store knows that of a stored value.
+/// When the refresh interval or an expiry will next cause an issue. `None` if the owner is paused, is not periodic, or
+/// only reads stored values, whose next change only their store knows.
 pub(crate) fn next_issue(
     (object, spec): (&ExternalSecret, &Spec),
     credentials: &Credentials,
@@ -22,6 +23,7 @@ pub(crate) fn next_issue(
     if !issues || !spec.is_periodic() || is_paused(&object.annotations) {
         return None;
     }
+
     let share = Share::of(&object.annotations).unwrap_or_default();
     let replacements = credentials.entries.values().filter_map(|credential| {
         let term = expiry::term(credential, terms.get(&credential.state).copied())?;

@@ -6,11 +6,12 @@ use coffer_model::annotations::history::{Entry, Outcome, Trigger};
 use coffer_model::annotations::rotation::Rotation;
 use coffer_types::time::Timestamp;
 
+/// The most rotations that the history keeps.
 const MAX_ENTRIES: usize = 20;
-/// The record is an annotation, so further restarts are not counted.
+/// The most restarts that are counted for one rotation. Their UIDs go into an annotation, which has a size limit.
 const MAX_RESTARTS: usize = 1000;
 
-/// Counts these workloads for the current generation.
+/// Adds the workloads with these `uids` to the restarts of the current generation. Each counts once.
 pub(crate) fn count_restarts(record: &mut Rotation, uids: BTreeSet<String>) {
     let Some(entry) = record.history.last_mut() else { return };
     record.restarted.extend(uids.into_iter().take(MAX_RESTARTS.saturating_sub(record.restarted.len())));

@@ -12,7 +12,7 @@ pub(crate) enum Hold {
     Recent,
     #[error("its rotation has not ruled out every holder")]
     Rotation,
-    /// Nothing says yet since when their refreshes would have brought them another value.
+    /// The credential has readers, and no time of withdrawal is recorded yet to compare their refreshes with.
     #[error("other ExternalSecrets may have read it")]
     Readers,
     #[error("an ExternalSecret still writes the target, whose readers may hold the credential")]
@@ -40,7 +40,8 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
-    /// Whether a namespace that is being deleted would wait for it in vain.
+    /// Whether the hold would remain after the namespace's own objects are gone, so that its deletion would wait in
+    /// vain.
     pub(super) fn outlasts_namespace(&self) -> bool {
         match self {
             Self::Stores { is_for_good } => *is_for_good,

@@ -14,9 +14,10 @@ use crate::credential::ledger::companion::has_checked_successor;
 use crate::credential::ledger::owner::Policy;
 use crate::credential::ledger::record::Record;
 
+/// How long a tested credential is kept without `coffer.dev/keep-for`, if nothing has tested its successor.
 const DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Sets `kept_until` of each generation whose time has not passed.
+/// Updates the record's `keep_for` from the policy, and sets `kept_until` of each generation whose time has not passed.
 pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Timestamp) {
     record.keep_for = match policy.keep_for {
         Some(time) => Some(time.as_secs()),
@@ -31,11 +32,8 @@ pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Time
         let is_untested = !has_checked_successor(record, generation);
         let has_worked = (generation.logged_in || generation.inherits_check) && !generation.failed;
         let default = (is_untested && has_worked && !generation.states.is_empty()).then_some(DEFAULT);
-        let time = record
-            .keep_for
-            .map(Duration::from_secs)
-            .or(default)?
-            .min(policy.retire_after.unwrap_or(Duration::MAX));
+        let time = record.keep_for.map(Duration::from_secs).or(default)?;
+        let time = time.min(policy.retire_after.unwrap_or(Duration::MAX));
         let applies = generation.fate == Fate::Kept && last_leaked < Some(generation.number);
         future_end(deadline::replaced(record, generation), time, now).filter(|_| applies)
     };
@@ -45,19 +43,21 @@ pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Time
     }
 }
 
-/// The same time for a delivered credential that no generation lists: the team's original, or a predecessor's.
-/// The oldest generation with a credential of this owner has replaced it.
+/// Until when `coffer.dev/keep-for` keeps a delivered credential that no generation lists, such as the team's original
+/// or a predecessor's. The time counts from the oldest generation that has a credential of this owner.
 pub(super) fn unlisted_until(record: &Rotation, credential: &Record, now: Timestamp) -> Option<Timestamp> {
     let time = record.keep_for.filter(|_| credential.confirmed && !credential.is_copy)?;
     let mut successors = record.generations.iter().filter(|it| !it.states.is_empty());
     future_end(successors.next().or(record.current())?.delivered, Duration::from_secs(time), now)
 }
 
+/// The end of `time` after `start`, if that is still to come.
 fn future_end(start: Timestamp, time: Duration, now: Timestamp) -> Option<Timestamp> {
     Some(start.checked_add(time).unwrap_or(Timestamp::MAX)).filter(|end| now < *end && !time.is_zero())
 }
 
-/// The warning if scheduled refreshes will have to wait, because only so many credentials can be valid.
+/// The warning that scheduled refreshes will have to wait, because `coffer.dev/keep-for` would keep more credentials
+/// valid than there are `slots`.
 pub(super) fn exhaustion(record: &Rotation, spec: &Spec, slots: usize) -> Option<String> {
     let time = Duration::from_secs(record.keep_for?);
     let room = spec.interval.saturating_mul(u32::try_from(slots - 1).ok()?);

@@ -23,34 +23,34 @@ pub(crate) mod scope;
 mod server;
 pub(crate) mod sessions;
 pub(crate) mod status;
+#[cfg(test)]
+mod tests;
+pub(crate) mod when_unused;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use self::by_age::Issue;
+use self::by_age::IssueFacts;
 pub(crate) use self::hold::Hold;
 use self::revocation::NAMESPACE_LIMIT;
 use self::when_unused::{Advance, RotationFacts};
 use super::ledger::record::Record;
 use super::ledger::{Edit, Ledger};
 
-#[cfg(test)]
-mod tests;
-pub(crate) mod when_unused;
-
 /// The state of a credential that has a record. It leaves `Revoking` as revoked or abandoned, and its record then
 /// goes: see [`revocation::Conclusion`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
-    /// It is issued, and waits for its check or its delivery.
+    /// The credential is issued, and waits for its check or its delivery.
     Prepared,
-    /// Its destination has it, or may have.
+    /// The destination has the credential, or may have.
     Current,
-    /// It is valid, but its destination has another one, or its owner is gone. An undo can restore it.
+    /// The credential is valid, but its destination has another one, or its owner is gone. An undo can restore it.
     Replaced,
-    /// Its revocation has been ordered, and the server has not confirmed it.
+    /// The revocation has been ordered, and the server has not confirmed it.
     Revoking,
 }
 
@@ -68,7 +68,8 @@ impl State {
 /// The facts that the ledger does not have.
 pub(crate) struct Observed<'a> {
     pub(crate) occasion: Occasion<'a>,
-    /// By the names of their GeneratorStates. Nothing happens to a credential that was not observed.
+    /// The facts about each credential, by the name of its GeneratorState. Nothing happens to one that was not
+    /// observed.
     pub(crate) credentials: BTreeMap<String, Seen>,
 }
 
@@ -78,9 +79,9 @@ pub(crate) enum Occasion<'a> {
     /// A rotating ExternalSecret is reconciled.
     Rotation(&'a RotationFacts<'a>),
     /// An owner without a rotation has delivered new values.
-    Delivery(&'a Issue),
+    Delivery(&'a IssueFacts),
     /// The server has no slot for a new credential. The ledger has those that take the slots and have a record.
-    FullServer { issue: &'a Issue, has_leftover: bool },
+    FullServer { issue: &'a IssueFacts, has_leftover: bool },
     /// A PushSecret has deleted its credentials from all of its stores.
     Withdrawal,
     /// A refresh has no more use for a credential that it has issued.
@@ -93,22 +94,22 @@ pub(crate) enum Occasion<'a> {
 #[derive(Default)]
 pub(crate) struct Seen {
     pub(crate) presence: Presence,
-    /// Whether an emergency names it.
+    /// Whether an emergency names the credential.
     pub(crate) is_leaked: bool,
-    /// The GeneratorState of a kept credential that its server knows by the same identifier.
+    /// The GeneratorState of a kept credential that the server knows by the same identifier as this one.
     pub(crate) twin: Option<String>,
-    /// Who else may have it. A rotation's search covers whole generations, and is in [`RotationFacts`].
+    /// Who else may have the credential. A rotation's search covers whole generations, and is in [`RotationFacts`].
     pub(crate) holder: Option<Hold>,
-    /// The ExternalSecrets that may have read it, if they were looked for.
+    /// The IDs of the readers that may have read the credential. `None` if they were not looked for.
     pub(crate) readers: Option<BTreeSet<String>>,
 }
 
 /// Whether the destination of a living owner has a credential. The target of a deleted owner is only a holder.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// It has the secret from any source, or nothing shows that it does not.
+    /// The destination has the secret from any source, or nothing shows that it does not.
     Delivered,
-    /// A refresh is about to write it.
+    /// A refresh is about to write the credential.
     Awaited,
     #[default]
     Absent,
@@ -122,18 +123,19 @@ impl Presence {
 
 /// What to do with one credential.
 pub(crate) enum Action {
-    /// It stays valid. The edits record what the end of this hold will depend on.
+    /// The credential stays valid. The edits record what the end of this hold will depend on.
     Keep(Hold, Vec<Edit>),
-    /// The edits make it `Revoking`. The deadline in them deletes its GeneratorState, which leads to [`Self::Revoke`].
+    /// The edits order the revocation. The deadline in them deletes the GeneratorState, which leads to
+    /// [`Self::Revoke`].
     Order(Vec<Edit>),
-    /// The server is called now.
+    /// The caller sends the revocation to the server now.
     Revoke(Revocable),
     /// The record goes and the credential may stay valid, for this reason.
     Abandon(String),
 }
 
 impl Action {
-    /// What it writes to the GeneratorState.
+    /// The edits that this action writes to the GeneratorState.
     pub(crate) fn edits(&self) -> &[Edit] {
         match self {
             Self::Keep(_, edits) | Self::Order(edits) => edits,
@@ -142,32 +144,35 @@ impl Action {
     }
 }
 
-/// The proof that a server may be asked to revoke a credential. Only [`plan`] constructs it.
+/// The proof that the plan allows a credential's revocation. Only [`plan`] constructs it.
 pub(crate) struct Revocable(());
 
+/// The decisions of one call of [`plan`].
 #[derive(Default)]
 pub(crate) struct Plan {
-    /// By the names of the GeneratorStates. On a full server, only the first credential in line has one.
+    /// The action for each GeneratorState, by its name. On a full server, only the first credential in line has one.
     pub(crate) actions: BTreeMap<String, Action>,
-    /// For [`Occasion::Rotation`], the record from which the status follows. It is stored before any action is taken,
-    /// which rules out the undo of what they revoke.
+    /// For [`Occasion::Rotation`], the new record of the rotation. It is stored before any action is taken, so that no
+    /// undo can restore what the actions revoke.
     pub(crate) rotation: Advance,
     /// The revoked credentials that their server has again. Each gets a new record.
     pub(crate) returned: Vec<Returned>,
 }
 
+/// A revoked credential that its server has enabled again, as after a restore.
 pub(crate) struct Returned {
-    /// The GeneratorState whose survey has found it.
+    /// The GeneratorState whose survey has found the credential.
     pub(crate) surveyor: String,
+    /// The `spec.state` that identifies the credential on its server.
     pub(crate) mark: Json,
     pub(crate) action: Action,
 }
 
+/// Decides what happens to each observed credential of `ledger`.
 pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> Plan {
     let mut rotation = Advance::default();
-    // The credentials to decide about, each with the reason for which its owner's policy still needs it.
     let needs: Needs<'_> = match observed.occasion {
-        Occasion::Rotation(facts) => when_unused::advance(ledger, (observed, facts), now, &mut rotation),
+        Occasion::Rotation(facts) => when_unused::advance(ledger, observed, facts, now, &mut rotation),
         Occasion::Delivery(issue) => by_age::after_delivery(ledger, issue),
         Occasion::FullServer { issue, has_leftover } => {
             by_age::first_in_line(ledger, observed, issue, has_leftover)
@@ -191,11 +196,12 @@ pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> 
                 action: revoke(&seen, observed.occasion, now),
             });
         }
-        when_unused::summarize(ledger, (observed, facts), now, &mut plan);
+        when_unused::summarize(ledger, observed, facts, now, &mut plan);
     }
     plan
 }
 
+/// The names of the credentials to decide about, each with the reason for which its owner's policy still needs it.
 type Needs<'a> = Vec<(&'a String, Option<Hold>)>;
 
 /// The rules for one credential. The first that matches applies.
@@ -214,16 +220,20 @@ fn action(
             "this state is a copy, so its original may still need it, or have revoked it and freed its name";
         return Action::Abandon(why.to_owned());
     }
+
     // 2. No plan orders the end of what the destination has or is about to get, not even an emergency.
     if matches!(State::of(record, seen), State::Prepared | State::Current) {
         return Action::Keep(Hold::Current, Vec::new());
     }
+
     // 3. An emergency, or the deadline of its GeneratorState, overrides the policy and every holder.
     if seen.is_leaked || record.is_past_deadline(now) {
         return revoke(seen, occasion, now);
     }
+
     // 4. It is revoked when neither the policy nor a holder needs it.
     let Some(hold) = need.or_else(|| seen.holder.clone()) else { return revoke(seen, occasion, now) };
+
     // 5. A namespace that is being deleted does not wait for ever.
     let notes = reader_notes(record, seen, &hold, now);
     if let Occasion::Deletion { namespace_wait: Some(wait) } = occasion
@@ -235,18 +245,21 @@ fn action(
     Action::Keep(hold, notes)
 }
 
-/// Whether the holders of a deleted GeneratorState can change its action. A search for them lists the whole cluster.
+/// Whether the holders of a deleted GeneratorState can change its action. If not, the caller skips the search for them,
+/// which lists the whole cluster.
 pub(crate) fn depends_on_holders(record: &Record, now: Timestamp) -> bool {
     !record.is_copy && !record.is_past_deadline(now)
 }
 
-/// A revocation is first recorded, so that it survives a kill, and then carried out by the controller of that record.
+/// The action that ends a credential. A revocation is normally recorded first, so that it survives a kill, and then
+/// carried out by the controller of that record.
 fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
     if let Some(twin) = &seen.twin {
         return Action::Abandon(format!(
             "its revocation would also end GeneratorState {twin}, which has the same identifier"
         ));
     }
+
     let time = match occasion {
         Occasion::Deletion { .. } | Occasion::Discard { is_recorded: false } => {
             return Action::Revoke(Revocable(()));
@@ -258,10 +271,16 @@ fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
         | Occasion::Withdrawal
         | Occasion::Discard { is_recorded: true } => Timestamp::UNIX_EPOCH,
     };
-    Action::Order([Edit::Revoke(time)].into_iter().chain(seen.is_leaked.then_some(Edit::Leaked)).collect())
+
+    let mut edits = vec![Edit::Revoke(time)];
+    if seen.is_leaked {
+        edits.push(Edit::Leaked);
+    }
+    Action::Order(edits)
 }
 
-/// A reader lets go by a refresh after the withdrawal, so both the reader and that time have to be recorded.
+/// The edits that record a kept credential's readers and the time of its withdrawal. A reader stops holding the
+/// credential with its first refresh after that time.
 fn reader_notes(record: &Record, seen: &Seen, hold: &Hold, now: Timestamp) -> Vec<Edit> {
     let withdrawal = (*hold == Hold::Readers).then(|| Edit::Withdrawn(record.withdrawn.unwrap_or(now)));
     let readers =

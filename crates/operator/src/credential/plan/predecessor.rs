@@ -11,10 +11,10 @@ use coffer_types::time::Timestamp;
 
 use crate::credential::ledger::companion::{fallback, has_checked_successor};
 
-/// The time between the two rejections.
+/// The pause after a first rejection, before the check that confirms it.
 const CONFIRMATION: Duration = Duration::from_secs(30);
 
-/// The generation whose holders wait for their restarts, on the assumption that it works.
+/// The replaced generation that pods still use while they wait for paced restarts, and which therefore has to work.
 pub(crate) fn relied_on(record: &Rotation) -> Option<&Generation> {
     let is_paced = record.current().is_some_and(|it| !it.cut_over);
     let may_have_holders = !record.is_verified() && !record.clear;
@@ -23,17 +23,17 @@ pub(crate) fn relied_on(record: &Rotation) -> Option<&Generation> {
     record.previous().iter().find(|it| it.number == number && has_checked_successor(record, it))
 }
 
-/// What one attempt with each of the two generations has shown about the earlier one.
+/// What one login with each of the two generations has shown about the earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Evidence {
+pub(crate) enum CheckResult {
     Works,
     Rejected,
     /// The server did not respond, or did not accept the current credential either.
     Nothing,
 }
 
-impl Evidence {
-    /// From the outcomes of the earlier generation's credentials, while the current ones were accepted.
+impl CheckResult {
+    /// Classifies the `outcomes` of the earlier generation's logins, given that the current ones were accepted.
     pub(crate) fn of(outcomes: &[Outcome]) -> Self {
         if outcomes.iter().any(|it| matches!(it, Outcome::Rejected(_))) {
             Self::Rejected
@@ -45,17 +45,18 @@ impl Evidence {
     }
 }
 
+/// Whether there was at least one login, and all were accepted.
 pub(crate) fn are_accepted(outcomes: &[Outcome]) -> bool {
     !outcomes.is_empty() && outcomes.iter().all(|it| *it == Outcome::Accepted)
 }
 
-/// The checks during the rotation to one generation. A new operator begins them again.
+/// The schedule of the checks during the rotation to one generation. It is not stored, so a new operator starts again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Checks {
     /// The number of the current generation.
     pub(crate) generation: u64,
     pub(crate) due: Timestamp,
-    /// Whether the last check that has shown anything was a rejection.
+    /// Whether the last conclusive check was a rejection.
     was_rejected: bool,
 }
 
@@ -65,13 +66,13 @@ impl Checks {
         Self { generation: current.number, due: later(current.delivered, interval), was_rejected: false }
     }
 
-    /// The checks that follow this `evidence`. `None` if it proves that the earlier credential has ended.
-    pub(crate) fn after(self, evidence: Evidence, interval: Duration, now: Timestamp) -> Option<Self> {
-        let (was_rejected, pause) = match evidence {
-            Evidence::Rejected if self.was_rejected => return None,
-            Evidence::Rejected => (true, CONFIRMATION),
-            Evidence::Works => (false, interval),
-            Evidence::Nothing => (self.was_rejected, interval.max(CONFIRMATION)),
+    /// The schedule after a check with this result. `None` if it proves that the earlier credential has ended.
+    pub(crate) fn after(self, result: CheckResult, interval: Duration, now: Timestamp) -> Option<Self> {
+        let (was_rejected, pause) = match result {
+            CheckResult::Rejected if self.was_rejected => return None,
+            CheckResult::Rejected => (true, CONFIRMATION),
+            CheckResult::Works => (false, interval),
+            CheckResult::Nothing => (self.was_rejected, interval.max(CONFIRMATION)),
         };
         Some(Self { due: later(now, pause), was_rejected, ..self })
     }

@@ -1,4 +1,4 @@
-//! What one attempt at the server makes of a credential that is being revoked.
+//! Decides from one attempt at the server whether a credential is revoked, abandoned or tried again.
 
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ const UNREACHABLE_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(crate) enum Evidence {
     /// The response to the request is all that is needed.
     Response,
+    /// The credential still passes its login check.
     Accepted,
-    /// It is refused by a check that is known to work.
+    /// A check that is known to work rejects the credential.
     Refused,
-    /// The check has not shown either, for this reason.
+    /// The check has shown neither, for this reason.
     Inconclusive(String),
     /// The values that the check needs are not known.
     NoValues,
-    /// Its generator cannot end it, for the reason in the error.
+    /// The generator cannot end the credential, for the reason in the attempt's error.
     StaysValid,
 }
 
@@ -45,13 +46,14 @@ pub(crate) struct Circumstances {
     pub(crate) trying_for: Duration,
     /// For how long no attempt has reached the server.
     pub(crate) unreachable_for: Duration,
-    /// See [`super::Occasion::Deletion`].
+    /// If the namespace is being deleted, the time since its last pod that had the credential.
     pub(crate) namespace_wait: Option<Duration>,
-    /// Whether its owner is gone and has no successor.
+    /// Whether the credential's owner is gone and has no successor.
     pub(crate) is_orphaned: bool,
     pub(crate) is_leaked: bool,
 }
 
+/// What follows from an [`Attempt`].
 #[derive(Debug, PartialEq)]
 pub(crate) enum Conclusion {
     /// The server has confirmed the end, and the record goes.
@@ -62,9 +64,11 @@ pub(crate) enum Conclusion {
     Retry(String),
 }
 
+/// Classifies an attempt. The result of the login check counts for more than the response to the request.
 pub(crate) fn conclude(attempt: &Attempt, circumstances: Circumstances) -> Conclusion {
     let Circumstances { trying_for, unreachable_for, namespace_wait, is_orphaned, is_leaked } = circumstances;
     let is_late = REVOCATION_LIMIT <= trying_for;
+
     let cause = match (&attempt.evidence, &attempt.error) {
         (Evidence::Refused, _) | (Evidence::Response, None) => match &attempt.former_error {
             None => return Conclusion::Revoked,
@@ -84,6 +88,7 @@ pub(crate) fn conclude(attempt: &Attempt, circumstances: Circumstances) -> Concl
         (Evidence::Inconclusive(why), None) if is_late => return Conclusion::Abandoned(why.clone()),
         (Evidence::Inconclusive(why), None) => why.clone(),
     };
+
     if namespace_wait.is_some_and(|wait| NAMESPACE_LIMIT <= wait || attempt.lacks_login) {
         return Conclusion::Abandoned(format!("its namespace was deleted, and {cause}"));
     }

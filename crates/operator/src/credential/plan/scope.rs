@@ -15,7 +15,7 @@ use crate::credential::ledger::{self, Records};
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scope {
-    /// The names of the GeneratorStates.
+    /// The names of the GeneratorStates whose credentials are revoked.
     pub revokes: BTreeSet<String>,
     /// The generations and GeneratorStates from a backup or a clone, whose credentials stay valid.
     pub unrevocable: Vec<String>,
@@ -58,14 +58,16 @@ pub enum NotRestorable {
 }
 
 impl Scope {
-    /// Any rotation ends the credentials that the target has `named`, and the earlier ones that are still kept.
+    /// The scope of an ordinary rotation: the credentials that the target has `named`, and the earlier ones that have
+    /// not ended.
     pub fn of_rotation(named: &Credentials, record: Option<&Rotation>) -> Self {
         let live = record.iter().flat_map(|it| &it.generations).filter(|it| !it.fate.has_ended());
         let revokes = live.flat_map(|it| it.states.clone()).chain(named.states().map(str::to_owned));
         Self { revokes: revokes.collect(), ..Self::default() }
     }
 
-    /// An emergency also ends every other credential of `owner`. `states` are the GeneratorStates of its namespace.
+    /// The scope of an emergency, which also ends every other credential of `owner`. `states` are the GeneratorStates
+    /// of its namespace.
     ///
     /// # Errors
     /// If the credential in the target would stay valid.
@@ -91,10 +93,11 @@ impl Scope {
                 scope.revokes.insert(name);
             }
         }
-        match scope.revokes.is_empty() {
-            true => Err(NotRevocable::NoCredential(owner.key.to_string())),
-            false => Ok(scope),
+
+        if scope.revokes.is_empty() {
+            return Err(NotRevocable::NoCredential(owner.key.to_string()));
         }
+        Ok(scope)
     }
 
     /// The generation that an undo restores, which defaults to the latest good one. The undo ends all other credentials.

@@ -35,11 +35,13 @@ fn surveyors<'a>(ledger: &'a Ledger, facts: &RotationFacts<'_>) -> Vec<(&'a Stri
     surveyors
 }
 
+/// Whether a GeneratorState that is not a copy records the credential with this `mark`.
 fn is_recorded(ledger: &Ledger, mark: &Json) -> bool {
     ledger.records.values().any(|it| !it.is_copy && it.mark == record::mark(mark))
 }
 
-/// Notes which remembered revocations the server has undone, and returns those to repeat now, with their surveyors.
+/// Notes which recorded revocations the server has undone. Returns those to repeat now, each with the name of the
+/// GeneratorState whose survey has found it.
 ///
 /// Only the exact mark counts, and only in the record of the ExternalSecret that has revoked it. A pause holds all but
 /// the leaked ones, so that a person can enable an old credential on purpose.
@@ -54,11 +56,13 @@ pub(super) fn returned(
     let surveyors = surveyors(ledger, facts);
     let mut due = Vec::new();
     next.record.revocations.retain(|it| it.owner == facts.object.uid);
+
     for revocation in &mut next.record.revocations {
         let surveyor =
             surveyors.iter().find(|(_, it)| it.leftovers.iter().any(|it| it.state == revocation.mark));
         let Some((surveyor, _)) = surveyor else {
-            (revocation.returned, revocation.repeated) = (None, None);
+            revocation.returned = None;
+            revocation.repeated = None;
             continue;
         };
         next.wake.extend(revocation.returned.get_or_insert(now).checked_add(REVOCATION_LIMIT));
@@ -78,8 +82,8 @@ pub(super) fn returned(
     due
 }
 
-/// An emergency needs the current credential's record and the administrator. To issue, it also needs a slot that is
-/// free or that the owner can free.
+/// Why an emergency could not run now. It needs the current credential's record and the administrator's login. To
+/// issue, it also needs a slot that is free or that the owner can free.
 pub(super) fn emergency_obstacle(
     ledger: &Ledger,
     facts: &RotationFacts<'_>,

@@ -17,7 +17,8 @@ use super::findings::{Report, shortened};
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::owner::Policy;
 
-/// A pooler can keep an idle session for ever.
+/// The longest delay that open or unknown sessions cause. There is a limit, because a pooler can keep an idle session
+/// for ever.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// The reason and the message of a warning event.
@@ -27,11 +28,11 @@ type Warning = (&'static str, String);
 #[derive(Clone, PartialEq)]
 pub(crate) struct WatchedLogin {
     pub(crate) generation: u64,
-    /// Its GeneratorState, or "" if Coffer has not issued it.
+    /// The name of the login's GeneratorState, or "" if Coffer has not issued it.
     pub(crate) state: String,
-    /// When the target lost it.
+    /// When the login was replaced in the target.
     pub(crate) replaced: Timestamp,
-    /// Whether Coffer would revoke it now.
+    /// Whether Coffer would revoke the login now, if nothing held it.
     pub(crate) is_due: bool,
 }
 
@@ -46,24 +47,25 @@ pub(crate) struct Finding {
 /// Whether a watch would have seen a further client.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Coverage {
-    /// It has not lasted for a settling time yet.
+    /// The watch has not lasted for a settling time yet.
     Partial,
-    /// It has not, and gets no lists for this reason.
+    /// The watch gets no lists of sessions, for this reason.
     Blind(String),
-    /// It has, or sessions say nothing about the credential.
+    /// The watch has lasted for a settling time, or sessions say nothing about the credential.
     Complete,
 }
 
 /// What was observed about the sessions of all earlier generations.
 #[derive(Default)]
 pub(crate) struct SessionFacts {
-    /// Empty while no watch runs.
+    /// What each watch has found. It is empty while no watch runs.
     pub(crate) findings: Vec<Finding>,
     /// Describes the open sessions of a generation without clients. They are counted once the search has its proof.
     pub(crate) open: Option<String>,
 }
 
-/// The logins of `record` that are to be watched. An emergency waits for no session.
+/// The logins of the kept generations whose sessions are to be watched. Leaked ones are left out, because an emergency
+/// waits for no session.
 pub(super) fn watched_logins(record: &Rotation, ledger: &Ledger, policy: &Policy) -> Vec<WatchedLogin> {
     let Some(current) = record.current() else { return Vec::new() };
     let is_revocable = |state: &&String| {
@@ -85,7 +87,8 @@ pub(super) fn watched_logins(record: &Rotation, ledger: &Ledger, policy: &Policy
     logins
 }
 
-/// Brings the clients of each generation up to date. Those of a login whose watch has not begun stay as they are.
+/// Updates the clients of each generation from the `findings`. The clients of a login whose watch has not begun stay as
+/// they are.
 pub(super) fn note_clients(record: &mut Rotation, logins: &[WatchedLogin], findings: &[Finding]) {
     let was_held = is_held(record);
     for generation in &mut record.generations {
@@ -100,7 +103,7 @@ pub(super) fn note_clients(record: &mut Rotation, logins: &[WatchedLogin], findi
         generation.clients.retain(stays_recorded);
     }
 
-    // The sessions that a client leaves behind get their own time.
+    // When the last client has gone, the wait for the sessions that it leaves behind starts again.
     let has_hold_ended = was_held && !is_held(record);
     if let Some(current) = record.generations.last_mut().filter(|_| has_hold_ended) {
         current.sessions_deadline = None;
@@ -117,8 +120,8 @@ pub(crate) fn is_in_use(generation: &Generation) -> bool {
     generation.holding_clients().next().is_some()
 }
 
-/// Takes the proof out of `report` while the generations without a client may still have one, or have open sessions.
-/// Returns the warning once it no longer waits for that.
+/// Removes the proof from `report` while a generation without known clients is still being watched, or has open or
+/// unknown sessions. Returns a warning once the wait for such sessions has run out.
 pub(super) fn await_sessions(
     record: &mut Rotation,
     logins: &[WatchedLogin],
@@ -153,6 +156,7 @@ pub(super) fn await_sessions(
         }
     }
 
+    // The first such cause starts a wait of at most `MAX_WAIT`.
     let cause = cause?;
     let current = record.generations.last_mut()?;
     let latest = now.checked_add(MAX_WAIT).unwrap_or(now);
@@ -191,7 +195,8 @@ pub(super) fn show_hold(record: &mut Rotation, has_settled: bool, findings: &[Fi
     record.stuck = has_settled;
 }
 
-/// The warnings about the clients that hold nothing, for the step in which a rotation gets its proof.
+/// The warnings about clients that use an old login without holding its revocation. They are reported in the step in
+/// which a rotation gets its proof.
 pub(super) fn warnings(findings: &[Finding]) -> Vec<Warning> {
     let warning = |Finding { login, clients, .. }: &Finding| {
         let outlook = match login.state.is_empty() {
@@ -204,7 +209,7 @@ pub(super) fn warnings(findings: &[Finding]) -> Vec<Warning> {
     findings.iter().filter(|it| !it.login.is_due && !it.clients.is_empty()).map(warning).collect()
 }
 
-/// Names the client that was seen last.
+/// Names the client that was seen last, and counts the others.
 fn describe(clients: &[&Client]) -> String {
     let latest = clients.iter().rev().min_by_key(|it| it.quiet_seconds);
     let latest = latest.map(ToString::to_string).unwrap_or_default();

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | The current credential is rejected or has expired, or the record is halted or stuck. | Stalled |
 //! | A credential was abandoned since the last delivery, or an emergency has a [`shortfall`]. | Stalled |
-//! | A refresh fails. | Reconciling, and Stalled after [`PATIENCE`] |
+//! | A refresh fails. | Reconciling, and Stalled after [`FAILURE_TIMEOUT`] |
 //! | A stage is left other than the wait of `keep`, or a refresh is pending. | Reconciling, or Stalled in a pause |
 //! | The last survey has found that no emergency could run. | Stalled |
 //! | None of these applies, also in a pause. | Ready |
@@ -23,9 +23,9 @@ use coffer_resolver::spec::{ExternalSecret, RefreshPolicy, Spec};
 use coffer_types::time::Timestamp;
 
 /// A refresh that fails or is held for this long needs a person.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const FAILURE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The status of an ExternalSecret with this `record`, without leftovers.
+/// The status of an ExternalSecret with this `record`. The caller adds the leftovers.
 pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status {
     let is_edited =
         object.spec.as_deref().is_ok_and(follows_edits) && object.status.synced != object.current();
@@ -37,8 +37,9 @@ pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status 
     owner.ready = Condition::ready(&object.status.conditions);
     let failed = owner.ready.filter(|it| !it.holds()).and_then(|it| it.last_transition_time.parse().ok());
     owner.has_lasting_failure =
-        failed.is_some_and(|since| PATIENCE <= crate::context::schedule::span(since, now));
+        failed.is_some_and(|since| FAILURE_TIMEOUT <= crate::context::schedule::span(since, now));
     owner.is_paused = rotation::is_paused(&object.annotations);
+
     owner.is_pending = is_edited
         || record.synced != object.status.synced
         || object.annotations.contains_key(ROTATE)

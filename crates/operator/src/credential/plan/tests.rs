@@ -1,9 +1,9 @@
-//! The rules, as tables.
+//! Tests of the rules that keep, revoke or abandon a credential.
 
 use coffer_resolver::spec::ExternalSecret;
 use serde_json::json;
 
-use super::findings::{Report, Unheld};
+use super::findings::{NoHolderProof, Report};
 use super::sessions::{Coverage, Finding, SessionFacts};
 use super::when_unused::Refreshes;
 use super::*;
@@ -65,7 +65,7 @@ fn the_fallback_keeps_a_credential_that_a_retired_generation_shares() {
     ledger.companion.record = serde_json::from_value(json!({"generations": generations})).unwrap();
     let spec = json!({"secretStoreRef": {"name": "s"}, "dataFrom": [{"extract": {"key": "db"}}]});
     let object = ExternalSecret::parse(&json!({"metadata": {"name": "db"}, "spec": spec})).unwrap();
-    let untried = Unheld { at: Duration::ZERO, is_in_use: false, is_untried: true };
+    let untried = NoHolderProof { at: Duration::ZERO, is_in_use: false, is_untried: true };
     let logins = sessions::watched_logins(&ledger.companion.record, &ledger, &Policy::default());
     let unused = |login| Finding { login, clients: Vec::new(), coverage: Coverage::Complete };
     let facts = RotationFacts {

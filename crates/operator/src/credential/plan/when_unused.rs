@@ -33,9 +33,9 @@ use crate::credential::ledger::owner::Policy;
 use crate::credential::ledger::record::{Record, Retirement};
 use crate::credential::ledger::{self, Ledger};
 
-/// The generations with a valid credential at which a refresh waits.
+/// A refresh waits while this many generations have a valid credential.
 const MAX_LIVE: usize = 4;
-/// The time before the end of a credential in which its holders are restarted in any case.
+/// Within this time before the end of a credential, its holders are restarted despite a halt or a window.
 const LAST_CALL: Duration = Duration::from_secs(900);
 
 /// What was observed about a rotating ExternalSecret as a whole.
@@ -50,7 +50,8 @@ pub(crate) struct RotationFacts<'a> {
     /// Whether the target has the values of the last generation.
     pub(crate) is_delivered: bool,
     pub(crate) is_isolated: bool,
-    /// Whether its credentials take the two slots of one account. It is looked up only for `coffer.dev/keep-for`.
+    /// Whether the owner's credentials take the two slots of one account. It is looked up only for
+    /// `coffer.dev/keep-for`.
     pub(crate) has_two_slots: bool,
     /// What the search for holders has found for the last generation, or why there can be no search.
     pub(crate) report: Result<Report, String>,
@@ -61,17 +62,18 @@ pub(crate) struct RotationFacts<'a> {
 /// What the ExternalSecret's controller knows about its refreshes.
 #[derive(Default)]
 pub(crate) struct Refreshes {
-    /// Whether the target still has what the last one wrote.
+    /// Whether the target still has what the last refresh wrote.
     pub(crate) is_intact: bool,
+    /// The time of the last refresh.
     pub(crate) last: Option<Timestamp>,
     /// What caused the last delivery.
     pub(crate) trigger: Trigger,
-    /// What the last check of the consumers has warned about, if this process has made one.
+    /// The warnings from the last check of the target's consumers, if this process has run one.
     pub(crate) password_only: Option<Vec<ConsumerWarning>>,
     pub(crate) failing: Option<Box<Failing>>,
     /// The GeneratorStates of the credentials that wait for the next attempt.
     pub(crate) undelivered: Vec<String>,
-    /// Those of them that no destination can have had.
+    /// The part of `undelivered` that no destination can have had.
     pub(crate) withheld: Vec<String>,
 }
 
@@ -81,14 +83,16 @@ impl RotationFacts<'_> {
         self.object.status.conditions.iter().any(|it| it.reason == REJECTED)
     }
 
-    /// Whether clients are the only known obstacle, if there are any. A new operator has not searched yet.
-    fn has_only_clients(&self, record: &Rotation, evidence: Evidence) -> bool {
+    /// Whether nothing but clients can hold the rotation up. That includes the time before a new operator's first
+    /// search.
+    fn has_only_clients(&self, record: &Rotation, verdict: SearchVerdict) -> bool {
         let has_no_holder = self.report.as_ref().is_ok_and(|it| it.is_clear || *it == Report::waiting());
-        let has_other_cause = record.stuck || matches!(evidence, Evidence::Untried { .. });
+        let has_other_cause = record.stuck || matches!(verdict, SearchVerdict::Untried { .. });
         has_no_holder && !has_other_cause
     }
 
-    /// Whether the search has its proof. A proof expires between two searches, so a stall of this generation counts too.
+    /// Whether the search has its proof. A proof expires between two searches, so it also counts if the stored record
+    /// is already stuck at this generation.
     fn has_settled(&self, record: &Rotation) -> bool {
         let number = |record: &Rotation| record.current().map(|it| it.number);
         let has_stalled = self.stored.stuck && number(self.stored) == number(record);
@@ -112,33 +116,37 @@ pub(crate) struct Advance {
     pub(crate) record: Rotation,
     /// Whether holders have to be restarted and searched for.
     pub(crate) search: bool,
-    /// The logins whose sessions are watched while that search finds nobody.
+    /// The logins whose sessions are watched while the search finds nobody.
     pub(crate) watched: Vec<WatchedLogin>,
     /// Why the next refresh has to wait.
     pub(crate) hold: Option<String>,
-    /// What a refresh must not retire by age, even if the annotation is gone.
+    /// The credentials that a refresh must not retire by age, even if `coffer.dev/retire` is gone.
     pub(crate) reserved: Reserved,
     /// The reasons and messages of warning events.
     pub(crate) warnings: Vec<(&'static str, String)>,
-    /// When the result changes without any event.
+    /// The times at which the result changes without any event, so that the owner has to be reconciled.
     pub(crate) wake: Vec<Timestamp>,
 }
 
 /// What the searches have shown about all earlier generations.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Evidence {
+enum SearchVerdict {
     /// Somebody may hold an earlier value, or want to undo the rotation.
     Open,
-    /// Nobody holds one, but the current one may not work. The generation of this number stays for an undo.
-    Untried {
-        fallback: u64,
-    },
-    /// Nobody holds one, except for the clients that some generations have.
+    /// Nobody holds an earlier value, but the current one may not work. The generation `fallback` stays for an undo.
+    Untried { fallback: u64 },
+    /// Nobody holds an earlier value, except for the clients that still log in with some generations.
     OnlyClients,
+    /// Nobody holds an earlier value, and nothing is kept for an undo.
     Proven,
 }
 
-type Facts<'a> = (&'a Observed<'a>, &'a RotationFacts<'a>);
+/// Why a rotation is unfinished although it needs no search.
+struct Unfinished {
+    stage: Stage,
+    is_stuck: bool,
+    obstacle: String,
+}
 
 /// The credentials of the ledger that are in `state`.
 fn in_state<'a>(ledger: &'a Ledger, observed: &Observed<'_>, state: State) -> Vec<&'a String> {
@@ -151,7 +159,8 @@ fn in_state<'a>(ledger: &'a Ledger, observed: &Observed<'_>, state: State) -> Ve
 /// Brings the record up to date in `next`, and says which replaced credentials the rotation still needs.
 pub(super) fn advance<'a>(
     ledger: &'a Ledger,
-    (observed, facts): Facts<'_>,
+    observed: &Observed<'_>,
+    facts: &RotationFacts<'_>,
     now: Timestamp,
     next: &mut Advance,
 ) -> Needs<'a> {
@@ -167,31 +176,31 @@ pub(super) fn advance<'a>(
     next.watched = sessions::watched_logins(record, ledger, facts.policy);
     sessions::note_clients(record, &next.watched, &facts.sessions.findings);
 
-    // No generation lists a credential that was never delivered, that the team has made, or that a predecessor has left.
+    // No generation lists a credential that was never delivered, that is hand-made, or that a predecessor has left.
     let replaced = in_state(ledger, observed, State::Replaced);
     let is_searchable = |name: &String| observed.credentials[name].holder.is_none();
     let unlisted =
         Vec::from_iter(replaced.iter().filter(|name| !is_listed(record, name) && is_searchable(name)));
-    let waiting = BTreeMap::from_iter(
-        unlisted
-            .iter()
-            .filter_map(|name| Some((**name, keep::unlisted_until(record, &ledger.records[**name], now)?))),
-    );
+    let waiting = BTreeMap::from_iter(unlisted.iter().filter_map(|name| {
+        let end = keep::unlisted_until(record, &ledger.records[**name], now)?;
+        Some((**name, end))
+    }));
 
-    // Nothing is searched for while credentials only wait for their time. A new search follows its end.
+    // No search runs while credentials only wait for the end of `keep-for`. A new search follows that end.
     let has_unlisted = waiting.len() < unlisted.len();
     let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept && it.kept_until.is_none());
     let needs_proof = !record.is_verified() || has_kept || has_unlisted;
-    let evidence = if needs_proof { weigh_search(ledger, facts, now, next) } else { Evidence::Open };
-    if needs_proof && facts.has_only_clients(&next.record, evidence) {
+    let verdict = if needs_proof { weigh_search(ledger, facts, now, next) } else { SearchVerdict::Open };
+    if needs_proof && facts.has_only_clients(&next.record, verdict) {
         let has_settled = facts.has_settled(&next.record);
         sessions::show_hold(&mut next.record, has_settled, &facts.sessions.findings);
     }
-    next.search = needs_proof && evidence != Evidence::Proven;
+    next.search = needs_proof && verdict != SearchVerdict::Proven;
     if !next.search {
         next.record.stage = Stage::Finished;
     }
-    release_generations(ledger, (observed, facts), evidence, now, next);
+
+    release_generations(ledger, observed, facts, verdict, now, next);
     let ends = Vec::from_iter(
         next.record.previous().iter().filter_map(|it| it.kept_until).chain(waiting.values().copied()),
     );
@@ -202,9 +211,10 @@ pub(super) fn advance<'a>(
         // An early refresh keeps the credentials that are not expiring, so generations can share them.
         let has_fate =
             |fate| next.record.generations.iter().any(|it| it.fate == fate && it.states.contains(name));
-        match is_listed(&next.record, name) {
-            true => has_fate(Fate::Kept) || !has_fate(Fate::Retiring),
-            false => is_searchable(name) && (evidence != Evidence::Proven || waiting.contains_key(name)),
+        if is_listed(&next.record, name) {
+            has_fate(Fate::Kept) || !has_fate(Fate::Retiring)
+        } else {
+            is_searchable(name) && (verdict != SearchVerdict::Proven || waiting.contains_key(name))
         }
     };
     replaced.into_iter().map(|name| (name, is_needed(name).then_some(Hold::Rotation))).collect()
@@ -217,6 +227,7 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
     record.synced.clone_from(&facts.object.status.synced);
     record.isolated = facts.is_isolated;
     record.leaving = facts.policy.is_leaving;
+
     // A delivery ends the report of an abandoned credential, unless that one has leaked.
     record.unconfirmed.extend(facts.stored.unconfirmed.intersection(&facts.policy.leaked).cloned());
     if let [first] = record.generations.as_mut_slice()
@@ -242,65 +253,71 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
     record.password_only.retain(|it| facts.spec.has_generators() && !acknowledged.contains(&it.workload));
 
     record.generations.iter_mut().for_each(|generation| update_expiry(generation, &ledger.records));
-    (record.stuck, record.clear, record.obstacle, record.kept_until) = Default::default();
+
+    record.stuck = false;
+    record.clear = false;
+    record.obstacle.clear();
+    record.kept_until = None;
     record
 }
 
-/// Notes what the search has found.
-fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next: &mut Advance) -> Evidence {
+/// Copies the search's findings into the record, and decides what they prove about the earlier generations.
+fn weigh_search(
+    ledger: &Ledger,
+    facts: &RotationFacts<'_>,
+    now: Timestamp,
+    next: &mut Advance,
+) -> SearchVerdict {
     let record = &mut next.record;
     let has_failed = record.generations.iter().any(|it| it.failed && record.verified <= it.number);
     let fallback = fallback(record);
     let mut report = match facts.report.clone() {
         Ok(report) => report,
         Err(why) => {
-            (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, why);
-            return Evidence::Open;
+            mark_stuck_rolling(record, why);
+            return SearchVerdict::Open;
         }
     };
-    // A copy of a revoked value needs no person. The search starts again without those values, and finds any other.
-    let copies =
-        Vec::from_iter(report.holders.iter().flatten().filter(|it| HolderName::parse(it).is_copy()).cloned());
-    if report.is_stuck
-        && !copies.is_empty()
-        && record.revoked_copies.is_empty()
-        && !ledger.companion.revoked.is_empty()
-    {
+
+    if note_revoked_copies(ledger, record, &report) {
         let text =
             "a copy may still have a revoked value, which holds nothing; coffer rotate --status names it";
         next.warnings.push(("RevokedValueCopied", text.to_owned()));
-        record.revoked_copies = copies;
         report.is_stuck = false;
     }
     next.warnings.extend(sessions::await_sessions(record, &next.watched, &facts.sessions, &mut report, now));
 
     let has_clients = sessions::is_held(record);
-    let Some(current) = record.generations.last_mut() else { return Evidence::Open };
+    let Some(current) = record.generations.last_mut() else { return SearchVerdict::Open };
     if let Some(halt) = &report.halt {
         // The first generation has replaced nothing, so it is not the cause.
-        (record.halt, current.failed) = (halt.clone(), 1 < current.number);
+        record.halt = halt.clone();
+        current.failed = 1 < current.number;
         record.failed_workload = report.failed_workload.clone().or(record.failed_workload.take());
     } else if report.has_resumed {
         record.halt.clear();
     }
     record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
     record.obstacle.clone_from(&report.obstacle);
-    (record.clear, record.stuck) = (report.is_clear, report.is_stuck);
+    record.clear = report.is_clear;
+    record.stuck = report.is_stuck;
     if let Some(holders) = &report.holders {
         record.holders.clone_from(holders);
     }
+
     let is_halted = !record.halt.is_empty();
+    // The arms that do not return leave the rotation halted.
     match &report.proof {
         // Somebody has stopped the failing workload, and may want to undo the rotation.
         Some(proof) if is_halted && !proof.is_in_use => {}
         Some(_) if facts.named.is_none() && !ledger.records.is_empty() => {
             record.stuck = true;
             record.obstacle = format!("Secret {} does not name its credentials; refresh it", record.target);
-            return Evidence::Open;
+            return SearchVerdict::Open;
         }
         Some(_) if let Some(fallback) = fallback.filter(|_| facts.is_rejected()) => {
             record.obstacle = format!("the server rejects the new value, so generation {fallback} is kept");
-            return Evidence::Untried { fallback };
+            return SearchVerdict::Untried { fallback };
         }
         Some(proof)
             if let Some(fallback) = fallback
@@ -309,39 +326,70 @@ fn weigh_search(ledger: &Ledger, facts: &RotationFacts<'_>, now: Timestamp, next
         {
             record.obstacle =
                 format!("no pod has worked with the new value yet, so generation {fallback} is kept");
-            return Evidence::Untried { fallback };
+            return SearchVerdict::Untried { fallback };
         }
         Some(_) if has_clients => {
             current.failed = false;
             record.halt.clear();
-            return Evidence::OnlyClients;
+            return SearchVerdict::OnlyClients;
         }
         Some(_) => {
             next.warnings.extend(sessions::warnings(&facts.sessions.findings));
-            (record.verified, current.failed, current.sessions_deadline) = (current.number, false, None);
-            (record.halt, record.clear, record.obstacle) = Default::default();
-            return Evidence::Proven;
+            record.verified = current.number;
+            current.failed = false;
+            current.sessions_deadline = None;
+            record.halt.clear();
+            record.clear = false;
+            record.obstacle.clear();
+            return SearchVerdict::Proven;
         }
         None if is_halted && !report.is_clear => {}
-        None => return Evidence::Open,
+        None => return SearchVerdict::Open,
     }
-    (record.stage, record.stuck, record.obstacle) = (Stage::Rolling, true, record.halt.clone());
-    Evidence::Open
+
+    let halt = record.halt.clone();
+    mark_stuck_rolling(record, halt);
+    SearchVerdict::Open
+}
+
+/// Makes the rotation stuck in the stage `Rolling`, for this reason.
+fn mark_stuck_rolling(record: &mut Rotation, obstacle: String) {
+    record.stage = Stage::Rolling;
+    record.stuck = true;
+    record.obstacle = obstacle;
+}
+
+/// Records the copies that block the rotation if they may only have a revoked value, and returns whether it did.
+///
+/// Such a copy needs no person. The search starts again without the revoked values, and finds any other.
+fn note_revoked_copies(ledger: &Ledger, record: &mut Rotation, report: &Report) -> bool {
+    let copies =
+        Vec::from_iter(report.holders.iter().flatten().filter(|it| HolderName::parse(it).is_copy()).cloned());
+    let is_stuck_on_copies = report.is_stuck && !copies.is_empty();
+    let can_ignore_more = record.revoked_copies.is_empty() && !ledger.companion.revoked.is_empty();
+    if !is_stuck_on_copies || !can_ignore_more {
+        return false;
+    }
+    record.revoked_copies = copies;
+    true
 }
 
 /// Makes the generations that are no longer needed `Retiring`, and notes how those without a record have ended.
 fn release_generations(
     ledger: &Ledger,
-    (observed, facts): Facts<'_>,
-    evidence: Evidence,
+    observed: &Observed<'_>,
+    facts: &RotationFacts<'_>,
+    verdict: SearchVerdict,
     now: Timestamp,
     next: &mut Advance,
 ) {
     let record = &mut next.record;
-    let has_holders = matches!(evidence, Evidence::Open | Evidence::OnlyClients);
+    // Despite holders, a generation goes if they cannot have read it, or if `retire-after` has passed for it.
+    let has_holders = matches!(verdict, SearchVerdict::Open | SearchVerdict::OnlyClients);
     let may_pass_holders = next.search && has_holders && !facts.is_rejected() && facts.is_running(record);
-    let pinned = facts.report.iter().find_map(|it| it.pinned.as_ref()).filter(|_| may_pass_holders);
-    let unread = pinned.map(|it| deadline::unread(record, &it.reads)).unwrap_or_default();
+    let stuck_holders =
+        facts.report.iter().find_map(|it| it.stuck_holders.as_ref()).filter(|_| may_pass_holders);
+    let unread = stuck_holders.map(|it| deadline::unread(record, &it.reads)).unwrap_or_default();
     let deadlines =
         deadline::apply_deadline(record, facts.policy.retire_after.filter(|_| may_pass_holders), now);
     next.wake.extend(deadlines.next);
@@ -351,14 +399,15 @@ fn release_generations(
         next.warnings.push(("RevocationScheduled", format!("{text}: {}", record.obstacle)));
     }
 
+    // `seen` has only the credentials that the target no longer has.
     let seen = |name: &String| observed.credentials.get(name).filter(|it| it.presence == Presence::Absent);
-    let is_released = |generation: &Generation| match evidence {
+    let is_released = |generation: &Generation| match verdict {
         _ if generation.states.iter().filter_map(seen).any(|it| it.is_leaked) => true,
         _ if generation.kept_until.is_some() => false,
         _ if sessions::is_in_use(generation) => deadlines.overdue.contains(&generation.number),
-        Evidence::Untried { fallback } => generation.number != fallback,
-        Evidence::OnlyClients | Evidence::Proven => true,
-        Evidence::Open => {
+        SearchVerdict::Untried { fallback } => generation.number != fallback,
+        SearchVerdict::OnlyClients | SearchVerdict::Proven => true,
+        SearchVerdict::Open => {
             deadlines.overdue.contains(&generation.number) || unread.contains(&generation.number)
         }
     };
@@ -367,11 +416,12 @@ fn release_generations(
     for generation in previous.iter_mut().filter(|it| !it.fate.has_ended()) {
         let is_copy = |name: &String| ledger.records.get(name).is_some_and(|it| it.is_copy);
         generation.states.retain(|name| seen(name).is_none() || !is_copy(name));
-        generation.spare |= evidence == Evidence::Proven
+        generation.spare |= verdict == SearchVerdict::Proven
             && !current.logged_in
             && outlasts_retirement(generation)
             && !facts.policy.has_leaked(generation);
 
+        // A generation retires while it has GeneratorStates. Once they are gone, its fate says how they have ended.
         let own = Vec::from_iter(generation.states.iter().filter(|name| seen(name).is_some()));
         let unconfirmed = Vec::from_iter(own.iter().filter(|name| !generation.revoked.contains(**name)));
         if own.iter().any(|name| ledger.records.contains_key(*name)) {
@@ -401,25 +451,24 @@ fn outlasts_retirement(generation: &Generation) -> bool {
         && generation.credentials().is_none_or(|it| it.entries.is_empty())
 }
 
-/// Completes the record once the actions are known.
-pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Timestamp, plan: &mut Plan) {
+/// Completes the record once the actions are known: its stage, the hold on the next refresh, its history and its
+/// status.
+pub(super) fn summarize(
+    ledger: &Ledger,
+    observed: &Observed<'_>,
+    facts: &RotationFacts<'_>,
+    now: Timestamp,
+    plan: &mut Plan,
+) {
     let Plan { actions, rotation: next, .. } = plan;
     let record = &mut next.record;
     if record.stage == Stage::Finished {
-        if let Some(remainder) =
-            remainder(ledger, observed, actions).or_else(|| undone_revocation(record, now))
-        {
-            (record.stage, record.stuck, record.obstacle) = remainder;
-            record.kept_until = None;
-        } else if let Some(end) = record.kept_until.filter(|_| record.keep_for.is_some()) {
-            // The default time is no part of the rotation, which has finished.
-            record.stage = Stage::Retiring;
-            record.obstacle = format!("{KEEP_FOR} keeps a replaced credential valid until {}", rfc3339(end));
-        }
+        correct_finished_stage(ledger, observed, actions, record, now);
     }
     if record.halt.is_empty() {
         record.failed_workload = None;
     }
+
     record.emergency_obstacle = server::emergency_obstacle(ledger, facts, &mut next.wake, now);
     if record.keep_for != facts.stored.keep_for || record.begun != facts.stored.begun {
         let slots = if facts.has_two_slots { 2 } else { MAX_LIVE };
@@ -427,7 +476,8 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
             .extend(keep::exhaustion(record, facts.spec, slots).map(|text| ("KeepForTooLong", text)));
     }
 
-    // Nothing is retired before a delivery, so a refresh that waited for that would wait for ever.
+    // A refresh waits while too many credentials are valid. But nothing is retired before a delivery, so a refresh that
+    // has yet to deliver would wait for ever.
     let may_wait = facts.policy.retirement == Retirement::WhenUnused
         && facts.is_delivered
         && !awaits_successor(facts.policy, facts.named);
@@ -438,21 +488,16 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
     next.wake.extend(failing::note(facts.object, (facts.stored, record), refresh, now));
     next.wake.extend(urgency(record));
     next.search &= facts.is_running(record);
+
     // A credential keeps its policy, unless this operator cannot search for its holders at all.
-    let searched = ledger
-        .records
-        .iter()
-        .filter(|(_, it)| it.retirement == Retirement::WhenUnused && facts.report.is_ok());
+    let is_searched = |record: &Record| record.retirement == Retirement::WhenUnused && facts.report.is_ok();
+    let searched = ledger.records.iter().filter(|(_, it)| is_searched(it));
     next.reserved =
         Reserved::States(searched.map(|(name, _)| name.clone()).chain(unsettled(record)).collect());
 
     let is_emergency = facts.stored.current().is_some_and(|it| facts.policy.has_leaked(it));
-    history::update(
-        facts.stored,
-        record,
-        if is_emergency { Trigger::Emergency } else { facts.refreshes.trigger },
-        now,
-    );
+    let trigger = if is_emergency { Trigger::Emergency } else { facts.refreshes.trigger };
+    history::update(facts.stored, record, trigger, now);
     let named = facts.named.cloned().unwrap_or_default();
     let terms = ledger::terms(&ledger.records);
     record.next = forecast::next_issue((facts.object, facts.spec), &named, &terms, facts.refreshes.last);
@@ -462,29 +507,52 @@ pub(super) fn summarize(ledger: &Ledger, (observed, facts): Facts<'_>, now: Time
     record.request = receipt::of(facts.object, record, &status);
 }
 
-/// Like [`remainder`], while the server lists a credential that was revoked.
-fn undone_revocation(record: &Rotation, now: Timestamp) -> Option<(Stage, bool, String)> {
-    let since = record.revocations.iter().filter_map(|it| it.returned).min()?;
-    let obstacle = "the server has enabled a revoked credential again, as after a restore".to_owned();
-    Some((Stage::Retiring, REVOCATION_LIMIT <= schedule::span(since, now), obstacle))
-}
-
-/// What keeps a rotation unfinished although it needs no search: its stage, whether it is stuck, and the obstacle.
-fn remainder(
+/// Moves a `Finished` record back to an earlier stage while a credential is being revoked, has returned, or is kept.
+fn correct_finished_stage(
     ledger: &Ledger,
     observed: &Observed<'_>,
     actions: &BTreeMap<String, Action>,
-) -> Option<(Stage, bool, String)> {
+    record: &mut Rotation,
+    now: Timestamp,
+) {
+    let unfinished = open_revocation(ledger, observed, actions).or_else(|| undone_revocation(record, now));
+    if let Some(Unfinished { stage, is_stuck, obstacle }) = unfinished {
+        record.stage = stage;
+        record.stuck = is_stuck;
+        record.obstacle = obstacle;
+        record.kept_until = None;
+    } else if let Some(end) = record.kept_until.filter(|_| record.keep_for.is_some()) {
+        // Only an explicit `keep-for` prolongs the rotation. During the default time, it counts as finished.
+        record.stage = Stage::Retiring;
+        record.obstacle = format!("{KEEP_FOR} keeps a replaced credential valid until {}", rfc3339(end));
+    }
+}
+
+/// The obstacle of a rotation while its server lists a credential that was revoked before.
+fn undone_revocation(record: &Rotation, now: Timestamp) -> Option<Unfinished> {
+    let since = record.revocations.iter().filter_map(|it| it.returned).min()?;
+    let obstacle = "the server has enabled a revoked credential again, as after a restore".to_owned();
+    let is_stuck = REVOCATION_LIMIT <= schedule::span(since, now);
+    Some(Unfinished { stage: Stage::Retiring, is_stuck, obstacle })
+}
+
+/// The obstacle of a rotation while a revocation has failed, is under way, or cannot be ordered for lack of values.
+fn open_revocation(
+    ledger: &Ledger,
+    observed: &Observed<'_>,
+    actions: &BTreeMap<String, Action>,
+) -> Option<Unfinished> {
     let revoking = in_state(ledger, observed, State::Revoking);
     let failures = revoking.iter().filter_map(|name| Some((name, ledger.records[*name].failure.as_ref()?)));
     if let Some((name, failure)) = failures.max_by_key(|(_, it)| it.is_stuck) {
         let obstacle = format!("GeneratorState {name} cannot be revoked: {}", failure.message);
-        return Some((Stage::Retiring, failure.is_stuck, obstacle));
+        return Some(Unfinished { stage: Stage::Retiring, is_stuck: failure.is_stuck, obstacle });
     }
 
     let ordered = actions.iter().filter(|(_, it)| matches!(it, Action::Order(_))).map(|(name, _)| name);
     if let Some(name) = ordered.chain(revoking).min() {
-        return Some((Stage::Retiring, false, format!("GeneratorState {name} is being revoked")));
+        let obstacle = format!("GeneratorState {name} is being revoked");
+        return Some(Unfinished { stage: Stage::Retiring, is_stuck: false, obstacle });
     }
 
     let (name, _) = actions.iter().find(|(_, it)| matches!(it, Action::Keep(Hold::LostValues, _)))?;
@@ -492,17 +560,18 @@ fn remainder(
         "the companion lacks the values of GeneratorState {name}, so they cannot be found in a store's values or in \
          a copy. To revoke it once nothing uses it, set its spec.garbageCollectionDeadline to a past time"
     );
-    Some((Stage::Verifying, true, obstacle))
+    Some(Unfinished { stage: Stage::Verifying, is_stuck: true, obstacle })
 }
 
-/// Whether an ExternalSecret without the annotation still needs its companion.
+/// Whether an ExternalSecret that has lost `coffer.dev/retire` still needs its companion.
 pub(crate) fn needs_companion(ledger: &Ledger) -> bool {
     ledger.records.values().any(|it| it.needs_values() || it.term.is_some())
         || is_unfinished(&ledger.companion.record)
         || !ledger.companion.record.unconfirmed.is_empty()
 }
 
-/// Notes the name of the target. One that was renamed becomes a holder, because its pods keep its values.
+/// Records the name of the target. After a rename, the former target becomes a holder, because its pods keep its
+/// values.
 fn retarget(record: &mut Rotation, target: String) {
     let former = std::mem::replace(&mut record.target, target);
     let holder = format!("Secret/{former}");
@@ -511,11 +580,13 @@ fn retarget(record: &mut Rotation, target: String) {
     }
 }
 
+/// Sets the expiry times of `generation` from the present terms of its credentials.
 fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Arc<Record>>) {
     let record = generation.credentials().unwrap_or_default();
     let terms = record.entries.values().filter(|_| generation.fate != Fate::Revoked);
     let terms = terms.filter_map(|it| expiry::term(it, states.get(&it.state).and_then(|state| state.term)));
     let terms = Vec::from_iter(terms);
+
     generation.expires = terms.iter().map(|term| term.expires).min();
     let failing = terms.iter().filter(|term| term.failing).filter_map(|term| {
         let granted = schedule::span(term.renewed.unwrap_or(generation.delivered), term.expires);
@@ -525,25 +596,21 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Arc<Reco
     generation.limit = terms.iter().filter_map(|term| term.limit).min();
 }
 
-/// From when a halt or a window does more harm than a restart, because the values that work are about to end.
+/// The time from which restarts ignore a halt or a window, because the earlier values that work are about to end.
 pub(crate) fn urgency(record: &Rotation) -> Option<Timestamp> {
     let Generation { delivered, lapsing, .. } = *record.current()?;
-    let (doubtful, good): (Vec<_>, Vec<_>) = record
-        .previous()
-        .iter()
-        .filter(|it| record.verified <= it.number)
-        .partition(|it| it.failed || it.interrupted);
-    let time = |it: &Generation| {
-        let end = if it.fate == Fate::Kept { it.limit.or(it.expires)? } else { delivered };
-        let call = end.checked_sub(LAST_CALL.min(schedule::span(delivered, end) / 2)).ok()?;
+    let in_use = record.previous().iter().filter(|it| record.verified <= it.number);
+    let (doubtful, good): (Vec<_>, Vec<_>) = in_use.partition(|it| it.failed || it.interrupted);
+
+    let urgent_from = |earlier: &Generation| {
+        let end = if earlier.fate == Fate::Kept { earlier.limit.or(earlier.expires)? } else { delivered };
+        let last_call = end.checked_sub(LAST_CALL.min(schedule::span(delivered, end) / 2)).ok()?;
         // A restart gains nothing if the new lease is about to lapse too.
-        Some(
-            it.lapsing
-                .filter(|_| lapsing.is_none() || it.expires < lapsing)
-                .map_or(call, |time| time.min(call)),
-        )
+        let lapses_first = earlier.lapsing.filter(|_| lapsing.is_none() || earlier.expires < lapsing);
+        Some(lapses_first.map_or(last_call, |time| time.min(last_call)))
     };
-    let times: Option<Vec<_>> = if good.is_empty() { doubtful } else { good }.into_iter().map(time).collect();
+    let relied_on = if good.is_empty() { doubtful } else { good };
+    let times: Option<Vec<_>> = relied_on.into_iter().map(urgent_from).collect();
     times?.into_iter().max()
 }
 
@@ -552,7 +619,7 @@ fn is_unfinished(record: &Rotation) -> bool {
     record.verified.max(1) < record.begun
 }
 
-/// The GeneratorStates that pods may need because of such a rotation.
+/// The GeneratorStates that pods may still need, because a rotation has begun and has no proof yet.
 fn unsettled(record: &Rotation) -> BTreeSet<String> {
     let open = record.generations.iter().filter(|it| is_unfinished(record) && it.number <= record.begun);
     open.flat_map(|it| it.states.clone()).collect()

@@ -14,7 +14,8 @@ use crate::credential::ledger::stored::StoredState;
 use crate::credential::plan::{Action, Hold};
 
 impl Owner<'_> {
-    /// Call it once `after` is stored, so that nothing is said twice.
+    /// Emits the events and log lines for the change from `before` to `after`. Call this once `after` is stored, so
+    /// that nothing is reported twice.
     pub(crate) fn announce(&self, before: &Rotation, after: &Rotation) {
         if after.stuck && !before.stuck {
             self.event(Severity::Warning, "RotationStuck", &after.obstacle);
@@ -43,10 +44,9 @@ impl Owner<'_> {
             }
         }
 
-        if after.stage == Stage::Finished
-            && !matches!(before.stage, Stage::Issuing | Stage::Finished)
-            && 1 < generation
-        {
+        let has_just_finished =
+            after.stage == Stage::Finished && !matches!(before.stage, Stage::Issuing | Stage::Finished);
+        if has_just_finished && 1 < generation {
             tracing::info!(namespace, name, generation, restarts, ?outcome, "rotation finished");
             let gap = if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
             let mut text = format!("nobody holds a value from before generation {generation}{gap}");
@@ -58,7 +58,8 @@ impl Owner<'_> {
     }
 }
 
-/// Reports the holds of an owner without a rotation that a person would not expect.
+/// Emits an event if an owner without a rotation keeps a replaced credential for a reason that a person would not
+/// expect: a stale cache, or a reader.
 pub(crate) fn revocation_waits(shared: &Shared, owner: &Reference, state: &str, action: &Action) {
     let cause = match action {
         Action::Keep(Hold::Stale(stale), _) => format!(" while {stale}"),
@@ -80,7 +81,7 @@ pub(crate) async fn abandonment(stored: &StoredState<'_>, why: &str) -> Result<(
     let StoredState { shared, key, spec, .. } = stored;
     let kind = spec.resource["kind"].as_str().unwrap_or_default();
     let id = &spec.state;
-    // A copy normally ends with a drill, and its original keeps the credential.
+    // A copied state normally ends with a restore drill, and its original keeps the credential.
     if stored.record.is_copy {
         tracing::warn!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it only if its original record is lost");
     } else {
@@ -88,7 +89,7 @@ pub(crate) async fn abandonment(stored: &StoredState<'_>, why: &str) -> Result<(
         tracing::error!(state = %key, kind, %id, why, "a generated credential may stay valid; revoke it by hand once nothing uses it");
     }
 
-    // A namespace that is being deleted accepts no event.
+    // The event goes into the operator's namespace, because a namespace that is being deleted accepts none.
     let place = ObjectKey::new(&shared.settings.own_namespace, &key.name);
     let about = object::reference(&GENERATOR_STATES, &place, &stored.record.uid);
     let message = format!("the {kind} {id} of namespace {} may stay valid: {why}", key.namespace);

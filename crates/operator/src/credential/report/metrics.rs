@@ -9,6 +9,7 @@ use coffer_runtime::api::ObjectKey;
 use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::time::Timestamp;
 
+/// The labels that identify an object.
 const OBJECT: &[&str] = &["name", "namespace"];
 
 pub(crate) struct Gauges {
@@ -80,7 +81,7 @@ impl Gauges {
         self.abandoned.set(&[], now.as_duration().as_secs_f64());
     }
 
-    /// `None` removes the series.
+    /// Sets the time of the last periodic login check of an ExternalSecret. `None` removes the series.
     pub(crate) fn set_last_check(&self, key: &ObjectKey, time: Option<Timestamp>) {
         let labels = [key.name.as_str(), &key.namespace];
         match time {
@@ -89,7 +90,7 @@ impl Gauges {
         }
     }
 
-    /// `None` removes the series.
+    /// Sets whether the rotation of an ExternalSecret needs a person. `None` removes the series.
     pub(crate) fn set_status(&self, key: &ObjectKey, status: Option<&Status>) {
         let labels = [key.name.as_str(), &key.namespace];
         match status {
@@ -98,7 +99,7 @@ impl Gauges {
         }
     }
 
-    /// `None` removes a series.
+    /// Sets the gauges of an ExternalSecret's expiry, stage and rotation times. A series without a value is removed.
     pub(crate) fn set(&self, key: &ObjectKey, expires: Option<Timestamp>, record: Option<&Rotation>) {
         let labels = [key.name.as_str(), &key.namespace];
         let open = record.filter(|it| !matches!(it.stage, Stage::Issuing | Stage::Finished));
@@ -109,6 +110,7 @@ impl Gauges {
             .filter(|it| it.fate == Fate::Kept)
             .filter_map(|it| it.limit.filter(|_| it.lapsing.is_none()).or(it.expires))
             .min();
+
         let seconds = |time: Timestamp| time.as_duration().as_secs_f64();
         for (family, value) in [
             (&self.expiry, expires.map(seconds)),
@@ -122,6 +124,7 @@ impl Gauges {
                 None => family.remove_starting_with(&labels),
             }
         }
+
         let Some(record) = record else { return self.stage.remove_starting_with(&labels) };
         for stage in Stage::ALL {
             self.stage.set(&[labels[0], labels[1], stage.name()], f64::from(stage == record.stage));

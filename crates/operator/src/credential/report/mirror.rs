@@ -20,12 +20,13 @@ use tokio_util::sync::CancellationToken;
 use super::rotation_status::ROTATIONS;
 use crate::api::denial;
 use crate::context::shared::Shared;
-use crate::credential::plan::status::PATIENCE;
+use crate::credential::plan::status::FAILURE_TIMEOUT;
 use crate::internal::FIELD_MANAGER;
 
-/// After this time, it notices a deleted object, a new CRD or a new permission.
+/// The pause after which a Rotation is reconciled again, to notice its deletion, a new CRD or a new permission.
 const REREAD: Duration = Duration::from_secs(300);
 
+/// Keeps a Rotation object up to date for each rotating ExternalSecret.
 pub(crate) struct Mirror {
     shared: Arc<Shared>,
     queue: Arc<WorkQueue<ObjectKey, ()>>,
@@ -40,7 +41,7 @@ impl Mirror {
         Arc::new(Self { shared, queue: Arc::new(queue), records: Mutex::default() })
     }
 
-    /// `None` deletes the object.
+    /// Queues a write of the Rotation `key` from this record. `None` deletes the object.
     pub(crate) fn set(&self, key: &ObjectKey, record: Option<Rotation>) {
         match record {
             Some(record) => self.records.lock().insert(key.clone(), record),
@@ -49,11 +50,12 @@ impl Mirror {
         self.queue.add(key.clone(), (), Urgency::Fresh);
     }
 
+    /// Whether the ExternalSecret `key` has a record that a Rotation shows.
     pub(crate) fn shows(&self, key: &ObjectKey) -> bool {
         self.records.lock().contains_key(key)
     }
 
-    /// Call it when the ExternalSecret or its leftovers may have changed.
+    /// Queues a write of the Rotation `key`. Call this when its ExternalSecret or the leftovers may have changed.
     pub(crate) fn update(&self, key: &ObjectKey) {
         if self.shows(key) {
             self.queue.add(key.clone(), (), Urgency::Fresh);
@@ -71,13 +73,15 @@ impl Mirror {
             self.shared.metrics.rotations.set_status(&key, None);
             return Outcome::Done;
         };
+
         let status = self
             .records
             .lock()
             .get(&key)
             .map(|record| super::rotation_status::of(&owner, record, self.shared.clock.now()));
         self.shared.metrics.rotations.set_status(&key, status.as_ref());
-        let pause = if owner.status.ready() == "False" { PATIENCE } else { REREAD };
+
+        let pause = if owner.status.ready() == "False" { FAILURE_TIMEOUT } else { REREAD };
         let (result, next) = match status {
             Some(status) => (self.write(&owner, status).await, Outcome::After(pause)),
             None => {
@@ -95,6 +99,7 @@ impl Mirror {
         }
     }
 
+    /// Writes `status` with the owner's leftovers into its Rotation, unless that has it already.
     async fn write(&self, owner: &ExternalSecret, mut status: Status) -> Result<(), ApiError> {
         let object = self.object_of(owner).await?;
         let stored: Status = eso::decode_partly(&object.status);
@@ -119,7 +124,8 @@ impl Mirror {
         self.shared.api.request::<IgnoredAny>(request).await.map(drop)
     }
 
-    /// Reads or creates it. One from a backup or a predecessor is replaced, because it would not go with `owner`.
+    /// Reads or creates the Rotation of `owner`. One from a backup or a predecessor is replaced, because it would not
+    /// be deleted with `owner`.
     async fn object_of(&self, owner: &ExternalSecret) -> Result<Object, ApiError> {
         let api = &self.shared.api;
         let key = &owner.key;

@@ -5,5 +5,5 @@ use coffer_runtime::api::Resource;
 
 pub use crate::credential::plan::status::{of, unrevocable_sources};
 
-/// Each has the name of its ExternalSecret.
+/// The resource of the Rotation objects. Each has the name of its ExternalSecret.
 pub const ROTATIONS: Resource = Resource::namespaced(GROUP, VERSION, "rotations", "Rotation");

@@ -1,4 +1,4 @@
-//! After a delivery without a rotation, observes the credentials that it has replaced and carries out their plan.
+//! Retires the credentials that a delivery has replaced, for an owner without a rotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,56 +11,67 @@ use super::{Issued, Run};
 use crate::context::schedule;
 use crate::credential::ledger::record::{self, Destination};
 use crate::credential::ledger::{self, Edit, Ledger, Records};
-use crate::credential::observe::pushed::Copies;
+use crate::credential::observe::pushed::PushedCopies;
 use crate::credential::observe::readers::Readers;
 use crate::credential::observe::target::has_secret;
-use crate::credential::plan::by_age::Issue;
+use crate::credential::plan::by_age::IssueFacts;
 use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
 use crate::credential::report;
 
-/// The pause between two looks at a stale cache.
+/// The pause between two checks of whether a stale cache is current again.
 const STALE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The credentials of one generator entry that a delivery has replaced.
-pub(super) struct Earlier {
-    issue: Issue,
+pub(super) struct ReplacedCredentials {
+    issue: IssueFacts,
     ledger: Ledger,
     /// Whether the entry still has a generator.
     has_successor: bool,
-    /// The resource versions of those that have no final action yet, by their names.
+    /// The resource versions of the GeneratorStates that have no final action yet, by name.
     undecided: BTreeMap<String, String>,
 }
 
 impl Run {
-    /// Returns the credentials that only a stale cache keeps.
-    pub(super) async fn confirm_and_retire(&self) -> Result<Vec<Earlier>, ApiError> {
+    /// Confirms the credentials of this run, and retires those that they replace. Returns the replaced credentials
+    /// whose decision has to wait, because a cache is stale.
+    pub(super) async fn confirm_and_retire(&self) -> Result<Vec<ReplacedCredentials>, ApiError> {
         let mut earlier = Vec::from_iter(self.superseded.iter().map(|key| self.earlier(key)));
         earlier.retain(|it| !it.undecided.is_empty());
         let own: Vec<_> = self.undelivered.issued.values().filter_map(Issued::state_name).collect();
-        let copies = match self.retirement.awaits_holders() || own.is_empty() && earlier.is_empty() {
-            true => None,
-            false => Some(Copies::read(&self.shared, &self.owner.namespace).await),
+        let has_no_credentials = own.is_empty() && earlier.is_empty();
+        let copies = if self.retirement.awaits_holders() || has_no_credentials {
+            None
+        } else {
+            Some(PushedCopies::read(&self.shared, &self.owner.namespace).await)
         };
 
-        // One write, so that no kill leaves a confirmed credential without its readers.
+        // The readers go into the same write, so that a kill cannot leave a confirmed credential without them.
         let mut confirmation = vec![Edit::Confirm];
         if let Some(Ok(copies)) = &copies {
             let ids = self.readers(copies, self.destination.secret(), &recorded_readers(&earlier)).ids(None);
-            confirmation.extend((!ids.is_empty()).then_some(Edit::Readers(ids)));
+            if !ids.is_empty() {
+                confirmation.push(Edit::Readers(ids));
+            }
         }
         for name in &own {
             self.edit(name, &confirmation).await?;
         }
+
         let Some(copies) = copies.transpose()? else { return Ok(Vec::new()) };
         self.retire(earlier, &copies).await
     }
 
-    /// Returns the credentials that only a stale cache keeps.
-    async fn retire(&self, mut earlier: Vec<Earlier>, copies: &Copies) -> Result<Vec<Earlier>, ApiError> {
+    /// Finds who may still hold each `earlier` credential, and carries out the plan for it. Returns the credentials
+    /// whose decision has to wait, because a cache is stale.
+    async fn retire(
+        &self,
+        mut earlier: Vec<ReplacedCredentials>,
+        copies: &PushedCopies,
+    ) -> Result<Vec<ReplacedCredentials>, ApiError> {
         let recorded = recorded_readers(&earlier);
         let stale = self.shared.caches.require_current().err().map(Hold::Stale);
         let mut readers = BTreeMap::new();
-        for Earlier { issue, ledger, undecided, has_successor } in &mut earlier {
+        for ReplacedCredentials { issue, ledger, undecided, has_successor } in &mut earlier {
             let mut credentials = BTreeMap::new();
             for name in undecided.keys() {
                 let record = &ledger.records[name];
@@ -70,13 +81,15 @@ impl Run {
                     .entry(secret.map(str::to_owned))
                     .or_insert_with(|| self.readers(copies, secret, &recorded));
                 let holder = readers.holder(&self.shared, copies, (&key, record), secret).or(stale.clone());
-                // After a change of its source, a store can deliver any of them.
+
+                // If the entry no longer has a generator, a store can deliver any of its credentials to the target.
                 let is_delivered = match secret.filter(|_| !*has_successor) {
                     Some(secret) => {
                         has_secret(&self.shared.api, &ObjectKey::new(&key.namespace, secret), &key).await?
                     }
                     None => false,
                 };
+
                 let presence = Presence::delivered_if(is_delivered);
                 credentials.insert(
                     name.clone(),
@@ -89,6 +102,7 @@ impl Run {
                 if matches!(action, Action::Keep(Hold::Stale(_), _)) {
                     continue;
                 }
+
                 let version = undecided.remove(&name);
                 let key = ObjectKey::new(&self.owner.namespace, name);
                 match ledger::write_unchanged(&self.shared.api, &key, version.as_deref(), action.edits())
@@ -100,24 +114,29 @@ impl Run {
                 }
             }
         }
+
         earlier.retain(|it| !it.undecided.is_empty());
         Ok(earlier)
     }
 
-    /// Decides about `postponed` again when the caches are current, because the next delivery may be far away.
-    pub(super) fn retire_later(self, mut postponed: Vec<Earlier>) {
+    /// Starts a task that retires the `postponed` credentials once the caches are current, because the next delivery
+    /// may be far away.
+    pub(super) fn retire_later(self, mut postponed: Vec<ReplacedCredentials>) {
         if postponed.is_empty() {
             return;
         }
         let count =
             |run: &Self| run.superseded.iter().map(|key| run.earlier(key).undecided.len()).sum::<usize>();
         let known = count(&self);
+
         tokio::spawn(within_term(async move {
-            // A later delivery adds a credential, and takes over.
+            // If the count grows, a later delivery has added a credential and taken over.
             while !postponed.is_empty() && count(&self) <= known {
                 self.shared.clock.sleep(STALE_PAUSE).await;
                 let may_decide = self.shared.caches.require_current().is_ok() && !*self.shared.idle.borrow();
-                if may_decide && let Ok(copies) = Copies::read(&self.shared, &self.owner.namespace).await {
+                if may_decide
+                    && let Ok(copies) = PushedCopies::read(&self.shared, &self.owner.namespace).await
+                {
                     postponed = self.retire(postponed, &copies).await.unwrap_or_else(|error| {
                         let Reference { namespace, name, .. } = &self.owner;
                         tracing::warn!(namespace, name, %error, "a replaced credential stays valid until the next delivery");
@@ -128,9 +147,11 @@ impl Run {
         }));
     }
 
+    /// The objects that may have read a credential from `secret`, or from the owner's stores if that is `None`.
+    /// `recorded` has the IDs of the readers that the GeneratorStates already list.
     pub(super) fn readers(
         &self,
-        copies: &Copies,
+        copies: &PushedCopies,
         secret: Option<&str>,
         recorded: &BTreeSet<String>,
     ) -> Readers {
@@ -139,8 +160,8 @@ impl Run {
     }
 
     /// The facts about this run that the plan needs for the generator entry `key`.
-    pub(super) fn facts(&self, key: &str) -> Issue {
-        Issue {
+    pub(super) fn facts(&self, key: &str) -> IssueFacts {
+        IssueFacts {
             time: self.shared.clock.now(),
             owner_uid: self.owner.uid.clone(),
             owner_key: record::owner_key(&self.owner, key),
@@ -152,12 +173,13 @@ impl Run {
         }
     }
 
-    /// The states of `key`. One whose destination is another object that still exists has no successor there, and stays.
-    fn earlier(&self, key: &str) -> Earlier {
+    /// The earlier credentials of the generator entry `key` that this delivery may retire. A credential in another
+    /// destination that still exists has no successor there, and is left out.
+    fn earlier(&self, key: &str) -> ReplacedCredentials {
         let caches = &self.shared.caches;
         let new = self.undelivered.issued.get(key);
         let mut issue = self.facts(key);
-        // Credentials that expire follow each other faster than the interval, and would pile up.
+        // Credentials that expire can be replaced more often than the interval says, and would pile up.
         if let Some(in_use) = new.and_then(|it| Some(schedule::span(it.at, it.due()?))) {
             issue.interval = issue.interval.min(in_use);
         }
@@ -187,10 +209,11 @@ impl Run {
                 records.insert(key.name, record);
             }
         }
-        Earlier { issue, ledger: Ledger::of(records), has_successor: new.is_some(), undecided }
+        ReplacedCredentials { issue, ledger: Ledger::of(records), has_successor: new.is_some(), undecided }
     }
 }
 
-fn recorded_readers(earlier: &[Earlier]) -> BTreeSet<String> {
+/// The IDs of all readers that the GeneratorStates of `earlier` list.
+fn recorded_readers(earlier: &[ReplacedCredentials]) -> BTreeSet<String> {
     earlier.iter().flat_map(|it| it.ledger.records.values()).flat_map(|it| &it.readers).cloned().collect()
 }

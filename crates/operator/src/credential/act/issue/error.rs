@@ -1,10 +1,11 @@
-//! Why a generator has given no values.
+//! Why a generator has returned no values.
 
 use coffer_providers::contract::ProviderError;
 use coffer_runtime::api::ApiError;
 
 use crate::internal;
 
+/// A failed issue. Its message goes into the owner's condition.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(transparent)]

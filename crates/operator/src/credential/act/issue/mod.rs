@@ -1,4 +1,5 @@
-//! The generators of one refresh: issue, record, deliver, and only then retire.
+//! Runs the generators of one refresh. A credential is issued, recorded and delivered, and only then are older ones
+//! retired.
 //!
 //! | delivery | the new credential | older ones |
 //! |---|---|---|
@@ -6,12 +7,12 @@
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
+mod capacity;
 mod earlier;
 mod error;
 mod issuer;
 mod original;
 mod prepared;
-mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,59 +41,67 @@ use crate::credential::plan::expiry::{self, Share};
 use crate::credential::plan::{self, Action, Hold, Observed, Occasion, Presence, Seen};
 use crate::generator::{Resolved, with_last_cause};
 
-/// What became of the values of a run.
+/// What became of the values of a [`Run`] when the caller tried to write them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    /// Every destination has them.
+    /// Every destination has the values.
     Complete,
-    /// Some destination has them, or may have.
+    /// Some destination has the values, or may have.
     Uncertain,
-    /// No destination took them, and the attempt will be repeated.
+    /// No destination took the values, and the attempt will be repeated.
     Rejected,
-    /// No destination took them, and none will.
+    /// No destination took the values, and none will.
     NotWanted,
 }
 
 /// Generated values that wait for their delivery. A retry uses them instead of issuing more.
 #[derive(Default)]
 pub(crate) struct Undelivered {
-    /// The UID and version of the owner that they were generated for.
+    /// The UID and version of the owner that the values were generated for.
     version: String,
+    /// The values, by the key of their generator entry.
     issued: BTreeMap<String, Issued>,
-    /// A generator that has lost a valid credential, with its error. It does not run again until an edit or a request.
+    /// A generator that has created a valid credential and lost it, with the error. That generator does not run again
+    /// until the owner or the generator is edited, or a refresh is requested.
     faulty: Option<(Json, ProviderError)>,
-    /// The GeneratorStates of the prepared credentials whose issue is logged. Each attempt activates them again.
+    /// The GeneratorStates of the prepared credentials whose issue has been logged. Each attempt activates them again,
+    /// but only the first logs that.
     activated: BTreeSet<String>,
 }
 
 impl Undelivered {
-    /// The names of their GeneratorStates.
+    /// The names of the GeneratorStates of the waiting credentials.
     pub(crate) fn states(&self) -> Vec<String> {
         self.issued.values().map(|issued| issued.credential.state.clone()).collect()
     }
 
-    /// Those of [`Self::states`] that no destination can have had.
+    /// The names of the GeneratorStates whose waiting credential no destination can have had.
     pub(crate) fn withheld(&self) -> Vec<String> {
         self.issued.values().filter(|it| !it.exposed).map(|it| it.credential.state.clone()).collect()
     }
 }
 
+/// The output of one generator entry, from its issue until its delivery.
 struct Issued {
-    by: Resolved,
+    resolved: Resolved,
     data: SecretMap,
+    /// When the values were issued.
     at: Timestamp,
-    /// What the destination records about it.
+    /// What the destination's annotation records about the credential.
     credential: Credential,
-    /// The GeneratorState, if the credential has to be revoked.
+    /// The manifest of the GeneratorState, if the credential has to be revoked.
     state: Option<Json>,
+    /// Whether that GeneratorState has been created.
     recorded: bool,
-    /// Whether a destination may have it.
+    /// Whether a destination may have the values.
     exposed: bool,
-    /// Whether its revocation was requested. A request that failed may still have taken effect.
+    /// Whether the credential's revocation was requested. A request that failed may still have taken effect.
     maybe_revoked: bool,
 }
 
-/// Runs generators for one ExternalSecret or PushSecret. End it with [`Run::finish`].
+/// Runs generators for one refresh of an ExternalSecret or PushSecret. End it with [`Run::finish`].
+///
+/// A `key` in its methods identifies a generator entry. For an ExternalSecret, that is the index in `dataFrom`.
 pub(crate) struct Run {
     shared: Arc<Shared>,
     owner: Reference,
@@ -100,26 +109,28 @@ pub(crate) struct Run {
     undelivered: Undelivered,
     /// Values that the destination already has, with the time of their issue.
     kept: BTreeMap<String, (Timestamp, SecretMap)>,
-    /// What the destination has recorded about them.
+    /// What the destination's annotation records about the `kept` values.
     kept_credentials: BTreeMap<String, Credential>,
     /// The policy of the new credentials. Only a rotation records leases.
     pub(crate) retirement: Retirement,
+    /// The earlier credentials that this run must leave to a rotation.
     pub(crate) reserved: Reserved,
-    /// For the Secrets that it writes.
+    /// The labels of the internal Secrets that this run writes.
     pub(crate) labels: Labels,
-    /// Whether a new credential goes into a target that exists, and that has none of Coffer's yet.
+    /// Whether a new credential goes into an existing target that has no credential from Coffer for that entry yet.
     pub(crate) takes_over: bool,
     /// Whether a generator has failed only because an earlier rotation has yet to free a slot.
     pub(crate) awaits_rotation: bool,
-    /// The keys whose values are credentials that get revoked.
+    /// The generator entries whose values are credentials that get revoked.
     revocable: BTreeSet<String>,
-    /// The keys whose older credentials a complete delivery retires.
+    /// The generator entries whose older credentials a complete delivery retires.
     superseded: Vec<String>,
-    /// Whether a delivery replaces all that the holder has, including the credentials of deleted owners.
+    /// Whether a delivery replaces all values of the destination, including the credentials of deleted owners.
     replaces_all: bool,
     /// How long a credential stays valid after the issue of its successor.
     spared: Duration,
-    /// Where a PushSecret had delivered before this run. After an edit, only they show its earlier readers.
+    /// Where a PushSecret had delivered before this run. After an edit, its earlier readers are found only through
+    /// these.
     pub(crate) former_places: Vec<Place>,
     /// Locked from the request for a credential until it is recorded.
     issuing: Arc<tokio::sync::Mutex<()>>,
@@ -148,19 +159,18 @@ impl Run {
         }
     }
 
-    /// Takes over the values of a failed attempt, unless the owner was edited or they are due to be replaced.
+    /// Continues with the values of a failed attempt. They are discarded if the owner has another `version` now, or if
+    /// they are already due to be replaced.
     pub(crate) async fn resume(&mut self, earlier: Undelivered, version: &str, interval: Option<Duration>) {
         let now = self.shared.clock.now();
         let owner = ObjectKey::new(&self.owner.namespace, &self.owner.name);
-        // The owner's own schedule decides, or a value could be delivered and then replaced at once.
+        // The owner's own schedule decides. Otherwise a value could be delivered and then replaced at once.
         let is_due = |issued: &Issued| {
             let period = interval.map(|interval| schedule::period(&owner, interval, issued.at));
-            period
-                .and_then(|period| issued.at.checked_add(period).ok())
-                .into_iter()
-                .chain(issued.due())
-                .any(|due| due <= now)
+            let scheduled = period.and_then(|period| issued.at.checked_add(period).ok());
+            scheduled.into_iter().chain(issued.due()).any(|due| due <= now)
         };
+
         let version = format!("{} {version}", self.owner.uid);
         self.undelivered = earlier;
         if self.undelivered.version != version || self.undelivered.issued.values().any(is_due) {
@@ -172,9 +182,12 @@ impl Run {
         self.undelivered.version = version;
     }
 
-    /// Makes [`Run::generate`] return `data`, which the destination has had since `issued`.
+    /// Makes [`Run::generate`] return `data` for `key` instead of calling the generator. The destination has had these
+    /// values since `issued`.
     pub(crate) fn keep(&mut self, key: String, issued: Timestamp, data: SecretMap, revocable: bool) {
-        self.revocable.extend(revocable.then(|| key.clone()));
+        if revocable {
+            self.revocable.insert(key.clone());
+        }
         self.kept.insert(key, (issued, data));
     }
 
@@ -183,7 +196,7 @@ impl Run {
         self.kept_credentials.insert(key, credential);
     }
 
-    /// Gives up on what a failed attempt has issued for the values that are kept.
+    /// Discards what a failed attempt has issued for the entries that now keep their values.
     pub(crate) async fn discard_kept(&mut self) {
         for key in Vec::from_iter(self.kept.keys().cloned()) {
             if let Some(unused) = self.undelivered.issued.remove(&key) {
@@ -192,13 +205,14 @@ impl Run {
         }
     }
 
-    /// Keeps a replaced credential for the `interval` of a periodic owner, so that no edit or repair brings its
-    /// revocation forward. Only a refresh that `is_due` ends that time as early as the schedule does.
+    /// Keeps a replaced credential valid for the `interval` of a periodic owner, so that no edit or repair brings its
+    /// revocation forward. For a scheduled refresh (`is_due`), the shortest period of that schedule is enough.
     pub(crate) fn spare(&mut self, interval: Duration, is_due: bool) {
         self.spared = if is_due { schedule::shortest_period(interval) } else { interval };
     }
 
-    /// The values that expire or get revoked, by key. `None` if the GeneratorState of a kept one is not known.
+    /// The records of the values that expire or get revoked, by generator entry. Returns `None` if the GeneratorState
+    /// of a kept credential is not known.
     pub(crate) fn credentials(&self) -> Option<BTreeMap<String, Credential>> {
         let is_named =
             |key: &String| !self.revocable.contains(key) || self.kept_credentials.contains_key(key);
@@ -210,21 +224,24 @@ impl Run {
         self.kept.keys().all(is_named).then_some(all)
     }
 
-    /// Makes the credentials that deleted owners left in the holder retire like older ones of this owner.
+    /// Makes a delivery also retire the credentials that deleted owners have left in the destination.
     pub(crate) fn replace_all(&mut self) {
         self.replaces_all = true;
     }
 
-    /// Ends after `cancelled`, but never between the request for a credential and its record.
+    /// A future that completes once `cancelled` has fired, but never between the request for a credential and the
+    /// creation of its record.
     pub(crate) fn interruption(&self, cancelled: &CancellationToken) -> impl Future<Output = ()> + use<> {
-        let (cancelled, issuing) = (cancelled.clone(), self.issuing.clone());
+        let cancelled = cancelled.clone();
+        let issuing = self.issuing.clone();
         async move {
             cancelled.cancelled().await;
             drop(issuing.lock().await);
         }
     }
 
-    /// The values of the generator entry `key`. A credential is recorded before it is returned.
+    /// Returns the values of the generator entry `key`: the kept ones, those of a failed attempt, or new ones. A
+    /// credential is recorded before it is returned.
     pub(crate) async fn generate(&mut self, resolved: &Resolved, key: &str) -> Result<SecretMap, String> {
         if let Some((_, data)) = self.kept.get(key) {
             if let Some(unused) = self.undelivered.issued.remove(key) {
@@ -232,12 +249,15 @@ impl Run {
             }
             return Ok(data.clone());
         }
+
         Box::pin(self.require_own_account(resolved)).await.map_err(|error| error.to_string())?;
         let _issuing = self.issuing.clone().lock_owned().await;
-        let generated = match resolved.generator().prepares(resolved.spec()) {
-            true => Box::pin(self.generate_prepared(resolved, key)).await,
-            false => self.generate_directly(resolved, key).await,
+        let generated = if resolved.generator().prepares(resolved.spec()) {
+            Box::pin(self.generate_prepared(resolved, key)).await
+        } else {
+            self.generate_directly(resolved, key).await
         };
+
         let result = match generated {
             Ok(values) => Box::pin(self.record_original(resolved, key)).await.map(|()| values),
             Err(full @ (Error::Held(_) | Error::Foreign)) => {
@@ -245,15 +265,17 @@ impl Run {
             }
             Err(error) => Err(error),
         };
+
         self.awaits_rotation =
             self.retirement.awaits_holders() && matches!(result, Err(Error::Held(_) | Error::Revoking(_)));
         result.map_err(|error| error.to_string())
     }
 
-    /// For a generator whose values are known only once they are valid.
+    /// Issues and records a credential of a generator whose values are known only once they are valid. A credential
+    /// from a failed attempt is reused if its generator is unchanged.
     async fn generate_directly(&mut self, resolved: &Resolved, key: &str) -> Result<SecretMap, Error> {
         let mut issued = match self.undelivered.issued.remove(key) {
-            Some(earlier) if earlier.by.resource == resolved.resource => earlier,
+            Some(earlier) if earlier.resolved.resource == resolved.resource => earlier,
             earlier => {
                 if let Some(earlier) = earlier {
                     self.discard(&earlier).await;
@@ -261,16 +283,21 @@ impl Run {
                 self.issue(resolved, key).await?
             }
         };
+
         let mut recorded = self.record(&mut issued).await;
+        // An earlier attempt could not record this credential and tried to revoke it, so it may no longer work.
         if recorded.is_ok() && issued.maybe_revoked {
             self.discard(&issued).await;
             issued = self.issue(resolved, key).await?;
             recorded = self.record(&mut issued).await;
         }
         issued.maybe_revoked = recorded.is_err();
-        self.revocable.extend(issued.state.is_some().then(|| key.to_owned()));
+        if issued.state.is_some() {
+            self.revocable.insert(key.to_owned());
+        }
         let result = recorded.map(|()| issued.data.clone()).map_err(Error::Unrecorded);
-        // Without a record, only this process knows of the credential.
+
+        // Without a record, only this process knows of the credential. It is revoked now, or else kept in memory.
         if result.is_ok() || !self.try_discard(&issued).await {
             self.undelivered.issued.insert(key.to_owned(), issued);
         }
@@ -279,10 +306,10 @@ impl Run {
     }
 
     /// Continues the delivery of a credential that an earlier attempt has issued and stored.
-    pub(crate) fn continue_delivery(&mut self, by: &Resolved, key: &str, credential: Credential) {
+    pub(crate) fn continue_delivery(&mut self, resolved: &Resolved, key: &str, credential: Credential) {
         let is_recorded = !credential.state.is_empty() && credential.lease.is_none();
         let issued = Issued {
-            by: by.clone(),
+            resolved: resolved.clone(),
             data: SecretMap::new(),
             at: credential.since,
             state: is_recorded.then(|| json!({"metadata": {"name": credential.state}})),
@@ -302,7 +329,7 @@ impl Run {
         }
     }
 
-    /// The keys whose values are credentials that get revoked.
+    /// The generator entries whose values are credentials that get revoked.
     pub(crate) fn revocable(&self) -> &BTreeSet<String> {
         &self.revocable
     }
@@ -313,15 +340,16 @@ impl Run {
         issued.chain(self.kept.values().map(|(at, _)| *at)).min()
     }
 
-    /// Applies the table of this module, and returns what the next attempt needs.
+    /// Confirms, keeps or revokes the credentials as the table of this module says. Returns what the next attempt has
+    /// to pass to [`Run::resume`].
     pub(crate) async fn finish(mut self, delivery: Delivery) -> Result<Option<Undelivered>, String> {
         match delivery {
             Delivery::Complete => {
                 let retired = self.confirm_and_retire().await;
-                return retired
-                    .map(|postponed| self.retire_later(postponed))
-                    .map(|()| None)
-                    .map_err(|error| format!("error committing generator state: {error}"));
+                let postponed =
+                    retired.map_err(|error| format!("error committing generator state: {error}"))?;
+                self.retire_later(postponed);
+                return Ok(None);
             }
             Delivery::Uncertain => {
                 self.undelivered.issued.values_mut().for_each(|issued| issued.exposed = true)
@@ -329,6 +357,7 @@ impl Run {
             Delivery::Rejected => {}
             Delivery::NotWanted => self.discard_all().await,
         }
+
         let is_needed = !self.undelivered.issued.is_empty() || self.undelivered.faulty.is_some();
         Ok(is_needed.then_some(self.undelivered))
     }
@@ -339,8 +368,8 @@ impl Run {
         self.discard_all().await;
     }
 
-    /// Has the credentials of `key` revoked now, or once their readers have let go. The caller has recorded those, and
-    /// removed the credentials from all destinations.
+    /// Orders the revocation of a PushSecret's credentials of `key`. One with readers is kept until they have
+    /// refreshed. The caller has recorded those readers, and removed the credentials from all stores.
     pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
         let ledger = Ledger::of(self.pushed_earlier(key).await?);
         let seen = |record: &Record| Seen {
@@ -362,7 +391,7 @@ impl Run {
         Ok(())
     }
 
-    /// The states of `key` that the owner has, read past the cache, which may not have the newest one yet.
+    /// The owner's GeneratorStates for `key`. They are read from the API server, because the cache may lack the newest.
     pub(crate) async fn states(&self, key: &str) -> Result<Vec<Object>, ApiError> {
         let mut states = self.list(record::list_path(&self.owner, key)).await?;
         states.retain(|state| {
@@ -371,6 +400,7 @@ impl Run {
         Ok(states)
     }
 
+    /// Lists GeneratorStates from the API server. There are none if they are disabled or their CRD is missing.
     async fn list(&self, path: String) -> Result<Vec<Object>, ApiError> {
         if !self.shared.settings.generator_state {
             return Ok(Vec::new());
@@ -396,18 +426,21 @@ impl Run {
         Ok(records)
     }
 
+    /// Calls the generator. If its server is full, this frees a slot and calls it once more.
     async fn issue(&mut self, resolved: &Resolved, key: &str) -> Result<Issued, Error> {
         if let Some((_, why)) = self.undelivered.faulty.as_ref().filter(|(it, _)| *it == resolved.resource) {
             return Err(Error::Lost(why.clone()));
         }
+
         let at = self.shared.clock.now();
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         let (context, cause) = with_last_cause(&resolved.context(&context));
         let mut result = resolved.generator().issue(resolved.spec(), &context).await;
         if cause.is(Cause::ServerFull) {
-            Box::pin(self.make_room_on(resolved, key, &context)).await?;
+            Box::pin(self.free_slot_on_server(resolved, key, &context)).await?;
             result = resolved.generator().issue(resolved.spec(), &context).await;
         }
+
         match result {
             Ok(issued) => {
                 let issued = self.describe(resolved, key, (issued, at), &recording);
@@ -424,12 +457,13 @@ impl Run {
         }
     }
 
-    fn log_issue(&self, by: &Resolved, state: &str) {
+    fn log_issue(&self, resolved: &Resolved, state: &str) {
         let Reference { namespace, name, .. } = &self.owner;
-        tracing::info!(namespace, name, generator = by.kind(), state, "credential issued");
+        tracing::info!(namespace, name, generator = resolved.kind(), state, "credential issued");
     }
 
-    /// Adds what is recorded about a credential. `recording` has the objects that its generator has read.
+    /// Builds the annotation entry and the GeneratorState manifest for a credential that was issued `at` this time.
+    /// `recording` has the objects that its generator has read.
     fn describe(
         &self,
         resolved: &Resolved,
@@ -438,41 +472,42 @@ impl Run {
         recording: &Recording,
     ) -> Issued {
         let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } = issued;
+        let own_secrets = recording.secrets().into_iter().filter(|it| it.namespace == self.owner.namespace);
         let note = Note {
             issued: at.to_string(),
-            logins: recording
-                .secrets()
-                .into_iter()
-                .filter(|it| it.namespace == self.owner.namespace)
-                .map(|it| it.name)
-                .collect(),
+            logins: own_secrets.map(|it| it.name).collect(),
             retirement: self.retirement,
             follows_edits: true,
             generator: resolved.name.clone(),
             ..Note::new(self.destination.clone())
         };
         let manifest = |state: &Json| record::manifest(&self.owner, key, &note, &resolved.resource, state);
-        // A service whose clock is so far behind says nothing about the lifetime.
+
+        // An expiry before the issue shows that the service's clock is behind, and says nothing about the lifetime.
         let lifetime = lifetime.filter(|lifetime| at < lifetime.expires);
         let mut credential = Credential::new(at, lifetime.map(|it| Term::until(it.expires)));
         let mut state = generated.state.as_ref().map(manifest);
         let name = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let records = self.shared.settings.generator_state;
-        match lease.zip(lifetime).filter(|_| state.is_none() && records) {
+        let records_states = self.shared.settings.generator_state;
+
+        // Only a rotation creates a state for a lease. Otherwise the target's annotation keeps the lease for later.
+        match lease.zip(lifetime).filter(|_| state.is_none() && records_states) {
             Some((lease, lifetime)) if self.retirement.awaits_holders() => {
                 let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
                 state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
             }
             Some((lease, _)) => {
                 credential.owner.clone_from(&self.owner.uid);
-                (credential.state, credential.lease) = (name(&manifest(&lease)), Some(lease));
+                credential.state = name(&manifest(&lease));
+                credential.lease = Some(lease);
             }
             None => {}
         }
         credential.fixed = has_fixed_expiry;
-        credential.state = state.as_ref().filter(|_| records).map_or(credential.state, name);
+        credential.state = state.as_ref().filter(|_| records_states).map_or(credential.state, name);
+
         Issued {
-            by: resolved.clone(),
+            resolved: resolved.clone(),
             data: generated.data,
             at,
             credential,
@@ -483,12 +518,14 @@ impl Run {
         }
     }
 
+    /// Creates the GeneratorState of `issued` unless that is done, and saves its values if the policy needs them.
     async fn record(&self, issued: &mut Issued) -> Result<(), ApiError> {
         let wanted = self.shared.settings.generator_state && !issued.recorded;
         let Some(state) = issued.state.as_ref().filter(|_| wanted) else { return Ok(()) };
+
         let api = &self.shared.api;
         let key = ObjectKey::new(&self.owner.namespace, &issued.credential.state);
-        let is_saved = self.retirement.saves_values_of(&issued.by);
+        let is_saved = self.retirement.saves_values_of(&issued.resolved);
         let created = match ledger::create(api, &key, state).await {
             Err(error) if error.is_already_exists() && is_saved => ledger::get(&self.shared, &key).await?,
             Err(error) if error.is_already_exists() => None,
@@ -505,13 +542,12 @@ impl Run {
     /// Saves the `values` of an unconfirmed GeneratorState, or notes in it that they are not saved.
     async fn save(&self, state: &ObjectKey, uid: &str, values: &SecretMap) -> Result<(), ApiError> {
         let saved = Saved { values: values.clone(), ..Saved::default() };
-        match saved.write(&self.shared.api, state, uid, None, &self.labels).await {
-            true => Ok(()),
-            false => self.edit(&state.name, &[Edit::Unsaved]).await,
-        }
+        let is_saved = saved.write(&self.shared.api, state, uid, None, &self.labels).await;
+        if is_saved { Ok(()) } else { self.edit(&state.name, &[Edit::Unsaved]).await }
     }
 
-    /// Gives up on a value. If a destination may have it, its record stays until a successor is delivered.
+    /// Orders the end of a value that will not be delivered, and logs a failure. If a destination may have the value,
+    /// its record stays until a successor is delivered.
     async fn discard(&self, issued: &Issued) {
         if !self.try_discard(issued).await {
             let Reference { name, namespace, .. } = &self.owner;
@@ -519,7 +555,8 @@ impl Run {
         }
     }
 
-    /// Returns false if the credential should end, and neither its record nor its server has taken the request.
+    /// Carries out the plan for a value that will not be delivered. Returns false if the credential should end, but
+    /// neither the write to its GeneratorState nor the request to its server has succeeded.
     async fn try_discard(&self, issued: &Issued) -> bool {
         let Some(state) = &issued.state else { return true };
         let name = issued.state_name().unwrap_or_default();
@@ -527,7 +564,8 @@ impl Run {
         let manifest: Object = serde_json::from_value(state.clone()).unwrap_or_default();
         let ledger = Ledger::of([(name.to_owned(), Arc::new(Record::of(&manifest)))].into());
 
-        // The controller of a recorded one looks for its twin.
+        // A twin is a kept credential with the same identifier, which a revocation would end too. For a recorded
+        // credential, the GeneratorState controller looks for it.
         let mark = record::mark(&state["spec"]["state"]);
         let mut twins = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             let is_kept = it.confirmed && it.deadline.is_none() && it.owner_uid() == self.owner.uid;
@@ -535,11 +573,12 @@ impl Run {
         });
         let seen =
             Seen { presence: Presence::delivered_if(issued.exposed), twin: twins.pop(), ..Seen::default() };
+
         let occasion = Occasion::Discard { is_recorded: issued.recorded };
         match self.plan(&ledger, occasion, [(name.to_owned(), seen)].into()).remove(name) {
             Some(Action::Revoke(proof)) => {
                 let (_, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
-                super::revoke::request(&issued.by, &state["spec"]["state"], false, &context, &proof)
+                super::revoke::request(&issued.resolved, &state["spec"]["state"], false, &context, &proof)
                     .await
                     .is_ok()
             }
@@ -569,11 +608,12 @@ impl Run {
 }
 
 impl Issued {
-    /// When it has to be replaced, if it expires and is not renewed.
+    /// When the credential has to be replaced, if it expires and is not renewed.
     fn due(&self) -> Option<Timestamp> {
         expiry::replacement(&self.credential, self.credential.term?, Share::default())
     }
 
+    /// The name of the GeneratorState, once that exists.
     fn state_name(&self) -> Option<&str> {
         self.state.as_ref().filter(|_| self.recorded)?["metadata"]["name"].as_str()
     }

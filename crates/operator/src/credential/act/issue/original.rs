@@ -1,4 +1,4 @@
-//! Records the credential that a target has had before Coffer issued one, so that the first rotation retires it.
+//! Records the credential that a target had before Coffer issued one, so that the first rotation retires it.
 
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::secret::Secret;
@@ -11,16 +11,14 @@ use crate::credential::ledger::{self, Edit};
 use crate::generator::Resolved;
 
 impl Run {
-    /// Call it between the issue of the successor and its delivery. A repeated call writes the same state.
-    pub(super) async fn record_original(&mut self, by: &Resolved, key: &str) -> Result<(), Error> {
+    /// Creates a GeneratorState for the hand-made credential in the target, if the generator recognizes one.
+    ///
+    /// Call this between the issue of the successor and its delivery. A repeated call writes the same state.
+    pub(super) async fn record_original(&mut self, resolved: &Resolved, key: &str) -> Result<(), Error> {
         // Only a rotation searches for the holders of a value.
-        let Some(name) = self
-            .destination
-            .secret()
-            .filter(|_| self.retirement.awaits_holders() && self.revocable.contains(key))
-        else {
-            return Ok(());
-        };
+        let is_rotated = self.retirement.awaits_holders() && self.revocable.contains(key);
+        let Some(name) = self.destination.secret().filter(|_| is_rotated) else { return Ok(()) };
+
         let target = ObjectKey::new(&self.owner.namespace, name);
         let Some(target) = self.shared.api.get::<Secret>(&SECRETS, &target).await? else { return Ok(()) };
         if Credentials::all(&target.metadata).any(|it| it.entries.contains_key(key)) {
@@ -29,12 +27,13 @@ impl Run {
         self.takes_over = true;
 
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
-        let Some(original) = by.generator().original(by.spec(), &target.data, &by.context(&context)).await?
+        let Some(original) =
+            resolved.generator().original(resolved.spec(), &target.data, &resolved.context(&context)).await?
         else {
             return Ok(());
         };
         let since = target.metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |it| it.0);
-        let mut issued = self.describe(by, key, (original.into(), since), &recording);
+        let mut issued = self.describe(resolved, key, (original.into(), since), &recording);
         issued.state = issued.state.map(|it| ledger::edited(it, &[Edit::Confirm, Edit::Original]));
         self.record(&mut issued).await?;
         Ok(())

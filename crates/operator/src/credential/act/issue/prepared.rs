@@ -1,4 +1,4 @@
-//! Issues the credentials of a generator that chooses its values beforehand, so that none is lost.
+//! Issues the credentials of a generator that chooses its values before it calls its service, so that none is lost.
 //!
 //! The values go into the Secret `OWNER.prepared-HASH`, then the GeneratorState is created, and only then does the
 //! service change. Until the destination has that credential, every attempt continues with it, also after a kill.
@@ -20,10 +20,11 @@ use crate::credential::ledger::saved::Saved;
 use crate::generator::{Resolved, with_last_cause};
 use crate::internal::{self, STATE};
 
-/// The value of the Secret's label.
+/// The value of the label `coffer.dev/internal` on the Secret with the prepared values.
 const PREPARED: &str = "prepared";
 
 impl Run {
+    /// Continues with the stored credential or prepares and stores a new one, and then activates it on the service.
     pub(super) async fn generate_prepared(
         &mut self,
         resolved: &Resolved,
@@ -32,13 +33,16 @@ impl Run {
         if !self.shared.settings.generator_state {
             return Err(Error::Unrecordable);
         }
+
         let suffix = format!("{PREPARED}-{:.8}", record::owner_key(&self.owner, key));
-        let place = internal::key(&ObjectKey::new(&self.owner.namespace, &self.owner.name), &suffix);
-        let secret = internal::read(&self.shared.api, &place, PREPARED).await?;
-        let mut secret = secret.unwrap_or_else(|| internal::new(&place, PREPARED));
+        let secret_key = internal::key(&ObjectKey::new(&self.owner.namespace, &self.owner.name), &suffix);
+        let secret = internal::read(&self.shared.api, &secret_key, PREPARED).await?;
+        let secret = secret.unwrap_or_else(|| internal::new(&secret_key, PREPARED));
+
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
         resolved.remember(&self.shared);
         let context = resolved.context(&context).with_warning_observer(self.warning_observer());
+
         let unfinished = self.unfinished(resolved, &secret).await?;
         let is_repeated = unfinished.is_some();
         let issued = match (unfinished, self.undelivered.issued.remove(key)) {
@@ -53,22 +57,12 @@ impl Run {
                 let prepared = self.prepare(resolved, key, &context).await?;
                 let mut issued =
                     self.describe(resolved, key, (prepared.into(), self.shared.clock.now()), &recording);
-                secret.data = issued.data.clone();
-                secret.metadata.annotations =
-                    Some([(STATE.to_owned(), issued.credential.state.clone())].into());
-                secret.metadata.owner_references = Some(vec![OwnerReference {
-                    api_version: self.owner.api_version.clone(),
-                    kind: self.owner.kind.clone(),
-                    name: self.owner.name.clone(),
-                    uid: self.owner.uid.clone(),
-                    ..OwnerReference::default()
-                }]);
-                internal::label(&mut secret, &self.labels);
-                internal::write(&self.shared.api, &place, &secret).await?;
+                self.store_prepared(&secret_key, secret, &issued).await?;
                 self.record(&mut issued).await?;
                 issued
             }
         };
+
         let state = issued.state.as_ref().map(|it| it["spec"]["state"].clone());
         let prepared = Generated { data: issued.data.clone(), state };
         let name = issued.credential.state.clone();
@@ -76,16 +70,17 @@ impl Run {
         self.revocable.insert(key.to_owned());
         self.supersede(key);
 
-        // A repeated activation in an emergency drops the leaked login's settings, which only a failed check justifies.
+        // In an emergency, a repeated activation drops the leaked login's settings. Only a failed check justifies that.
         if is_repeated
             && self.replaces_leaked_login(resolved)
             && resolved.check(&prepared.data, &context).await == Some(Outcome::Accepted)
         {
             return Ok(prepared.data);
         }
+
         let (context, cause) = with_last_cause(&context);
         let activated = resolved.generator().activate(resolved.spec(), &prepared, &context).await;
-        // Its values do not work, so nobody can need them, and the next attempt prepares others.
+        // If the name is taken, these values do not work. Nobody can need them, and the next attempt prepares others.
         if cause.is(Cause::NameTaken)
             && let Some(useless) = self.undelivered.issued.remove(key)
         {
@@ -96,7 +91,7 @@ impl Run {
             self.log_issue(resolved, &name);
         }
 
-        // An ExternalSecret makes this check itself.
+        // This check is for PushSecrets. The controller of an ExternalSecret runs its own.
         if self.destination == Destination::Stores
             && let Some(Outcome::Rejected(why) | Outcome::Unreachable(why)) =
                 resolved.check(&prepared.data, &context).await
@@ -106,12 +101,35 @@ impl Run {
         Ok(prepared.data)
     }
 
-    /// Whether an emergency names a credential of the owner. The passwords of one account inherit nothing from each other.
-    fn replaces_leaked_login(&self, by: &Resolved) -> bool {
+    /// Writes the values of `issued` and the name of its GeneratorState into `secret`, which goes with the owner.
+    async fn store_prepared(
+        &self,
+        key: &ObjectKey,
+        mut secret: Secret,
+        issued: &Issued,
+    ) -> Result<(), Error> {
+        secret.data = issued.data.clone();
+        secret.metadata.annotations = Some([(STATE.to_owned(), issued.credential.state.clone())].into());
+        secret.metadata.owner_references = Some(vec![OwnerReference {
+            api_version: self.owner.api_version.clone(),
+            kind: self.owner.kind.clone(),
+            name: self.owner.name.clone(),
+            uid: self.owner.uid.clone(),
+            ..OwnerReference::default()
+        }]);
+        internal::label(&mut secret, &self.labels);
+        internal::write(&self.shared.api, key, &secret).await?;
+        Ok(())
+    }
+
+    /// Whether the generator creates a separate login for each credential, and an emergency names one of the owner's.
+    /// This is false for the passwords of one account, which inherit no settings from each other.
+    fn replaces_leaked_login(&self, resolved: &Resolved) -> bool {
         let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
         });
-        let has_logins = by.generator().capacity().is_some() && by.generator().account(by.spec()).is_none();
+        let has_logins = resolved.generator().capacity().is_some()
+            && resolved.generator().account(resolved.spec()).is_none();
         has_logins && own.iter().any(|(key, record)| ledger::is_leaked(&self.shared, key, record))
     }
 
@@ -125,13 +143,15 @@ impl Run {
         }
     }
 
-    /// The credential in `secret`, if it is recorded, is still wanted, and is not in the destination.
+    /// The prepared credential in `secret`, if it has a GeneratorState, is still wanted, and has not reached the
+    /// destination.
     async fn unfinished(&self, resolved: &Resolved, secret: &Secret) -> Result<Option<Issued>, ApiError> {
         let Some(name) = secret.annotation(STATE) else { return Ok(None) };
         let key = ObjectKey::new(&self.owner.namespace, name);
         let Some(object) = ledger::get(&self.shared, &key).await? else {
             return Ok(None);
         };
+
         let state = Record::of(&object);
         let is_same = state.owner_uid() == self.owner.uid
             && state.destination.as_ref() == Some(&self.destination)
@@ -141,7 +161,8 @@ impl Run {
         if !is_same || is_ending || self.is_in_secret(name, &state).await?.unwrap_or(state.confirmed) {
             return Ok(None);
         }
-        // A kill can come between the record and the saving.
+
+        // The operator may have been killed between creating the GeneratorState and saving its values.
         let needs_saving = !state.confirmed && self.retirement.saves_values_of(resolved);
         if needs_saving && Saved::read(&self.shared.api, &key).await?.is_none() {
             self.save(&key, &state.uid, &secret.data).await?;
@@ -150,7 +171,7 @@ impl Run {
         let mut credential = Credential::new(self.shared.clock.now(), None);
         credential.state = name.to_owned();
         Ok(Some(Issued {
-            by: resolved.clone(),
+            resolved: resolved.clone(),
             data: secret.data.clone(),
             at: credential.since,
             credential,
@@ -161,7 +182,7 @@ impl Run {
         }))
     }
 
-    /// Whether its destination has the credential of the GeneratorState `name` now. `None` unless that is a Secret.
+    /// Whether the target Secret names the GeneratorState `name` now. `None` if the destination is not a Secret.
     pub(super) async fn is_in_secret(&self, name: &str, state: &Record) -> Result<Option<bool>, ApiError> {
         let Some(Destination::Secret(target)) = &state.destination else { return Ok(None) };
         let target =
@@ -171,6 +192,7 @@ impl Run {
         Ok(Some(credentials.is_some_and(|it| it.states().any(|it| it == name))))
     }
 
+    /// Has the generator choose the values of a new credential. If its server is full, this frees a slot first.
     async fn prepare(
         &self,
         resolved: &Resolved,
@@ -189,9 +211,10 @@ impl Run {
         };
         let mut claim = Claim::new(owner, target);
         claim.is_emergency = self.replaces_leaked_login(resolved);
+
         let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),
-            Prepared::Full(valid) => self.make_room(key, &valid).await?,
+            Prepared::Full(valid) => self.free_slot(key, &valid).await?,
             _ => return Err(Error::Foreign),
         };
         match resolved.generator().prepare(resolved.spec(), &claim, context).await? {

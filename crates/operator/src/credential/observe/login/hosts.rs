@@ -12,8 +12,11 @@ use crate::context::view::View;
 
 const SERVICES: Resource = Resource::namespaced("", "v1", "services", "Service");
 
-/// Why isolation forbids a check on `host`. The host can come from a Secret, so it is not quoted.
-/// Without `reads_service`, the name of a Service is enough. An operator that isolates nobody may not get Services.
+/// Why an isolated namespace may not run a login check on `host`, or `None` if it may. The host can come from a Secret,
+/// so the message does not quote it.
+///
+/// If `reads_service` is false, the name of a Service is enough, because an operator that isolates no namespace may
+/// lack the permission to get Services.
 pub(crate) async fn objection(
     view: &View,
     namespace: &str,
@@ -56,7 +59,8 @@ fn matches(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// The Service in `[POD.]NAME.NAMESPACE.svc[.cluster.local]`. A shorter name could be one of the internet.
+/// The name of the Service in a host `[POD.]NAME.NAMESPACE.svc[.cluster.local]` of `namespace`. Shorter forms are not
+/// accepted, because they could be names on the internet.
 fn service_of<'a>(host: &'a str, namespace: &str) -> Option<&'a str> {
     let labels = Vec::from_iter(host.strip_suffix(".cluster.local").unwrap_or(host).split('.'));
     let ([name, home, "svc"] | [_, name, home, "svc"]) = labels[..] else { return None };

@@ -21,11 +21,14 @@ use crate::context::view::View;
 use crate::generated::{Generation, writer};
 use crate::generator::Resolved;
 
-/// During a pause, the present credential is tried after a tenth of the time so far, within these limits.
-const WATCH: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+/// During a pause, the present credential is tried after a tenth of the time so far, but at least after this.
+const MIN_WATCH: Duration = Duration::from_secs(2);
+/// The upper limit of that tenth.
+const MAX_WATCH: Duration = Duration::from_secs(60);
+/// The key of the CA certificate in the ConfigMap or Secret that the annotation names.
 const AUTHORITY_KEY: &str = "ca.crt";
 
-/// What the checks of one ExternalSecret work with.
+/// What the login checks of one ExternalSecret need.
 pub(crate) struct LoginContext<'a> {
     view: &'a Shared,
     object: &'a ExternalSecret,
@@ -37,7 +40,8 @@ impl<'a> LoginContext<'a> {
         Self { view, object, provider: view.resolver.connections.generator_context(&object.key.namespace).1 }
     }
 
-    /// Fails if the annotation may not name `target`.
+    /// Fails if the namespace is isolated and may not check `target`. For another namespace, this only notes that
+    /// isolation would forbid the check.
     async fn admit(&self, target: &Target) -> Result<(), ProviderError> {
         let namespace = &self.object.key.namespace;
         let is_isolated = self.view.is_isolated(namespace);
@@ -52,7 +56,7 @@ impl<'a> LoginContext<'a> {
     }
 }
 
-/// Notes whether the annotation of `object` relies on trust, without a login.
+/// Notes whether isolation would forbid the login check of `object`. It does not log in.
 pub(crate) async fn rehearse(view: &View, object: &ExternalSecret) {
     let Ok(Some(setting)) = Setting::of(object) else { return };
     // The rehearsal of the target reports a failure of this read.
@@ -63,25 +67,30 @@ pub(crate) async fn rehearse(view: &View, object: &ExternalSecret) {
     }
 }
 
-/// A credential, and the way to try it.
+/// A credential, and the way to test whether it can log in.
 #[derive(Clone)]
 pub(crate) enum Probe {
+    /// The login that `coffer.dev/check-login` describes.
     Annotated(Box<(Setting, Login)>),
+    /// The output of a generator, which that generator checks.
     Generated(Resolved, SecretMap),
 }
 
 impl Probe {
-    /// `None` if its generator has no check. While its account rests, the last rejection stands.
+    /// Tries to log in. Returns `None` if the generator has no check. While the account is protected from a lockout,
+    /// this returns the last rejection without a login.
     pub(crate) async fn run(&self, context: &LoginContext<'_>) -> Option<Outcome> {
         let lockouts = &context.view.lockouts;
         let login = self.id(context.object);
         if let Some((_, cause)) = lockouts.wait(login, context.view.clock.monotonic()) {
             return Some(Outcome::Rejected(cause));
         }
+
         let outcome = match self {
             Self::Annotated(both) => both.0.try_login(&both.1, context).await,
-            Self::Generated(by, values) => by.check(values, &context.provider).await?,
+            Self::Generated(resolved, values) => resolved.check(values, &context.provider).await?,
         };
+
         match &outcome {
             Outcome::Accepted => lockouts.accepted(login),
             // A database's user is often created or enabled minutes later, and its checks have their own pauses.
@@ -93,20 +102,18 @@ impl Probe {
         Some(outcome)
     }
 
-    /// Lets its account be tried again, because its server has changed.
+    /// Ends the account's lockout protection, so that it is tried again after its server has changed.
     pub(crate) fn end_rest(&self, context: &LoginContext<'_>) {
         context.view.lockouts.accepted(self.id(context.object));
     }
 
-    /// How much longer its account rests.
+    /// How much longer the account is protected from a lockout, if it is.
     pub(crate) fn rest(&self, context: &LoginContext<'_>) -> Option<Duration> {
-        context
-            .view
-            .lockouts
-            .wait(self.id(context.object), context.view.clock.monotonic())
-            .map(|(left, _)| left)
+        let wait = context.view.lockouts.wait(self.id(context.object), context.view.clock.monotonic());
+        wait.map(|(left, _)| left)
     }
 
+    /// Identifies the account and this attempt for the lockout protection.
     fn id(&self, object: &ExternalSecret) -> LoginId {
         let (account, secret) = match self {
             Self::Annotated(both) => {
@@ -116,8 +123,8 @@ impl Probe {
                     hash::digest(&credential.password.expose()),
                 )
             }
-            Self::Generated(by, values) => (
-                hash::digest(&(by.digest(), values.get("username").map(|it| it.expose()))),
+            Self::Generated(resolved, values) => (
+                hash::digest(&(resolved.digest(), values.get("username").map(|it| it.expose()))),
                 hash::fingerprint(&(), values),
             ),
         };
@@ -143,6 +150,7 @@ impl Setting {
         }
     }
 
+    /// The server of `login` with the CA that the annotation names. Fails if the namespace may not check that server.
     pub(super) async fn target(
         &self,
         login: &Login,
@@ -166,23 +174,26 @@ impl Setting {
     }
 }
 
-/// A credential that a write would replace.
+/// A new credential that a write would put into the target, and the one that it would replace.
 pub(crate) struct Change {
-    /// Or why the values have none.
+    /// The new credential, or why the new values contain no login.
     pub(crate) new: Result<Probe, String>,
+    /// The credential that the target has now, if it is known.
     pub(crate) present: Option<Probe>,
-    /// Whether a rotation revokes the present one.
+    /// Whether Coffer revokes the credentials of this generator entry.
     pub(crate) is_revocable: bool,
-    /// Whether the target was deleted. Its server may need it to start, and no working value is at stake.
+    /// Whether the write restores a deleted target. The server may need that Secret to start, and no working value is
+    /// at stake.
     pub(crate) is_repair: bool,
-    /// The name of the present one's GeneratorState.
+    /// The name of the present credential's GeneratorState.
     pub(crate) present_state: Option<String>,
-    /// That of the new one, if it expires.
+    /// The lifetime of the new credential, if it expires.
     pub(crate) lifetime: Option<Duration>,
 }
 
 impl Change {
-    /// Of the login that the annotation describes. The keys of others are sent to no server.
+    /// The change of the login that `coffer.dev/check-login` describes, or `None` if it stays the same. Only `own_keys`
+    /// are read, so the keys of other writers are sent to no server.
     pub(crate) fn annotated(
         object: &ExternalSecret,
         existing: Option<&Secret>,
@@ -194,7 +205,8 @@ impl Change {
             own.retain(|key, _| own_keys.binary_search(key).is_ok());
             setting.login(&own)
         };
-        let (new, present) = (login(wanted), existing.and_then(|it| login(it).ok()));
+        let new = login(wanted);
+        let present = existing.and_then(|it| login(it).ok());
         let probe = |login| Probe::Annotated(Box::new((setting.clone(), login)));
         (present.is_none() || present.as_ref() != new.as_ref().ok()).then(|| Self {
             is_repair: new.is_ok() && existing.is_none() && writer::has_synced(object),
@@ -206,9 +218,9 @@ impl Change {
         })
     }
 
-    /// Of the generator entry `index`.
+    /// The change of the generator entry `index` between two generations, or `None` if its values stay the same.
     pub(crate) fn generated(
-        (index, by): (&usize, &Resolved),
+        (index, resolved): (&usize, &Resolved),
         present: Option<&Generation>,
         new: Option<&Generation>,
     ) -> Option<Self> {
@@ -217,8 +229,8 @@ impl Change {
         let new = new.filter(|new| present.is_none_or(|it| it.values != new.values))?;
         let present = present.filter(|it| it.source.generator == new.source.generator);
         Some(Self {
-            new: Ok(Probe::Generated(by.clone(), new.values.clone())),
-            present: present.map(|it| Probe::Generated(by.clone(), it.values.clone())),
+            new: Ok(Probe::Generated(resolved.clone(), new.values.clone())),
+            present: present.map(|it| Probe::Generated(resolved.clone(), it.values.clone())),
             is_revocable: new.revocable,
             is_repair: false,
             lifetime: new.credential.as_ref().and_then(|it| Some(schedule::span(it.since, it.term?.expires))),
@@ -230,7 +242,7 @@ impl Change {
 /// The wait after a failed check, in which no store or generator is called. Its times are monotonic.
 #[derive(Clone)]
 pub(crate) struct Pause {
-    /// That of the ExternalSecret, and whether its target exists. A change of either ends the pause.
+    /// The version of the ExternalSecret, and whether its target exists. A change of either ends the pause.
     pub(crate) version: (String, bool),
     pub(crate) since: Duration,
     pub(crate) length: Duration,
@@ -240,27 +252,28 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
+    /// The time until the next reconcile during the pause, which tries the `watched` credential if there is one.
     pub(crate) fn next_look(&self, now: Duration) -> Duration {
-        let watch = self.watched.as_ref().map_or(WATCH.1, |_| now.saturating_sub(self.since) / 10);
-        watch.clamp(WATCH.0, WATCH.1).min(self.until.saturating_sub(now))
+        let watch = self.watched.as_ref().map_or(MAX_WATCH, |_| now.saturating_sub(self.since) / 10);
+        watch.clamp(MIN_WATCH, MAX_WATCH).min(self.until.saturating_sub(now))
     }
 }
 
 /// New credentials that have passed their checks.
 pub(crate) struct Accepted {
     pub(crate) digest: u64,
-    /// The monotonic time at which they first did.
+    /// The monotonic time at which the credentials first passed their checks.
     pub(crate) since: Duration,
 }
 
 /// The periodic checks of the current credentials.
 #[derive(Clone)]
 pub(crate) struct Checks {
-    /// A digest of the credentials. Others begin without a rejection.
+    /// A digest of the checked credentials. When it changes, the count of rejections starts again.
     pub(crate) subject: u64,
-    /// The monotonic time of the next check. `None` if nothing can check them.
+    /// The monotonic time of the next check. `None` if nothing can check these credentials.
     pub(crate) next: Option<Duration>,
-    /// The rejections since the last login.
+    /// The number of rejections since the last successful login.
     pub(crate) rejections: u32,
     /// What the server has said at the last rejection.
     pub(crate) cause: String,

@@ -8,6 +8,7 @@ use coffer_providers::login::{Credential, Target};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_types::SecretBytes;
 
+/// The parsed annotation `coffer.dev/check-login`.
 #[derive(Clone)]
 pub(crate) struct Setting {
     server: Server,
@@ -19,8 +20,9 @@ pub(crate) struct Setting {
 
 #[derive(Clone)]
 enum Server {
+    /// The annotation itself has the server's URL.
     Url(String),
-    /// The key that has the URL.
+    /// This key of the target has the server's URL.
     Key(String),
 }
 
@@ -31,7 +33,7 @@ pub(crate) enum Authority {
     Secret(String),
 }
 
-/// What the values of a Secret log in with.
+/// The server and the credential that the values of a Secret amount to.
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(crate) target: Target,
@@ -45,6 +47,7 @@ impl PartialEq for Login {
 }
 
 impl Setting {
+    /// Parses the annotation of `object`. Returns `Ok(None)` if it has none.
     pub(crate) fn of(object: &ExternalSecret) -> Result<Option<Self>, String> {
         let Some(text) = object.annotations.get(CHECK) else { return Ok(None) };
         if object.spec.as_deref().is_ok_and(|spec| spec.target.manifest.is_some()) {
@@ -53,7 +56,7 @@ impl Setting {
         Self::parse(text).map(Some).map_err(|why| format!("the annotation {CHECK} is invalid: {why}"))
     }
 
-    /// No error quotes `text`, which may have a password by mistake.
+    /// Parses `[URL] NAME=VALUE...`. No error quotes `text`, which may have a password by mistake.
     fn parse(text: &str) -> Result<Self, String> {
         let mut words = text.split_whitespace().peekable();
         let url = words.next_if(|word| word.contains("://"));
@@ -65,6 +68,7 @@ impl Setting {
                 return Err("an option is repeated".to_owned());
             }
         }
+
         let server = match (url, options.remove("url-key")) {
             (Some(url), None) => match Target::parse(url).map_err(|error| error.to_string())? {
                 (_, None) => Server::Url(url.to_owned()),
@@ -73,21 +77,23 @@ impl Setting {
             (None, Some(key)) => Server::Key(key),
             _ => return Err("it needs either a URL or url-key".to_owned()),
         };
+
         let [username_key, password_key, token_key] = ["username", "password", "token"]
             .map(|key| options.remove(format!("{key}-key").as_str()).unwrap_or_else(|| key.to_owned()));
         let authority = options.remove("ca-configmap").map(Authority::ConfigMap);
         let authority = authority.or_else(|| options.remove("ca-secret").map(Authority::Secret));
-        match options.is_empty() {
-            true => Ok(Self { server, username_key, password_key, token_key, authority }),
-            false => Err(
+
+        if !options.is_empty() {
+            return Err(
                 "the options are url-key, username-key, password-key, token-key, and either ca-configmap \
-                          or ca-secret"
+                                or ca-secret"
                     .to_owned(),
-            ),
+            );
         }
+        Ok(Self { server, username_key, password_key, token_key, authority })
     }
 
-    /// The server, and the credential in its URL.
+    /// The server to log in to, and the credential that its URL contains, if any.
     pub(crate) fn server(&self, values: &SecretMap) -> Result<(Target, Option<Credential>), String> {
         let url = match &self.server {
             Server::Url(url) => url.as_str(),
@@ -96,6 +102,7 @@ impl Setting {
         Target::parse(url).map_err(|error| error.to_string())
     }
 
+    /// The login in `values`. A credential in the URL takes precedence over the keys that the annotation names.
     pub(crate) fn login(&self, values: &SecretMap) -> Result<Login, String> {
         let (target, credential) = self.server(values)?;
         let credential = match credential {

@@ -30,13 +30,15 @@ pub struct Follower {
     request: Request,
     /// Whether the caller waits for the end of the rotation, and not only for the delivery.
     waits: bool,
+    /// The target's values and the versions of its sources before the request.
     before: Before,
-    /// Present once the record reflects the request.
+    /// The request's receipt. It is present once the record reflects the request.
     receipt: Option<Receipt>,
-    /// Whether the last record was that of an ExternalSecret whose annotation is gone.
+    /// Whether a record has shown that `coffer.dev/retire` was removed, so that the companion is expected to go.
     is_leaving: bool,
 }
 
+/// What the caller has requested.
 enum Request {
     /// Nothing was sent. With `after`, the caller awaits a later generation than that one.
     Status {
@@ -51,9 +53,9 @@ enum Request {
 struct SentRotation {
     /// The `syncedResourceVersion` of the ExternalSecret.
     synced: String,
-    /// Its `force-sync`, which the operator changes when it accepts a request.
+    /// The `force-sync` annotation, which the operator changes when it accepts a request.
     forced: Option<String>,
-    /// The generation that was current.
+    /// The number of the generation that was current.
     replaced: u64,
     /// The GeneratorStates of an emergency that still exist.
     unrevoked: Vec<String>,
@@ -64,11 +66,11 @@ struct SentRotation {
 /// How far a request has come.
 #[derive(Clone)]
 pub struct Progress {
-    /// The record without its digests. It is that of an earlier rotation until it reflects the request.
+    /// The rotation's record without its digests. It describes an earlier rotation until it reflects the request.
     pub rotation: Rotation,
     pub position: Position,
     pub remainder: Remainder,
-    /// `None` while the caller should wait.
+    /// How the request has ended. `None` while the caller should wait.
     pub outcome: Option<Outcome>,
     /// Why the ExternalSecret is not ready, unless the obstacle says so.
     pub failure: Option<String>,
@@ -87,7 +89,7 @@ impl Progress {
 #[derive(Clone, Default)]
 pub struct Position {
     pub stage: Stage,
-    /// It can quote text from the cluster.
+    /// What the stage waits for. The message can quote text from the cluster.
     pub obstacle: String,
     /// Whether the obstacle needs a person.
     pub is_stuck: bool,
@@ -169,8 +171,9 @@ impl Follower {
         }
     }
 
-    /// How long a wait that has sent no request doubts [`Outcome::Stuck`]. A person may just have removed the cause,
-    /// and the operator searches again after a tenth of the rotation's age.
+    /// How long a caller that only waits, without a request of its own, lets [`Outcome::Stuck`] last before it gives
+    /// up. A person may just have removed the cause, and the operator searches again after a tenth of the rotation's
+    /// age.
     pub fn confirmation_time(&self, rotation: &Rotation, now: Timestamp) -> Duration {
         match rotation.current() {
             Some(current) if self.waits && self.is_status() => {
@@ -198,7 +201,8 @@ impl Follower {
         states.iter().filter_map(failure).collect()
     }
 
-    /// Read `object` before the `companion`, so that the record is no older than the status that it has to reflect.
+    /// Works out how far the request has come. Read `object` before the `companion`, so that the record is no older
+    /// than the status that it has to reflect.
     pub fn observe(
         &mut self,
         object: &ExternalSecret,
@@ -213,7 +217,7 @@ impl Follower {
 
         let record = companion.map(|it| it.record.clone()).unwrap_or_default();
         self.is_leaving |= record.leaving;
-        // No answer depends on the time.
+        // The parts of the status that are used here do not depend on the time.
         let status = status::of(object, &record, Timestamp::UNIX_EPOCH);
         let rotation = record.without_digests();
 
@@ -249,12 +253,14 @@ impl Follower {
         matches!(self.request, Request::Status { .. })
     }
 
+    /// Whether the operator has removed the request without changing `force-sync`, and so without a refresh.
     fn is_rejected(&self, object: &ExternalSecret) -> bool {
         let Request::Rotation(sent) = &self.request else { return false };
         let is_taken = !object.annotations.contains_key(ROTATE);
         self.receipt.is_none() && is_taken && object.annotations.get(FORCE_SYNC) == sent.forced.as_ref()
     }
 
+    /// What the current generation has left unchanged or unrevoked. `None` without a generation or a valid spec.
     fn remainder(
         &self,
         object: &ExternalSecret,
@@ -322,7 +328,7 @@ impl Follower {
                 }
                 sent.replaced
             }
-            // Neither causes a refresh, so each is about whichever generation it finds.
+            // Neither a status nor an undo causes a refresh, so each is about whichever generation it finds.
             Request::Status { .. } | Request::Undo(_) => 0,
         };
 
@@ -331,7 +337,8 @@ impl Follower {
         own
     }
 
-    /// The outcome once the record reflects the request. The first row that applies counts.
+    /// The outcome once the record reflects the request, or `None` if the caller should wait. The first arm that
+    /// applies counts.
     fn once_recorded(
         &mut self,
         object: &ExternalSecret,
@@ -368,7 +375,7 @@ impl Follower {
                 Outcome::NoEarlierValue
             }
 
-            // It does, so the status decides.
+            // The record shows the requested rotation, so the status decides.
             Request::Undo(_) if rotation.stuck => answer(Question::Finishes, rotation, status)?,
             _ if self.waits => answer(Question::Finishes, rotation, status)?,
             Request::Status { .. } => answer(Question::Finished, rotation, status)?,

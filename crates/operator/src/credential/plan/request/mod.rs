@@ -41,7 +41,7 @@ pub struct Companion {
 }
 
 impl Companion {
-    /// Returns `None` if `secret` is no companion, or its record is damaged.
+    /// Parses a companion. Returns `None` if `secret` is not one, or its record is damaged.
     pub fn of(secret: &Secret) -> Option<Self> {
         if secret.secret_type.as_deref() != Some(COMPANION_TYPE) {
             return None;

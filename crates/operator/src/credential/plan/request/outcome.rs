@@ -2,14 +2,14 @@
 
 use coffer_model::rotation_status::Shortfall;
 
-/// How a request, or a look at the latest rotation, has ended.
+/// How a request, or a query of the latest rotation's status, has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// Nobody holds an earlier value, and those that can be revoked are.
     Finished,
     /// The target has the new value, which is enough for a request that does not wait.
     Delivered,
-    /// The last credential from before the removal of the annotation has ended, and so has the record.
+    /// `coffer.dev/retire` was removed, and the last credential from before has ended. The record is gone too.
     Left,
 
     /// A stage is left, and the caller does not wait.
@@ -20,7 +20,7 @@ pub enum Outcome {
     Halted { needs_eviction: bool },
     /// A credential has ended without the confirmation of its server.
     Unconfirmed,
-    /// An emergency has done what it could.
+    /// An emergency has done what it could, and left this valid.
     Shortfall(Shortfall),
     /// The operator has no record of a lease that an emergency names.
     LeaseUnrecorded,

@@ -7,7 +7,7 @@ use coffer_resolver::spec::ExternalSecret;
 
 use crate::credential::plan::status::follows_edits;
 
-/// The messages can quote text from the cluster.
+/// Why the records do not reflect a request yet. The messages can quote text from the cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Pending {
     #[error("the operator has not accepted the request yet; it has to be running, and to be Coffer's")]
@@ -29,7 +29,7 @@ pub enum Pending {
 }
 
 impl Pending {
-    /// Why the last edit of `object` has not reached its target, unless it has.
+    /// Why the last edit of `object` has not reached its target. `None` if it has.
     pub fn of_sync(object: &ExternalSecret) -> Option<Self> {
         let is_edited =
             object.status.synced != object.current() && object.spec.as_deref().is_ok_and(follows_edits);
@@ -42,7 +42,7 @@ impl Pending {
         }
     }
 
-    /// Why `record` does not reflect the last sync of `object`, unless it does.
+    /// Why `record` does not reflect the last sync of `object`. `None` if it does.
     pub(super) fn of_record(object: &ExternalSecret, record: &Rotation) -> Option<Self> {
         match record.stage {
             Stage::Delivering => Some(Self::Delivery(record.obstacle.clone())),
@@ -52,12 +52,12 @@ impl Pending {
         }
     }
 
-    /// Whether every request waits for this.
+    /// Whether every request passes through this wait, so that it is no sign of a problem.
     pub fn is_routine(&self) -> bool {
         matches!(self, Self::Request | Self::Sync | Self::Record | Self::Undo)
     }
 
-    /// Whether the operator has tried the refresh in vain.
+    /// Whether the operator has tried the refresh, and it has failed or has to wait for an earlier rotation.
     pub(super) fn is_blocked(&self) -> bool {
         matches!(self, Self::Readiness(_) | Self::EarlierRotation(_))
     }

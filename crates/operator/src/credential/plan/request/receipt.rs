@@ -10,7 +10,7 @@ use coffer_resolver::spec::ExternalSecret;
 
 use super::pending::Pending;
 
-/// The characters of an ID that are recorded.
+/// The most characters of a request's ID that are recorded.
 const MAX_ID: usize = 100;
 
 /// The ID of the last request to `object`.

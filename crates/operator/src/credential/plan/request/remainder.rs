@@ -11,7 +11,8 @@ use serde::Serialize;
 use super::Companion;
 use crate::credential::plan::status::unrevocable_sources;
 
-/// What the search for holders takes for a credential. The same rules say whether a rotation has replaced one.
+/// The rules by which the search for holders recognizes a credential. They also say whether a rotation has replaced
+/// one.
 pub trait ValueRules: Sync {
     /// Whether both values contain credentials, as a URL does, and those are equal.
     fn has_same_credentials(&self, old: &SecretBytes, new: &SecretBytes) -> bool;
@@ -21,6 +22,7 @@ pub trait ValueRules: Sync {
     fn is_public(&self, key: &str) -> bool;
 }
 
+/// What a rotation has left unchanged or valid.
 #[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Remainder {
@@ -39,7 +41,7 @@ pub struct Remainder {
     pub has_foreign_credential: bool,
 }
 
-/// The state before a request.
+/// The target's values and the versions of its sources before a request.
 #[derive(Default)]
 pub struct Before {
     pub data: SecretMap,
@@ -50,7 +52,8 @@ pub struct Before {
 }
 
 impl Before {
-    /// Takes what the companion has left of the values that its current generation replaces.
+    /// Reconstructs the earlier values from the companion, for a caller that has not seen the target before the
+    /// rotation.
     pub(super) fn recall(&mut self, companion: &Companion) {
         if !companion.replaced.is_empty() {
             self.data.clone_from(&companion.replaced);
@@ -65,7 +68,8 @@ impl Before {
 }
 
 impl Remainder {
-    /// `credentials` and `after` are those of the new generation. Returns `None` if the spec is invalid.
+    /// Compares the values `before` and `after` a rotation. `credentials` are those of the new generation. Returns
+    /// `None` if the spec is invalid.
     pub fn new(
         object: &ExternalSecret,
         credentials: &Credentials,
@@ -101,7 +105,7 @@ impl Remainder {
     }
 }
 
-/// Whether no replaced key is a credential, although there was one or only public keys have changed.
+/// Whether the rotation has replaced no credential, although the Secret had one or only its public keys have changed.
 fn lacks_new_credential(
     spec: &Spec,
     (before, after): (&SecretMap, &SecretMap),

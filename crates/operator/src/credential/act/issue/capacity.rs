@@ -1,4 +1,4 @@
-//! Frees a place for a new credential, where a server or an owner can have only a few.
+//! Frees a slot for a new credential, where a server or an owner can have only a few at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::error::Error;
 use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::{self, Edit, Ledger};
-use crate::credential::observe::pushed::Copies;
+use crate::credential::observe::pushed::PushedCopies;
 use crate::credential::observe::target::has_secret;
 use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
 use crate::credential::report;
@@ -24,18 +24,20 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
 const REVOCATION_POLL: Duration = Duration::from_millis(250);
 
 impl Run {
-    /// Two owners of one account would take one of its two places each, and then neither could rotate.
-    pub(super) async fn require_own_account(&self, by: &Resolved) -> Result<(), Error> {
-        let Some(account) = by.generator().account(by.spec()) else { return Ok(()) };
+    /// Fails if another owner already rotates the account that the generator names. Each would take one of the
+    /// account's two slots, and then neither could rotate.
+    pub(super) async fn require_own_account(&self, resolved: &Resolved) -> Result<(), Error> {
+        let Some(account) = resolved.generator().account(resolved.spec()) else { return Ok(()) };
+
         let mut rival = None;
         for object in self.list(GENERATOR_STATES.path(&self.owner.namespace, "", "")).await? {
             let state = Record::of(&object);
             let is_same = Resolved::recorded(&self.shared, &object.spec["resource"])
-                .is_some_and(|it| it.spec() == by.spec());
+                .is_some_and(|it| it.spec() == resolved.spec());
             let is_kept = !state.deleting && !state.is_copy && state.deadline.is_none();
             match state.owner.filter(|_| is_same && is_kept) {
                 Some((_, uid)) if uid == self.owner.uid => return Ok(()),
-                // With the same target, it is a predecessor.
+                // An owner with the same target is a predecessor, not a rival.
                 Some((name, _)) if state.destination.as_ref() != Some(&self.destination) => {
                     rival = Some(name)
                 }
@@ -45,24 +47,29 @@ impl Run {
         rival.map_or(Ok(()), |owner| Err(Error::Taken { owner, account }))
     }
 
-    /// Makes room on a server that has refused an issue because it is full.
-    pub(super) async fn make_room_on(
+    /// Frees a slot on a server that has rejected an issue because it is full.
+    pub(super) async fn free_slot_on_server(
         &self,
-        by: &Resolved,
+        resolved: &Resolved,
         key: &str,
         context: &ProviderContext,
     ) -> Result<(), Error> {
-        let valid = by.generator().survey(by.spec(), &Json::Null, context).await?.unwrap_or_default();
-        // A revocation has freed a slot since the refusal.
+        let valid =
+            resolved.generator().survey(resolved.spec(), &Json::Null, context).await?.unwrap_or_default();
+        // A revocation has freed a slot since the rejection.
         if valid.len() < 2 {
             return Ok(());
         }
-        self.make_room(key, &Vec::from_iter(valid.into_iter().map(|it| it.state))).await.map(drop)
+        self.free_slot(key, &Vec::from_iter(valid.into_iter().map(|it| it.state))).await.map(drop)
     }
 
-    /// Gives a new owner the latest credential of its deleted predecessor, because the server has no room for another.
-    /// Nothing is retired before a delivery, so waiting would free no place.
-    pub(super) async fn inherit(&mut self, by: &Resolved, key: &str) -> Result<Option<SecretMap>, Error> {
+    /// Gives a new owner the latest credential of its deleted predecessor, because the server has no slot for another.
+    /// Nothing is retired before a delivery, so waiting would not free one.
+    pub(super) async fn inherit(
+        &mut self,
+        resolved: &Resolved,
+        key: &str,
+    ) -> Result<Option<SecretMap>, Error> {
         let namespace = &self.owner.namespace;
         let owner = self.shared.caches.external_secrets.get(&ObjectKey::new(namespace, &self.owner.name));
         if self.retirement.is_by_age() || owner.is_none_or(|it| writer::has_synced(&it)) {
@@ -74,7 +81,7 @@ impl Run {
             let state = Record::of(object);
             let is_left = state.is_left_in(&self.destination);
             let is_usable = state.deadline.is_none() && !state.is_copy && !state.is_original;
-            is_left && is_usable && object.spec["resource"] == by.resource
+            is_left && is_usable && object.spec["resource"] == resolved.resource
         });
         let latest = objects.into_iter().max_by_key(|it| Record::of(it).issued);
         let Some(name) = latest.and_then(|it| it.metadata.name) else { return Ok(None) };
@@ -83,13 +90,13 @@ impl Run {
 
         let mut credential = Credential::new(self.shared.clock.now(), None);
         credential.state = name;
-        self.continue_delivery(by, key, credential);
+        self.continue_delivery(resolved, key, credential);
         self.undelivered.issued.entry(key.to_owned()).and_modify(|it| it.data = saved.values.clone());
         self.revocable.insert(key.to_owned());
         Ok(Some(saved.values))
     }
 
-    /// Without a rotation, an owner has no more credentials than its generator's capacity.
+    /// Frees a slot if an owner without a rotation has as many credentials as its generator's capacity allows.
     pub(super) async fn keep_to_capacity(&self, resolved: &Resolved, key: &str) -> Result<(), Error> {
         let owner_key = record::owner_key(&self.owner, key);
         let mut objects = self.list(record::list_path(&self.owner, key)).await?;
@@ -107,16 +114,16 @@ impl Run {
 
         let valid = Vec::from_iter(objects.iter().map(|it| it.spec["state"].clone()));
         let own = objects.iter().filter(|it| Record::of(it).owner_uid() == self.owner.uid).count();
-        match self.make_room(key, &valid).await {
-            // What a predecessor has left must not withhold a delivery.
+        match self.free_slot(key, &valid).await {
+            // Credentials that a predecessor has left must not block a delivery.
             Err(Error::Held(_)) if own < capacity => Ok(()),
             result => result.map(drop),
         }
     }
 
-    /// Has the oldest of the `valid` credentials revoked before its successor is delivered, instead of afterwards, and
-    /// returns the name of its GeneratorState.
-    pub(super) async fn make_room(&self, key: &str, valid: &[Json]) -> Result<String, Error> {
+    /// Has the oldest of the `valid` credentials revoked before its successor is delivered, instead of afterwards.
+    /// Returns the name of its GeneratorState, or fails if the plan keeps it.
+    pub(super) async fn free_slot(&self, key: &str, valid: &[Json]) -> Result<String, Error> {
         let namespace = &self.owner.namespace;
         let objects = self.list(GENERATOR_STATES.path(namespace, "", "")).await?;
         let recorded = Vec::from_iter(valid.iter().filter_map(|credential| {
@@ -125,31 +132,13 @@ impl Run {
         let has_leftover = recorded.len() < valid.len();
         let ledger = Ledger::of(ledger::records(recorded));
 
-        let copies = Copies::read(&self.shared, namespace).await?;
+        let copies = PushedCopies::read(&self.shared, namespace).await?;
         let mut credentials = BTreeMap::new();
         for (name, record) in &ledger.records {
             if has_leftover && record.leftovers.is_empty() {
                 self.edit(name, &[Edit::SurveyWanted]).await?;
             }
-            let state = ObjectKey::new(namespace, name);
-            let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
-            let mut is_delivered = self.is_in_secret(name, record).await? == Some(true);
-            if let Some(secret) = secret.filter(|_| !is_delivered) {
-                is_delivered =
-                    has_secret(&self.shared.api, &ObjectKey::new(namespace, secret), &state).await?;
-            }
-            let seen = Seen {
-                presence: Presence::delivered_if(is_delivered),
-                is_leaked: ledger::is_leaked(&self.shared, &state, record),
-                holder: self.readers(&copies, secret, &record.readers).holder(
-                    &self.shared,
-                    &copies,
-                    (&state, record),
-                    secret,
-                ),
-                ..Seen::default()
-            };
-            credentials.insert(name.clone(), seen);
+            credentials.insert(name.clone(), self.observe_slot(&copies, name, record).await?);
         }
 
         let occasion = Occasion::FullServer { issue: &self.facts(key), has_leftover };
@@ -163,7 +152,24 @@ impl Run {
         }
     }
 
-    /// Gives the controller of the GeneratorState `key` the time to free its place.
+    /// Finds whether the destination still has the credential of the GeneratorState `name`, and who else may hold it.
+    async fn observe_slot(&self, copies: &PushedCopies, name: &str, record: &Record) -> Result<Seen, Error> {
+        let namespace = &self.owner.namespace;
+        let state = ObjectKey::new(namespace, name);
+        let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
+
+        let mut is_delivered = self.is_in_secret(name, record).await? == Some(true);
+        if let Some(secret) = secret.filter(|_| !is_delivered) {
+            is_delivered = has_secret(&self.shared.api, &ObjectKey::new(namespace, secret), &state).await?;
+        }
+
+        let is_leaked = ledger::is_leaked(&self.shared, &state, record);
+        let readers = self.readers(copies, secret, &record.readers);
+        let holder = readers.holder(&self.shared, copies, (&state, record), secret);
+        Ok(Seen { presence: Presence::delivered_if(is_delivered), is_leaked, holder, ..Seen::default() })
+    }
+
+    /// Waits until the GeneratorState `key` is gone. Fails if its revocation fails or takes too long.
     async fn await_revocation(&self, key: &ObjectKey) -> Result<(), Error> {
         let end = self.shared.clock.monotonic() + REVOCATION_TIMEOUT;
         while let Some(state) = ledger::get(&self.shared, key).await? {

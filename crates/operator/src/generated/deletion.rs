@@ -17,8 +17,10 @@ pub(crate) struct Deletion {
 }
 
 impl Deletion {
-    /// Whether `successor` gets the passwords back after their target has gone. People delete and apply an ordinary
-    /// ExternalSecret to get a new password, so that needs another name. One that moves here brings its own values.
+    /// Whether `successor` gets the passwords back after their target has gone.
+    ///
+    /// People delete and apply an ordinary ExternalSecret to get a new password, so the successor needs another name,
+    /// unless a deployment tool recreates it. One that moves here from another target brings its own values.
     pub(super) fn passes_to(self, successor: &ExternalSecret, has_same_name: bool) -> bool {
         let is_update = !has_same_name || self.is_hook || bookkeeping::is_recreated(&successor.annotations);
         self.takes_target && is_update && successor.previous_target().is_none()

@@ -12,6 +12,7 @@ use super::generation::{Generation, digests};
 use super::provenance::Provenance;
 use super::writer;
 
+/// Compares one target with its ExternalSecret and its recorded generation, to tell who wrote its values.
 pub(super) struct Evidence<'a> {
     owner: &'a ExternalSecret,
     spec: &'a Spec,
@@ -21,9 +22,9 @@ pub(super) struct Evidence<'a> {
     owned: Owned,
     /// Whether the data hash is valid and speaks for this writer, not for a neighbour.
     has_hash: bool,
-    /// That of the writer or its predecessor.
+    /// The provenance annotation of the writer or its predecessor.
     pub(super) provenance: Option<Provenance>,
-    /// Whether something other than an operator has written that hash, as the restore of a backup does.
+    /// Whether something other than an operator has written the data hash, as the restore of a backup does.
     pub(super) is_restored: bool,
 }
 
@@ -61,7 +62,8 @@ impl<'a> Evidence<'a> {
 
     /// The recorded keys that have another value now. A missing or empty one counts only if an operator left it so.
     pub(super) fn changed_keys(&self) -> BTreeSet<String> {
-        let (found, is_vouched) = (digests(&self.target.data), self.is_vouched());
+        let found = digests(&self.target.data);
+        let is_vouched = self.is_vouched();
         let recorded = self.recorded.iter().flat_map(|it| &it.hashes);
         let changed = recorded.filter(|(key, hash)| found.get(*key).map_or(is_vouched, |it| it != *hash));
         changed.map(|(key, _)| key.clone()).collect()
@@ -74,9 +76,12 @@ impl<'a> Evidence<'a> {
 
     /// Whether the values are from the writer's latest write, and newer than the record.
     pub(super) fn is_latest(&self) -> bool {
-        let (refreshed, recorded) = (self.owner.status.refresh_time, self.recorded.map(|it| it.since));
+        let refreshed = self.owner.status.refresh_time;
+        let recorded = self.recorded.map(|it| it.since);
         match self.provenance.as_ref().filter(|it| recorded.is_none() || it.is_in(self.target)) {
-            Some(it) => it.is_by(self.owner) && refreshed <= it.time() && recorded < it.time(),
+            Some(provenance) => {
+                provenance.is_by(self.owner) && refreshed <= provenance.time() && recorded < provenance.time()
+            }
             // Only the status dates a write of ESO.
             None => {
                 self.has_synced()
@@ -86,13 +91,15 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Whether the generators of the present spec are known to have made the values.
+    /// Whether the generators of the present spec are known to have generated the values.
     pub(super) fn has_spec(&self) -> bool {
         // A restored object counts its generations from 1 again, so its status can be ahead.
         let is_synced =
             self.has_synced() && Some(self.owner.generation) <= self.owner.status.synced_generation();
         match &self.provenance {
-            Some(it) => it.has_spec(self.spec) || is_synced && self.is_latest() && it.is_generated(),
+            Some(provenance) => {
+                provenance.has_spec(self.spec) || is_synced && self.is_latest() && provenance.is_generated()
+            }
             None => is_synced,
         }
     }
@@ -100,7 +107,8 @@ impl<'a> Evidence<'a> {
     /// The values in the keys of the writer or its predecessor, without empty ones.
     /// After an edit by hand, the record names those keys. Otherwise the provenance does, or else the field managers.
     pub(super) fn own_values(&self) -> SecretMap {
-        let (edited, has_all) = (self.recorded.filter(|_| !self.is_vouched()), self.owns_all_keys());
+        let edited = self.recorded.filter(|_| !self.is_vouched());
+        let has_all = self.owns_all_keys();
         let is_named = |key: &String| {
             self.recorded.is_some_and(|it| it.hashes.contains_key(key))
                 || self.spec.target.template.as_ref().is_some_and(|it| it.data.contains_key(key))
@@ -110,6 +118,7 @@ impl<'a> Evidence<'a> {
             (None, Some(provenance)) => provenance.keys().contains(key),
             (None, None) => has_all || self.owned.data.contains(key) || self.is_restored && is_named(key),
         };
+
         let mut own = self.target.data.clone();
         own.retain(|key, value| is_own(key) && !value.expose().is_empty());
         own

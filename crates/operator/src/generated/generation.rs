@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Class {
-    /// It is irreplaceable until it is due. Keys, UUIDs and the values of unknown kinds count as passwords.
+    /// The value cannot be replaced before it is due. Keys, UUIDs and the values of unknown kinds count as passwords.
     #[default]
     Password,
-    /// Its service issues another whenever it is in doubt.
+    /// The value can be issued again by its service whenever its validity is in doubt.
     Token,
 }
 
@@ -33,7 +33,8 @@ impl Class {
         if ends || is_token { Self::Token } else { Self::Password }
     }
 
-    /// [`Self::of`] for a value at hand. A dynamic secret that nothing ends or replaces may be a password or a data key.
+    /// Like [`Self::of`], for a value that has been issued. A dynamic secret that neither ends nor is replaced
+    /// periodically counts as a password, because it may be one, or a data key.
     pub(crate) fn of_value(kind: &str, ends: bool, is_periodic: bool) -> Self {
         if kind.ends_with("DynamicSecret") && !ends && !is_periodic {
             Self::Password
@@ -46,11 +47,11 @@ impl Class {
 /// A generator entry of a spec.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Source {
-    /// Its position in `dataFrom`.
+    /// The entry's position in `dataFrom`.
     pub(crate) index: usize,
-    /// `KIND/NAME`.
+    /// The generator, as `KIND/NAME`.
     pub(crate) generator: String,
-    /// A digest of its `rewrite`, or "". It tells the entries apart that use one generator.
+    /// A digest of the entry's `rewrite`, or "". It distinguishes entries that use the same generator.
     pub(crate) rewrite: String,
 }
 
@@ -69,21 +70,23 @@ pub(crate) struct Entry {
     /// The generator's output, before any rewrite.
     #[serde(with = "encoded")]
     pub(crate) values: SecretMap,
-    /// Whether that output is unknown, because it was erased or could not be imported.
+    /// Whether the generator's output is unknown, because it was erased or could not be imported.
     pub(crate) opaque: bool,
-    /// The rendered keys that hold it.
+    /// The keys of the target that hold the output.
     pub(crate) keys: BTreeSet<String>,
-    /// Its expiry and its GeneratorState.
+    /// The credential's expiry and the name of its GeneratorState.
     pub(crate) credential: Option<Credential>,
+    /// Whether the output is a credential that gets revoked.
     pub(crate) revocable: bool,
-    /// Whether it is a token that may no longer be valid.
+    /// Whether the output is a token that may no longer be valid.
     pub(crate) doubted: bool,
-    /// For a generator that calls a service, a digest of its spec. An imported value gets that of the present one.
+    /// For a generator that calls a service, a digest of its spec at the issue. An imported value gets the digest of
+    /// the present spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) issuer: Option<String>,
 }
 
-/// Rendered keys whose generated ingredients may be unknown.
+/// Keys that were taken from the target as they are, because the generated values in them may be unknown.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Imported {
@@ -93,27 +96,28 @@ pub(crate) struct Imported {
     pub(crate) recipes: BTreeMap<String, String>,
 }
 
-/// The generated values of one writer.
+/// The generated values of one writer, which is an ExternalSecret or a PushSecret.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Generation {
     pub(crate) writer_uid: String,
     pub(crate) target_uid: String,
-    /// For a PushSecret, what its receipts call these values, and whether they may replace others.
+    /// For a PushSecret, the number by which its receipts refer to these values.
     pub(crate) id: i64,
+    /// For a PushSecret, whether these values may replace those that a store already has.
     pub(crate) replaces: bool,
-    /// The requests that it has served.
+    /// The digests of the requests for new values that this generation has served.
     pub(crate) requests: BTreeSet<String>,
-    /// The start of its interval: its issue, or the last edit of that interval.
+    /// The start of the interval: the time of the issue, or of the last edit of that interval.
     #[serde(with = "time")]
     pub(crate) since: Timestamp,
-    /// `None` if it never becomes due.
+    /// The time after which the values are replaced. `None` if they never become due.
     pub(crate) interval: Option<Duration>,
     pub(crate) entries: Vec<Entry>,
     /// The results of the template's random calls.
     #[serde(with = "encoded")]
     pub(crate) draws: SecretMap,
-    /// The rendered keys that hold those of them which are credentials.
+    /// The keys of the target that hold a credential from a random call.
     pub(crate) drawn_keys: BTreeSet<String>,
     pub(crate) imported: Imported,
     /// The [`digests`] of all rendered keys.
@@ -121,7 +125,7 @@ pub(crate) struct Generation {
 }
 
 impl Generation {
-    /// A changed interval counts from the edit, and so does one that starts in the future of a clock.
+    /// Sets the interval. It starts again `now` if it has changed, or if its start lies in the future.
     pub(crate) fn set_interval(&mut self, interval: Option<Duration>, now: Timestamp) {
         if interval.is_some() && (self.interval != interval || now < self.since) {
             self.since = now;
@@ -152,7 +156,7 @@ impl Generation {
         discarded
     }
 
-    /// Erases its tokens, so that they are issued again.
+    /// Erases the values of the tokens, so that they are issued again.
     pub(super) fn erase_tokens(&mut self) {
         let passwords = BTreeSet::from_iter(self.password_keys().cloned());
         for entry in self.entries.iter_mut().filter(|entry| entry.class == Class::Token) {
@@ -167,6 +171,7 @@ impl Generation {
         self.entries.iter().filter(|entry| entry.class == Class::Password)
     }
 
+    /// All passwords with their names: those from generators, from random calls, and from imported keys.
     fn passwords(&self) -> impl Iterator<Item = (&String, &SecretBytes)> {
         let drawn = self.draws.iter().filter(|(call, _)| Draws::is_credential(call));
         let imported =
@@ -183,6 +188,7 @@ pub(crate) fn digests(data: &SecretMap) -> BTreeMap<String, String> {
         .collect()
 }
 
+/// Serializes a map of secret values with base64.
 pub(crate) mod encoded {
     use std::collections::BTreeMap;
 
@@ -204,6 +210,7 @@ pub(crate) mod encoded {
     }
 }
 
+/// Serializes a timestamp as a string.
 mod time {
     use coffer_types::time::Timestamp;
     use serde::de::Error as _;

@@ -12,16 +12,17 @@ use super::probe;
 
 /// The most values of one entry, and the most random calls, that are searched for in the output.
 pub(super) const MAX_LOCATED: usize = 64;
-/// The most bytes that one refresh searches, which is a full Secret 256 times. Later values get no keys.
+/// The most bytes that one refresh searches, which is a full Secret 256 times. No keys are found for later values.
 const SEARCH_LIMIT: usize = 256 << 20;
-/// What a key that is found counts for, so that no more are kept than a record could hold.
+/// The bytes that each found key adds towards that limit, so that no more keys are kept than a record could hold.
 const FOUND_KEY: usize = 1 << 10;
 
 /// The keys of a map, by their value.
 type KeysByValue<'a> = HashMap<&'a [u8], Vec<&'a String>>;
 
-/// The `output` that was rendered from `input`, indexed so that many generator entries cost linear time.
-pub(super) struct Holders<'a> {
+/// Finds the keys of `output`, which was rendered from `input`, that hold a value. Both maps are indexed, so that many
+/// generator entries cost linear time.
+pub(super) struct KeyFinder<'a> {
     spec: &'a Spec,
     input: &'a SecretMap,
     output: &'a SecretMap,
@@ -29,10 +30,11 @@ pub(super) struct Holders<'a> {
     output_keys: KeysByValue<'a>,
     /// The bytes that the search for one value reads.
     size: usize,
+    /// The bytes that have counted towards [`SEARCH_LIMIT`] so far.
     searched: usize,
 }
 
-impl<'a> Holders<'a> {
+impl<'a> KeyFinder<'a> {
     pub(super) fn new(spec: &'a Spec, input: &'a SecretMap, output: &'a SecretMap) -> Self {
         let texts = spec.target.template.iter().flat_map(|it| it.data.values());
         Self {
@@ -46,7 +48,7 @@ impl<'a> Holders<'a> {
         }
     }
 
-    /// The keys of the output that hold `values` most directly.
+    /// The keys of the output that equal one of `values`. If there are none, this falls back on [`Self::search`].
     pub(super) fn of<'v>(&mut self, values: impl IntoIterator<Item = &'v SecretBytes>) -> BTreeSet<String> {
         let values = Vec::from_iter(values.into_iter().filter(|it| !it.is_empty()).take(MAX_LOCATED));
         if values.is_empty() || SEARCH_LIMIT < self.searched {
@@ -67,6 +69,7 @@ impl<'a> Holders<'a> {
         let names = keys_with(&self.input_keys, values);
         let named =
             SecretMap::from_iter(names.into_iter().map(|name| (name.clone(), self.input[&name].clone())));
+        // A lower rank is better evidence. A constant, or a key that only passes another input on, has no rank.
         let rank = |key: &String, value: &SecretBytes| {
             let text = self.spec.target.template.as_ref().and_then(|it| it.data.get(key));
             let is_other = text.is_some_and(|it| it.as_bytes() == value.expose())

@@ -39,24 +39,24 @@ pub(super) struct Import<'a> {
     spec: &'a Spec,
     target: &'a Secret,
     recorded: Option<&'a Generation>,
-    /// That of the writer or its predecessor.
+    /// The provenance annotation of the writer or its predecessor.
     provenance: Option<Provenance>,
-    /// The values that the writer or its predecessor has put there, without empty ones.
+    /// The values that the writer or its predecessor has put into the target, without empty ones.
     own: SecretMap,
     /// The recorded keys that have another value now.
     changed: BTreeSet<String>,
     /// Whether a hash shows that an operator wrote the values as they are.
     pub(super) is_vouched: bool,
-    /// Whether the writer did, and has written no others since.
+    /// Whether the values are from the writer's latest write, and newer than the record.
     is_latest: bool,
-    /// Whether the generators of the present spec are known to have made them.
+    /// Whether the generators of the present spec are known to have generated the values.
     has_spec: bool,
     /// Whether the target is from a backup, so that no field manager tells its keys apart.
     is_restored: bool,
 }
 
 impl<'a> Import<'a> {
-    /// `None` if there is nothing to import.
+    /// Compares `target` with the `recorded` generation. Returns `None` if there is nothing to import.
     pub(super) fn new(
         view: &'a View,
         (owner, spec): (&'a ExternalSecret, &'a Spec),
@@ -65,11 +65,13 @@ impl<'a> Import<'a> {
         recorded: Option<&'a Generation>,
     ) -> Option<Self> {
         let evidence = Evidence::read((owner, spec), neighbours, target, recorded);
-        let (own, changed) = (evidence.own_values(), evidence.changed_keys());
+        let own = evidence.own_values();
+        let changed = evidence.changed_keys();
         let is_needed = match recorded {
             Some(recorded) => recorded.keys().any(|key| changed.contains(key)),
             None => evidence.may_be_generated(&own),
         };
+
         is_needed.then(|| Self {
             view,
             owner,
@@ -86,9 +88,10 @@ impl<'a> Import<'a> {
         })
     }
 
-    /// The generation that the target has, if it has one.
+    /// Builds the generation that the target has. Returns `None` if it has no generated value.
     pub(super) async fn run(&self) -> Result<Option<Generation>, ApiError> {
-        let (sources, mut generation) = (writer::sources(self.spec), self.schedule());
+        let sources = writer::sources(self.spec);
+        let mut generation = self.schedule();
         let mut known = triggers::values(&generation.entries, &sources);
         generation.entries.clear();
         for source in sources {
@@ -100,11 +103,12 @@ impl<'a> Import<'a> {
                 known => self.entry(source, known).await?,
             });
         }
-        let texts = self
-            .view
-            .resolver
-            .template_sources(&self.owner.key.namespace, self.spec.target.template.as_deref());
-        let texts = texts.await.map_err(|error| ApiError::unreachable(error.to_string()))?;
+
+        let template = self.spec.target.template.as_deref();
+        let texts = self.view.resolver.template_sources(&self.owner.key.namespace, template).await;
+        let texts = texts.map_err(|error| ApiError::unreachable(error.to_string()))?;
+
+        // The results of random calls, and opaque entries, can be imported only as rendered keys.
         let mut rendered = match self.recorded {
             Some(recorded) => &recorded.drawn_keys & &self.changed,
             None => self.random_keys(&texts).await,
@@ -114,6 +118,8 @@ impl<'a> Import<'a> {
         }
         generation.drawn_keys.extend(rendered.clone());
         rendered.extend(generation.entries.iter().filter(|it| it.opaque).flat_map(|it| it.keys.clone()));
+
+        // Record the hashes of all generated keys, and the values of those that are imported as rendered.
         let mut taken = self.target.data.clone();
         taken.retain(|key, value| !value.expose().is_empty() && generation.keys().any(|it| it == key));
         if self.is_vouched || self.recorded.is_none() {
@@ -125,33 +131,36 @@ impl<'a> Import<'a> {
             generation.imported.values.extend(taken);
             generation.imported.recipes = opaque::recipes(self.spec, &texts);
         }
+
         Ok(Some(generation).filter(|it| !it.entries.is_empty() || !it.drawn_keys.is_empty()))
     }
 
     /// The recorded generation or an empty one, with the time and the requests of the write that the target shows.
     fn schedule(&self) -> Generation {
-        let (owner, provenance) = (self.owner, self.provenance.as_ref());
+        let owner = self.owner;
+        let provenance = self.provenance.as_ref();
         let mut generation = self.recorded.cloned().unwrap_or_default();
         if self.recorded.is_some() && !self.is_latest {
             return generation;
         }
+
         let time = provenance.and_then(Provenance::time).max(owner.status.refresh_time);
-        (generation.since, generation.writer_uid) =
-            (time.unwrap_or(self.view.clock.now()), owner.uid.clone());
+        generation.since = time.unwrap_or(self.view.clock.now());
+        generation.writer_uid = owner.uid.clone();
         let was_running = self.recorded.is_some() || provenance.is_none_or(|it| it.rotates && !it.suspended);
         generation.interval = writer::interval(self.spec).filter(|_| was_running);
         generation.requests = writer::requests(owner, self.spec);
-        // A hash does not tell which label or annotation was edited since, so only `force-sync` counts as waiting.
+
+        // A hash does not show which label or annotation was edited since the write, so only a new `force-sync` counts
+        // as a request that is still waiting.
         let metadata = |version: &str| version.split_once('-').map(|(_, hash)| hash.to_owned());
         let has_other_metadata =
             |version: &str| !version.is_empty() && metadata(version) != metadata(&owner.current());
         if has_other_metadata(&owner.status.synced)
             && provenance.is_none_or(|it| has_other_metadata(&it.version))
         {
-            let (served, mut forced) = (
-                provenance.and_then(|it| it.inputs.as_deref()).unwrap_or_default(),
-                owner.annotations.clone(),
-            );
+            let served = provenance.and_then(|it| it.inputs.as_deref()).unwrap_or_default();
+            let mut forced = owner.annotations.clone();
             forced.retain(|name, value| {
                 FORCE_SYNC.contains(&name.as_str()) && !served.contains(&hash::text_hash(value))
             });
@@ -160,7 +169,8 @@ impl<'a> Import<'a> {
         generation
     }
 
-    /// `None` if nothing shows that `source` has put a value into the target.
+    /// Imports the output of the generator entry `source`, whose recorded entry is `known`. Returns `None` if nothing
+    /// shows that it has put a value into the target.
     async fn entry(&self, source: Source, known: Option<Entry>) -> Result<Option<Entry>, ApiError> {
         let Self { view, owner, spec, target, .. } = *self;
         let Some((_, reference)) = spec.generators().find(|(index, _)| *index == source.index) else {
@@ -172,24 +182,17 @@ impl<'a> Import<'a> {
         };
         let recorded = known.as_ref().filter(|it| !it.opaque).map(|it| it.values.keys().cloned().collect());
         let names: Option<Vec<String>> = recorded.or_else(|| probe::names(resolved.as_ref()?));
+
         let credential = Credentials::of(&target.metadata, &owner.key.name)
             .and_then(|mut it| it.entries.remove(&source.index.to_string()));
         let kind = resolved.as_ref().map_or(reference.kind.as_str(), |it| it.kind());
-        let revocable = match &self.provenance {
-            Some(provenance) => provenance.revokes(&source),
-            None if !view.settings.generator_state => false,
-            None => {
-                // An earlier generator of this entry may have left some.
-                let states =
-                    view.list(record::list_path(&owner.reference(), &source.index.to_string())).await?;
-                states.iter().any(|it| it.spec["resource"]["kind"] == kind)
-            }
-        };
+        let revocable = self.is_revocable(&source, kind).await?;
         let class = Class::of_value(kind, revocable || credential.is_some(), spec.is_periodic());
         let doubted =
             class == Class::Token && !(self.is_latest && (self.is_vouched || self.provenance.is_none()));
         let mut entry = Entry { source, class, credential, revocable, doubted, ..Entry::default() };
 
+        // The first choice is the offsets in the provenance annotation.
         let located = self.provenance.as_ref().and_then(|it| it.recover(&entry.source, target));
         let has_run = self.has_spec || known.is_some() || located.is_some() || revocable;
         // The annotation may locate only those values of a token that the template has used.
@@ -200,12 +203,13 @@ impl<'a> Import<'a> {
         if let Some((values, keys)) = located {
             return Ok(Some(Entry { values, keys: keys.into_iter().collect(), ..entry }));
         }
-        if !has_run
-            && (self.recorded.is_some()
-                || self.provenance.as_ref().is_some_and(|it| !it.is_generated() || !it.generated.is_empty()))
-        {
+        let rules_it_out =
+            |provenance: &Provenance| !provenance.is_generated() || !provenance.generated.is_empty();
+        if !has_run && (self.recorded.is_some() || self.provenance.as_ref().is_some_and(rules_it_out)) {
             return Ok(None);
         }
+
+        // The second choice is the keys in which the template puts each value unchanged.
         if let Some(names) = names {
             let mut slots = probe::slots(&view.resolver, owner, spec, entry.source.index, &names).await;
             slots.sort_by_key(|slot| !self.changed.contains(&slot.key));
@@ -225,8 +229,11 @@ impl<'a> Import<'a> {
                 return Ok(known);
             }
         }
+
+        // Otherwise only the rendered keys are known. They are the output itself if nothing has transformed it.
         let rendered = self.rendered();
-        (entry.keys, entry.values) = (rendered.keys().cloned().collect(), SecretMap::new());
+        entry.keys = rendered.keys().cloned().collect();
+        entry.values = SecretMap::new();
         let template = spec.target.template.as_deref();
         let fits = template.is_some_and(|it| it.data.keys().all(|key| self.own.contains_key(key)));
         match template {
@@ -236,6 +243,20 @@ impl<'a> Import<'a> {
         let is_plausible = doubted
             || (fits || !entry.opaque) && (self.provenance.is_some() || owner.status.synced.is_empty());
         Ok(Some(entry).filter(|it| !it.keys.is_empty() && (has_run || is_plausible)))
+    }
+
+    /// Whether the value of `source`, whose generator has this `kind`, is a credential that gets revoked.
+    async fn is_revocable(&self, source: &Source, kind: &str) -> Result<bool, ApiError> {
+        match &self.provenance {
+            Some(provenance) => Ok(provenance.revokes(source)),
+            None if !self.view.settings.generator_state => Ok(false),
+            None => {
+                let path = record::list_path(&self.owner.reference(), &source.index.to_string());
+                let states = self.view.list(path).await?;
+                // An earlier generator of this entry may have left states of another kind.
+                Ok(states.iter().any(|it| it.spec["resource"]["kind"] == kind))
+            }
+        }
     }
 
     /// The writer's values, without the template's constants and the plain values of `spec.data`.
@@ -253,9 +274,11 @@ impl<'a> Import<'a> {
     /// The keys that may hold the result of a random call.
     async fn random_keys(&self, texts: &TemplateSources) -> BTreeSet<String> {
         let Some(template) = self.spec.target.template.as_deref() else { return BTreeSet::new() };
-        let (resolver, mut from) = (&self.view.resolver, template.clone());
-        from.data.clear();
-        let has_random_source = resolver.makes_credential(&from, texts).await;
+        let resolver = &self.view.resolver;
+        let mut only_template_from = template.clone();
+        only_template_from.data.clear();
+        let has_random_source = resolver.makes_credential(&only_template_from, texts).await;
+
         let is_random = |key: &String| {
             template.data.get(key).map_or(has_random_source, |text| probe::is_random(&resolver.engine, text))
         };

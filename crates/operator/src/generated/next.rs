@@ -8,23 +8,26 @@ use coffer_template::Draws;
 use coffer_types::time::Timestamp;
 
 use super::generation::{Class, Generation, Imported, digests};
-use super::holders::{Holders, MAX_LOCATED};
+use super::holders::{KeyFinder, MAX_LOCATED};
 use super::stored::{Location, Stored};
 use super::triggers::{self, Occasion, Trigger};
 use super::{probe, writer};
 use crate::generator::Generators;
 
+/// The generation that one refresh builds and delivers.
 #[derive(Clone)]
 pub(crate) struct NextGeneration {
+    /// Why the whole current generation is replaced, if it is.
     pub(crate) trigger: Option<Trigger>,
-    /// At first, only the values that are kept.
+    /// The new generation. At first it has only the values that are kept.
     pub(crate) generation: Generation,
-    /// By their index, the values of the entries whose generator runs only for a further key.
+    /// The kept values of the entries whose generator runs again only because it has gained a key, by their index.
     pub(crate) extended: BTreeMap<usize, SecretMap>,
 }
 
 impl NextGeneration {
-    /// `expiring` has the indexes of the entries that are due by themselves. Without `may_be_due`, the interval waits.
+    /// Starts the next generation with the `stored` values that stay. `expiring` has the indexes of the entries whose
+    /// credentials are due by their own expiry. If `may_be_due` is false, the interval replaces nothing.
     pub(crate) fn new(
         (owner, spec): (&ExternalSecret, &Spec),
         stored: &Stored,
@@ -32,8 +35,8 @@ impl NextGeneration {
         may_be_due: bool,
         now: Timestamp,
     ) -> Self {
-        let (requests, is_frozen) =
-            (writer::requests(owner, spec), spec.target.immutable && stored.target.is_some());
+        let requests = writer::requests(owner, spec);
+        let is_frozen = spec.target.immutable && stored.target.is_some();
         let trigger_of = |generation: &Generation, is_target_deleted| {
             let occasion = Occasion { writer: &owner.key, requests: &requests, is_target_deleted, now };
             triggers::trigger(generation, &occasion)
@@ -42,20 +45,21 @@ impl NextGeneration {
         let trigger =
             stored.current().and_then(|it| trigger_of(it, stored.location == Location::DeletedTarget));
         let uid = stored.target.as_ref().and_then(|it| it.metadata.uid.clone()).unwrap_or_default();
-        // A token that was stored and not delivered may have been revoked for that.
-        let pending =
-            stored.section.pending.clone().filter(|it| trigger_of(it, it.target_uid != uid).is_none()).map(
-                |mut it| {
-                    it.entries.retain(|entry| entry.class == Class::Password);
-                    it
-                },
-            );
+
+        // Only the passwords of a pending generation are reused. Its tokens may have been revoked as undelivered.
+        let mut pending =
+            stored.section.pending.clone().filter(|it| trigger_of(it, it.target_uid != uid).is_none());
+        if let Some(pending) = &mut pending {
+            pending.entries.retain(|entry| entry.class == Class::Password);
+        }
+
         let mut kept =
             stored.current().filter(|_| trigger.is_none()).cloned().or(pending).unwrap_or_default();
-        kept.entries.retain(|it| {
-            is_frozen || !it.doubted && !expiring.contains(it.source.index.to_string().as_str())
+        kept.entries.retain(|entry| {
+            is_frozen || !entry.doubted && !expiring.contains(entry.source.index.to_string().as_str())
         });
         kept.entries = triggers::values(&kept.entries, &writer::sources(spec)).into_values().collect();
+
         let generation = Generation {
             writer_uid: owner.uid.clone(),
             target_uid: uid,
@@ -66,9 +70,9 @@ impl NextGeneration {
         Self { trigger, generation, extended: BTreeMap::new() }
     }
 
-    /// Has the generators run again that were edited: one that calls a service, and one that has gained a key.
+    /// Drops the entries whose generator has to run again after an edit: it calls a service, or it has gained a key.
     pub(crate) fn follow_edits(&mut self, spec: &Spec, generators: &Generators) {
-        // Their refresh is only a repair.
+        // Such an ExternalSecret refreshes only to repair its target, which must not replace a value.
         if writer::never_refreshes(spec) || spec.target.immutable {
             return;
         }
@@ -88,7 +92,7 @@ impl NextGeneration {
         self.generation.entries.len() < spec.generators().count()
     }
 
-    /// Whether it has a generated value. Salts alone need no record.
+    /// Whether the generation has a generated value that needs a record. Salts alone do not.
     pub(crate) fn has_values(&self) -> bool {
         let Generation { entries, draws, drawn_keys, .. } = &self.generation;
         !entries.is_empty()
@@ -97,12 +101,14 @@ impl NextGeneration {
             || draws.keys().any(|call| Draws::is_credential(call))
     }
 
+    /// Whether a generated value is known only in its rendered form.
     pub(crate) fn is_opaque(&self) -> bool {
         let Generation { entries, imported, drawn_keys, .. } = &self.generation;
         entries.iter().any(|it| it.opaque) || drawn_keys.iter().any(|key| imported.values.contains_key(key))
     }
 
-    /// Gives up the opaque tokens, or if there are none, the opaque passwords of an adopted target. Returns whether it did.
+    /// Drops the opaque tokens, so that they are generated again. If there are none and the target `is_adopted`, this
+    /// drops the opaque passwords. Returns whether it has dropped anything.
     pub(crate) fn give_up_opaque(&mut self, is_adopted: bool) -> bool {
         if 0 < self.generation.entries.extract_if(.., |it| it.opaque && it.class == Class::Token).count() {
             return true;
@@ -115,7 +121,8 @@ impl NextGeneration {
         gives_up
     }
 
-    /// Notes the `output` that was rendered from `input`. Its `kept` keys were imported.
+    /// Records which keys of `output`, which was rendered from `input`, hold each generated value. The `kept` keys were
+    /// imported instead of rendered.
     pub(crate) fn note_output(
         &mut self,
         spec: &Spec,
@@ -123,22 +130,25 @@ impl NextGeneration {
         output: &SecretMap,
         kept: SecretMap,
     ) {
-        let mut holders = Holders::new(spec, input, output);
+        let mut holders = KeyFinder::new(spec, input, output);
         let generation = &mut self.generation;
         generation.entries.sort_by_key(|entry| entry.source.index);
         for entry in &mut generation.entries {
             entry.keys.retain(|key| entry.opaque && kept.contains_key(key));
             entry.keys.extend(holders.of(entry.values.values()));
         }
+
         generation.drawn_keys.retain(|key| kept.contains_key(key));
         for (_, value) in
             generation.draws.iter().filter(|(call, _)| Draws::is_credential(call)).take(MAX_LOCATED)
         {
             generation.drawn_keys.extend(holders.of([value]));
         }
+
         if kept.is_empty() {
             generation.imported.recipes.clear();
         }
-        (generation.imported.values, generation.hashes) = (kept, digests(output));
+        generation.imported.values = kept;
+        generation.hashes = digests(output);
     }
 }

@@ -13,10 +13,10 @@ use serde_json::json;
 use super::generation::Generation;
 use super::probe;
 
-/// The name of the recipe of all keys of `templateFrom`. No key has a space.
+/// The name under which the recipe of all `templateFrom` keys is stored. It has a space, so no real key has this name.
 const TEMPLATE_FROM: &str = "the templateFrom";
 
-/// This part of the template would have to be rendered from a value that is not known.
+/// An error that names a part of the template which would have to be rendered from a value that is not known.
 pub(crate) struct Opaque(pub(crate) String);
 
 /// A spec that needs no unknown value, and the keys that complete its output.
@@ -25,7 +25,8 @@ pub(crate) struct Reduced {
     pub(crate) kept: SecretMap,
 }
 
-/// For each part of the template, a digest of its text and of the entries that it names.
+/// The recipe of each part of the template: a digest of its text and of the `spec.data` entries that it names. An
+/// imported key stays valid while its recipe is unchanged.
 pub(super) fn recipes(spec: &Spec, sources: &TemplateSources) -> BTreeMap<String, String> {
     let Some(template) = &spec.target.template else { return BTreeMap::new() };
     let recipe = |text: &str| {
@@ -41,7 +42,10 @@ pub(super) fn recipes(spec: &Spec, sources: &TemplateSources) -> BTreeMap<String
     template.data.iter().map(|(key, text)| (key.clone(), recipe(text))).chain([from]).collect()
 }
 
-/// `data` has the values that are known, and `issued` those of them that are new.
+/// Removes the parts from the template that need an unknown value, and takes their keys from the imported ones instead.
+/// Fails if such a part has to be rendered again.
+///
+/// `data` has the values that are known, and `issued` has the new ones among them.
 pub(crate) async fn reduce(
     engine: &Engine,
     generation: &Generation,
@@ -51,15 +55,19 @@ pub(crate) async fn reduce(
     if spec.target.manifest.is_some() {
         return Err(Opaque("the target".to_owned()));
     }
-    let (imported, recipes) = (&generation.imported, recipes(spec, sources));
+
+    let imported = &generation.imported;
+    let recipes = recipes(spec, sources);
     let is_edited = |part: &str| imported.recipes.get(part) != recipes.get(part);
     let is_drawn = |key: &String| generation.drawn_keys.contains(key) && imported.values.contains_key(key);
     let lacks_entry = generation.entries.iter().any(|entry| entry.opaque);
-    // The keys that `template.data` has not rendered.
+
+    // Start with the imported keys that `template.data` has not rendered.
     let mut kept = imported.values.clone();
     kept.retain(|key, _| {
         !imported.recipes.contains_key(key) && !recipes.contains_key(key) && (lacks_entry || is_drawn(key))
     });
+
     let mut spec = spec.clone();
     let Some(template) = spec.target.template.as_deref_mut() else {
         if lacks_entry && kept.is_empty() {
@@ -73,6 +81,8 @@ pub(crate) async fn reduce(
     } else if template.template_from.is_empty() {
         kept.clear();
     }
+
+    // A `templateFrom` that writes data is skipped as a whole, which works only while its output would be the same.
     for from in &mut template.template_from {
         if Section::parse(&from.target) == Some(Section::Data) && (lacks_entry || !kept.is_empty()) {
             if is_edited(TEMPLATE_FROM) || !issued.is_empty() {
@@ -81,6 +91,8 @@ pub(crate) async fn reduce(
             *from = TemplateFrom::default();
         }
     }
+
+    // Each key of `template.data` that needs an unknown value keeps its imported value.
     for (key, text) in &mut template.data {
         if is_drawn(key) && probe::is_random(engine, text)
             || lacks_entry && probe::needs_more(engine, text, data).await
@@ -91,6 +103,8 @@ pub(crate) async fn reduce(
             text.clear();
         }
     }
+
+    // Labels and annotations are not imported, so none of them may need an unknown value.
     for (name, text) in template.metadata.labels.iter().chain(&template.metadata.annotations) {
         if lacks_entry && probe::needs_more(engine, text, data).await {
             return Err(Opaque(format!("the label or annotation {name}")));

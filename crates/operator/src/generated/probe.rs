@@ -14,18 +14,19 @@ use coffer_types::SecretBytes;
 
 use crate::generator::Resolved;
 
-/// A place where a value appears unchanged.
+/// A position in a rendered key at which a generated value appears unchanged.
 pub(super) struct Slot {
-    /// Its name in the generator's output.
+    /// The value's name in the generator's output.
     pub(super) name: String,
     pub(super) key: String,
-    /// The constant texts on either side. A value from a store is between each two of them.
+    /// The constant texts before the value. A value from a store lies between any two of them.
     before: Vec<Vec<u8>>,
+    /// The constant texts after the value. A value from a store lies between any two of them.
     after: Vec<Vec<u8>>,
 }
 
 impl Slot {
-    /// The value from which the template renders what `data` has, if there is only one.
+    /// Extracts the generated value from the rendered `data`. Returns `None` unless exactly one reading fits.
     pub(super) fn read(&self, data: &SecretMap) -> Option<SecretBytes> {
         let ((first, before), (last, after)) = self.before.split_first().zip(self.after.split_last())?;
         let text = data.get(&self.key)?.expose().strip_prefix(&**first)?.strip_suffix(&**last)?;
@@ -35,7 +36,8 @@ impl Slot {
     }
 }
 
-/// The parts of `text` around `separators`, if the earliest and the latest places for those are the same.
+/// Splits `text` at `separators`. Returns `None` if matching them from the left and from the right gives different
+/// parts.
 fn split_uniquely<'a>(text: &'a [u8], separators: &[&Vec<u8>]) -> Option<Vec<&'a [u8]>> {
     let mut parts = Vec::new();
     let mut rest = text;
@@ -55,10 +57,10 @@ fn split_uniquely<'a>(text: &'a [u8], separators: &[&Vec<u8>]) -> Option<Vec<&'a
     Some(parts)
 }
 
-/// Stands for each value of `spec.data`.
+/// The placeholder for each value of `spec.data` in a trial rendering.
 const STORED: &[u8] = b"\0stored\0";
 
-/// The constant parts of an output.
+/// Splits a trial rendering at the [`STORED`] placeholders, which leaves its constant parts.
 fn constants(mut output: &[u8]) -> Vec<Vec<u8>> {
     let mut parts = Vec::new();
     while let Some(start) = memchr::memmem::find(output, STORED) {
@@ -82,12 +84,14 @@ pub(crate) fn names(generator: &Resolved) -> Option<Vec<String>> {
     Some(names.into_iter().map(str::to_owned).collect())
 }
 
-/// A value for each name. It has every printable character, so that no encoding, quoting or trimming leaves it as it is.
+/// A placeholder value for each name. It has every printable character, so any encoding, quoting or trimming changes
+/// it.
 pub(crate) fn stand_ins(names: impl IntoIterator<Item = String>) -> SecretMap {
     let printable = String::from_iter(' '..='~');
     names.into_iter().map(|name| (name.clone(), format!("{printable}\n{name}\n").into())).collect()
 }
 
+/// A generator that always returns these values.
 struct Fixed(SecretMap);
 
 #[async_trait]
@@ -97,7 +101,8 @@ impl Generate for Fixed {
     }
 }
 
-/// The slots of the entry `index`, those that fill a whole key first. It reads no store.
+/// Renders the template with stand-ins for the `names` of the generator entry `index`, and returns where they appear.
+/// Slots that fill a whole key come first. This reads no store.
 pub(super) async fn slots(
     resolver: &Resolver,
     owner: &ExternalSecret,
@@ -105,10 +110,16 @@ pub(super) async fn slots(
     index: usize,
     names: &[String],
 ) -> Vec<Slot> {
-    let (mut alone, mut fixed) = (spec.clone(), Fixed(stand_ins(names.to_vec())));
-    (alone.data, alone.data_from) = (Box::default(), Box::new([spec.data_from[index].clone()]));
+    // Fetch this entry alone, which applies its rewrites to the stand-ins.
+    let mut fixed = Fixed(stand_ins(names.to_vec()));
+    let mut alone = spec.clone();
+    alone.data = Box::default();
+    alone.data_from = Box::new([spec.data_from[index].clone()]);
     let fetched = resolver.fetch(owner, &alone, Freshness::within(WINDOW), Some(&mut fixed)).await;
-    let (data, template) = (fetched.map(|it| it.data).unwrap_or_default(), spec.target.template.as_deref());
+    let data = fetched.map(|it| it.data).unwrap_or_default();
+
+    // Render the keys that mention one of them.
+    let template = spec.target.template.as_deref();
     let mut rendered = data.clone();
     rendered.retain(|key, _| template.is_none_or(|it| it.keeps_fetched() && !it.data.contains_key(key)));
     let mut input =
@@ -119,19 +130,19 @@ pub(super) async fn slots(
             // With a condition, the output for a stand-in says nothing about that for the store's value.
             let has_logic =
                 ["if", "with", "range", "default", "ternary"].iter().any(|it| words(&text).contains(it));
-            rendered.extend(
-                render(&resolver.engine, &text, if has_logic { &data } else { &input })
-                    .await
-                    .map(|output| (key, output)),
-            );
+            let values = if has_logic { &data } else { &input };
+            if let Some(output) = render(&resolver.engine, &text, values).await {
+                rendered.insert(key, output);
+            }
         }
     }
+
     let mut slots = Vec::new();
     for (key, output) in &rendered {
         for (name, stand_in) in &fixed.0 {
             let Some(start) = memchr::memmem::find(output.expose(), stand_in.expose()) else { continue };
-            let (before, after) =
-                (constants(&output.expose()[..start]), constants(&output.expose()[start + stand_in.len()..]));
+            let before = constants(&output.expose()[..start]);
+            let after = constants(&output.expose()[start + stand_in.len()..]);
             slots.push(Slot { name: name.clone(), key: key.clone(), before, after });
         }
     }
@@ -141,7 +152,8 @@ pub(super) async fn slots(
     slots
 }
 
-/// Whether `text` may use a value that `data` lacks. `index` and `range` do so without an error.
+/// Whether the template `text` may use a value that `data` lacks. `index` and `range` do so without an error, so this
+/// compares the output with one that has stand-ins for the missing values.
 pub(super) async fn needs_more(engine: &Engine, text: &str, data: &SecretMap) -> bool {
     let mut more = stand_ins(words(text).into_iter().map(str::to_owned));
     more.extend(data.clone());
@@ -150,6 +162,7 @@ pub(super) async fn needs_more(engine: &Engine, text: &str, data: &SecretMap) ->
     output.is_none() || output != render(&engine, text, &more).await
 }
 
+/// Whether the template `text` calls a function that generates a random credential.
 pub(super) fn is_random(engine: &Engine, text: &str) -> bool {
     engine.calls(text.as_bytes(), Draws::is_credential).unwrap_or(false)
 }
@@ -165,8 +178,11 @@ pub(super) fn words(text: &str) -> BTreeSet<&str> {
     names.flat_map(|name| name.split('.').chain([name])).collect()
 }
 
+/// Renders `text` within the current budget. Returns `None` after any failure.
 async fn render(engine: &Engine, text: &str, data: &SecretMap) -> Option<SecretBytes> {
-    let (engine, text, data) = (engine.clone(), text.to_owned(), data.clone());
+    let engine = engine.clone();
+    let text = text.to_owned();
+    let data = data.clone();
     let work = move |meter: &Meter| {
         engine.rewind();
         engine.with_meter(meter).render("", text.as_bytes(), Data::Flat(&data)).ok()

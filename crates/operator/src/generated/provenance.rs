@@ -16,12 +16,13 @@ use serde::{Deserialize, Serialize};
 use super::generation::{Entry, Generation, Source};
 use super::writer;
 
-/// A longer record is left out. All annotations of an object share 256 KiB.
+/// The largest annotation that is written. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 64 * 1024;
-/// Each value is searched for in the whole Secret. Real generators return fewer than twenty.
+/// The most values of a generator that are located, because each is searched for in the whole Secret. Real generators
+/// return fewer than twenty.
 const MAX_VALUES: usize = 64;
 
-/// A [`Record`], with the operator's rules for it.
+/// The content of the provenance annotation: a [`Record`], with the operator's rules for it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Provenance(Record);
 
@@ -40,6 +41,7 @@ pub(crate) fn is_needed(spec: &Spec) -> bool {
 }
 
 impl Provenance {
+    /// Describes a write of `data` by `owner`, with the offsets of the values of `generation` in it.
     pub(crate) fn new(
         owner: &ExternalSecret,
         spec: &Spec,
@@ -48,30 +50,37 @@ impl Provenance {
         now: Timestamp,
     ) -> Self {
         let mut record = Record::default();
-        (record.uid, record.version) = (owner.uid.clone(), owner.current());
+        record.uid = owner.uid.clone();
+        record.version = owner.current();
         record.spec = spec.digest.as_deref().unwrap_or_default().to_owned();
         record.time = generation.map_or(now, |it| it.since).to_string();
-        (record.keys, record.hash) = (data.keys().cloned().collect(), hash::data_hash(data));
+        record.keys = data.keys().cloned().collect();
+        record.hash = hash::data_hash(data);
         record.rotates = writer::interval(spec).is_some();
+
         for entry in generation.iter().flat_map(|it| &it.entries) {
-            let located = locate(entry, data).filter(|it| {
+            let is_usable = |located: &Generated| {
                 // The import takes no token through a template, so a part of one serves only the login of an undo.
                 let may_be_partial =
-                    entry.revocable && spec.target.template.is_some() && !it.values.is_empty();
-                !entry.opaque && (may_be_partial || it.values.len() == entry.values.len())
-            });
-            record.generated.extend(located.map(|it| (entry.source.index.to_string(), it)));
-            record.revocable.extend(entry.revocable.then(|| identity(&entry.source)));
+                    entry.revocable && spec.target.template.is_some() && !located.values.is_empty();
+                !entry.opaque && (may_be_partial || located.values.len() == entry.values.len())
+            };
+            if let Some(located) = locate(entry, data).filter(is_usable) {
+                record.generated.insert(entry.source.index.to_string(), located);
+            }
+            if entry.revocable {
+                record.revocable.insert(identity(&entry.source));
+            }
         }
         Self(record)
     }
 
-    /// The record of `owner`, or of an earlier ExternalSecret of its name.
+    /// Reads from `secret` the provenance of `owner`, or of an earlier ExternalSecret of its name.
     pub(crate) fn of(secret: &Secret, owner: &ExternalSecret) -> Option<Self> {
         Record::of(secret, &owner.key.name).map(Self)
     }
 
-    /// The records of ExternalSecrets that no longer write `secret`, each with its annotation.
+    /// The provenances of ExternalSecrets that no longer write `secret`, each with the name of its annotation.
     pub(super) fn of_departed(
         secret: &Secret,
         owner: &ExternalSecret,
@@ -84,8 +93,8 @@ impl Provenance {
         others.filter_map(|(name, text)| Some((name.clone(), serde_json::from_str(text).ok()?))).collect()
     }
 
-    /// Puts this record on `wanted`, in place of those of its predecessors. While the values stay the same, so does
-    /// the record of `current`, or its absence.
+    /// Puts this provenance on `wanted`, and removes those of the predecessors whose keys it takes over. If the values
+    /// stay the same, the provenance of `current` stays too, and a target without one gets none.
     pub(crate) fn write(
         self,
         owner: &ExternalSecret,
@@ -98,23 +107,24 @@ impl Provenance {
             it.keys.iter().all(|key| self.keys.contains(key) || !wanted.data.contains_key(key))
         });
         let earlier = current.and_then(|current| Self::of(current, owner));
-        if earlier.is_none()
-            && departed.is_empty()
-            && current
-                .is_some_and(|it| self.is_in(it) && it.annotation(annotations::HASH_ANNOTATION).is_some())
-        {
+        let has_same_values = |current: &Secret| {
+            self.is_in(current) && current.annotation(annotations::HASH_ANNOTATION).is_some()
+        };
+        if earlier.is_none() && departed.is_empty() && current.is_some_and(has_same_values) {
             return;
         }
+
         let annotations = wanted.metadata.annotations.get_or_insert_default();
         for (name, _) in &departed {
             annotations.remove(name);
             let beside = credentials_beside(name);
             let record = annotations.get(&beside).and_then(|it| serde_json::from_str::<Credentials>(it).ok());
-            // A rotation still needs the names of its GeneratorStates.
+            // The predecessor's credentials annotation goes too, unless a rotation needs the GeneratorStates in it.
             if record.is_some_and(|it| it.companion.is_empty() && it.entries.values().all(has_no_state)) {
                 annotations.remove(&beside);
             }
         }
+
         let earlier = earlier.filter(|it| {
             (&it.hash, &it.uid, &it.spec) == (&self.hash, &self.uid, &self.spec)
                 && (it.time == self.time || self.revocable.is_empty())
@@ -122,7 +132,7 @@ impl Provenance {
         earlier.unwrap_or(self).annotate(owner, wanted);
     }
 
-    /// Says in `secret` that `owner` has written `values` at `time`. The import then accepts them, tokens included.
+    /// Annotates `secret` as if `owner` had written `values` at `time`. The import then accepts them, tokens included.
     pub(crate) fn restate(
         owner: &ExternalSecret,
         spec: &Spec,
@@ -136,17 +146,20 @@ impl Provenance {
         else {
             return;
         };
-        (record.uid, record.version, record.time) = (owner.uid.clone(), owner.current(), time.to_string());
+
+        record.uid = owner.uid.clone();
+        record.version = owner.current();
+        record.time = time.to_string();
         Self(record).annotate(owner, secret);
     }
 
+    /// Sets the annotation of `owner` on `secret`, unless it would be too large.
     fn annotate(&self, owner: &ExternalSecret, secret: &mut Secret) {
         let text = serde_json::to_string(self).ok().filter(|text| text.len() <= MAX_BYTES);
-        secret
-            .metadata
-            .annotations
-            .get_or_insert_default()
-            .extend(text.map(|text| (annotation(owner), text)));
+        let annotations = secret.metadata.annotations.get_or_insert_default();
+        if let Some(text) = text {
+            annotations.insert(annotation(owner), text);
+        }
     }
 
     pub(crate) fn keys(&self) -> &[String] {
@@ -163,7 +176,7 @@ impl Provenance {
         hash::data_hash(&own.collect()) == self.hash
     }
 
-    /// Whether the spec that wrote it had a generator or rendered random values.
+    /// Whether the spec of the described write had a generator or rendered random values.
     pub(crate) fn is_generated(&self) -> bool {
         !self.spec.is_empty()
     }
@@ -172,19 +185,20 @@ impl Provenance {
         self.uid == owner.uid
     }
 
-    /// Whether an ExternalSecret with the same spec wrote it, as after a restore from a backup.
+    /// Whether the described write came from the same spec as `spec`, also if the object was restored since.
     pub(crate) fn has_spec(&self, spec: &Spec) -> bool {
         spec.digest.as_deref() == Some(&self.spec)
     }
 
-    /// Whether its credentials may have been revoked, as in a Secret from a backup: by a later refresh of `owner`,
-    /// or with the ExternalSecret that wrote it.
+    /// Whether the written credentials may have been revoked since, as in a Secret from a backup: by a later refresh of
+    /// `owner`, or with the deletion of the ExternalSecret that wrote them.
     pub(crate) fn is_superseded(&self, owner: &ExternalSecret, spec: &Spec) -> bool {
         !self.revocable.is_empty()
             && !spec.target.immutable
             && (self.time() < owner.status.refresh_time || !self.is_by(owner))
     }
 
+    /// Whether the value of `source` is a credential that gets revoked.
     pub(super) fn revokes(&self, source: &Source) -> bool {
         self.revocable.contains(&identity(source))
     }
@@ -204,22 +218,22 @@ impl Provenance {
     }
 }
 
-/// The name of the annotation of `owner`.
+/// The name of the provenance annotation of `owner`.
 pub(crate) fn annotation(owner: &ExternalSecret) -> String {
     annotations::provenance(&owner.key.name)
 }
 
-/// A credential that has its lease only names the GeneratorState that it would get.
+/// Whether `credential` has no GeneratorState. One that carries its lease only names the state that it would get.
 fn has_no_state(credential: &Credential) -> bool {
     credential.state.is_empty() || credential.lease.is_some()
 }
 
-/// The name of the annotation with the credentials of the record in the annotation `name`.
+/// The name of the credentials annotation of the writer whose provenance annotation is called `name`.
 fn credentials_beside(name: &str) -> String {
     name.replacen(annotations::PROVENANCE_PREFIX, annotations::credentials::PREFIX, 1)
 }
 
-/// The positions of those `values` that `data` contains.
+/// The key, offset and length at which `data` contains each of the entry's values. Values that it lacks are left out.
 fn locate(Entry { source, values, revocable, .. }: &Entry, data: &SecretMap) -> Option<Generated> {
     if MAX_VALUES < values.len() {
         return None;
@@ -235,19 +249,24 @@ fn locate(Entry { source, values, revocable, .. }: &Entry, data: &SecretMap) -> 
         })?;
         Some((name.clone(), (key.clone(), offset, value.expose().len())))
     });
-    let (mut entry, mut found) = (Generated::default(), values.clone());
-    (entry.generator, entry.values) = (identity(source), located.collect());
+
+    let mut entry = Generated::default();
+    entry.generator = identity(source);
+    entry.values = located.collect();
+    let mut found = values.clone();
     found.retain(|name, _| entry.values.contains_key(name));
     entry.hash = hash::data_hash(&found);
     Some(entry)
 }
 
-/// Whether a match is a short part of a longer word. The position of a port or an ID inside a token would reveal that part.
+/// Whether the match `at` this offset is a short part of a longer word. Recording where a port or an ID occurs inside a
+/// token would reveal that part of the token.
 fn is_chance(text: &[u8], at: usize, length: usize) -> bool {
     length < 8
         && [text[..at].last(), text.get(at + length)].into_iter().flatten().any(u8::is_ascii_alphanumeric)
 }
 
+/// Reads the values at the recorded offsets of `data`. Returns `None` unless they have the recorded hash.
 fn extract(entry: &Generated, data: &SecretMap) -> Option<SecretMap> {
     let values = entry.values.iter().map(|(name, (key, offset, length))| {
         let value = data.get(key)?.expose().get(*offset..offset.checked_add(*length)?)?;
@@ -256,6 +275,7 @@ fn extract(entry: &Generated, data: &SecretMap) -> Option<SecretMap> {
     values.collect::<Option<SecretMap>>().filter(|values| hash::data_hash(values) == entry.hash)
 }
 
+/// How the provenance names a generator entry: `KIND/NAME`, with `#` and a digest if it has a rewrite.
 fn identity(Source { generator, rewrite, .. }: &Source) -> String {
     if rewrite.is_empty() { generator.clone() } else { format!("{generator}#{rewrite}") }
 }

@@ -18,11 +18,11 @@ const KEY: &str = "v1.json";
 /// What one writer has generated.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Section {
-    /// What was delivered last.
+    /// The generation that was delivered last.
     pub(crate) current: Option<Generation>,
-    /// What was stored for a delivery whose end is not recorded.
+    /// A generation that was stored for a delivery whose completion is not recorded.
     pub(crate) pending: Option<Generation>,
-    /// Present from the deletion of its writer until a successor continues it.
+    /// How the writer was deleted. It is present from that deletion until a successor continues the section.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deletion: Option<Deletion>,
 }
@@ -32,7 +32,7 @@ impl Section {
         !self.passwords().is_empty()
     }
 
-    /// The passwords by their names. A pending one may have been delivered too.
+    /// The passwords of both generations by name, because the pending one may have been delivered too.
     pub(super) fn passwords(&self) -> SecretMap {
         let mut all = self.current.as_ref().map(|it| it.discarded(None)).unwrap_or_default();
         for (name, value) in self.pending.iter().flat_map(|it| it.discarded(self.current.as_ref())) {
@@ -42,21 +42,23 @@ impl Section {
     }
 }
 
+/// The Secret that stores the generated values of one target or PushSecret.
 pub(crate) struct Record {
     pub(crate) key: ObjectKey,
-    /// By the name of the writer.
+    /// The sections, by the name of their writer.
     pub(crate) sections: BTreeMap<String, Section>,
-    /// What the next write makes its owner.
+    /// The owner reference that the next write sets.
     pub(crate) owner: Option<OwnerReference>,
-    /// What the next write adds to its annotations.
+    /// The annotations that the next write adds.
     pub(crate) annotations: BTreeMap<String, String>,
-    /// Likewise for its labels.
+    /// The labels that the next write adds.
     pub(crate) labels: BTreeMap<String, String>,
+    /// The Secret as it was last read or written. `None` if it does not exist.
     stored: Option<Secret>,
 }
 
 impl Record {
-    /// The record of `subject`, if it does not exist.
+    /// An empty record for `subject`, as if its Secret did not exist.
     pub(crate) fn empty(subject: &ObjectKey) -> Self {
         let key = internal::key(subject, GENERATED);
         Self {
@@ -80,7 +82,7 @@ impl Record {
         Ok(record)
     }
 
-    /// Sets the section of `writer`, and writes the record if it has changed. One without sections is deleted.
+    /// Sets the section of `writer`, and writes the record if it has changed. A record without sections is deleted.
     pub(crate) async fn store(&mut self, api: &Api, writer: &str, section: Section) -> Result<(), Error> {
         self.sections.insert(writer.to_owned(), section);
         self.sections.retain(|_, section| *section != Section::default());
@@ -92,8 +94,8 @@ impl Record {
         self.stored.as_ref().map_or("", Secret::resource_version)
     }
 
-    /// Keeps only the passwords of deleted writers, and only until `end`. A writer that `is_alive`, by its UID, has
-    /// taken its values to another target.
+    /// Reduces the record to the passwords of deleted writers, and marks it for deletion at `end`. A writer whose UID
+    /// `is_alive` has taken its values to another target, so its section is dropped.
     pub(crate) async fn keep_until(
         &mut self,
         api: &Api,
@@ -121,6 +123,7 @@ impl Record {
             self.stored = None;
             return Ok(());
         }
+
         let text = serde_json::to_vec(&self.sections).map_err(|_| Error::Damaged(self.key.name.clone()))?;
         let mut wanted = self.stored.clone().unwrap_or_else(|| internal::new(&self.key, GENERATED));
         wanted.data = [(KEY.to_owned(), text.into())].into();
@@ -131,7 +134,8 @@ impl Record {
         for (name, value) in &self.annotations {
             wanted.metadata.annotations.get_or_insert_default().insert(name.clone(), value.clone());
         }
-        // Two writers with other labels would take turns for ever.
+
+        // With several writers, the labels are left alone. Writers with different labels would overwrite them for ever.
         if self.stored.is_none() || self.sections.len() == 1 {
             internal::label(&mut wanted, &self.labels);
         }

@@ -13,31 +13,33 @@ use crate::context::view::View;
 use crate::generator;
 use crate::internal::{self, Error, GENERATED, SUBJECT};
 
-/// Where the current generation is.
+/// Where the values of the current generation are.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Location {
-    /// Only in the record, as after a rename.
+    /// The values are only in the record, as after a rename.
     #[default]
     Record,
+    /// The target has the values.
     Target,
-    /// It was in a target that has been deleted.
+    /// The values were in a target that has been deleted.
     DeletedTarget,
 }
 
+/// The generated values of one ExternalSecret, after its record was compared with its target.
 pub(crate) struct Stored {
     record: Record,
     pub(crate) section: Section,
     pub(crate) location: Location,
     /// The target as it was compared.
     pub(crate) target: Option<Secret>,
-    /// After an edit by hand, the passwords that the import has taken the place of.
+    /// After an edit by hand, the recorded passwords that the imported ones have replaced.
     pub(crate) overwritten: SecretMap,
     /// The passwords of a deleted predecessor that this writer does not get.
     pub(crate) left_behind: SecretMap,
 }
 
 impl Stored {
-    /// Whether `owner` may have generated values. If not, its record costs no request.
+    /// Whether `owner` may have generated values. If not, the caller need not read its record.
     pub(crate) fn is_needed(view: &View, owner: &ExternalSecret, spec: &Spec) -> bool {
         let mut subjects = owner.previous_target().into_iter().chain([writer::subject(owner)]);
         let has_record = |subject| {
@@ -64,7 +66,8 @@ impl Stored {
         }
     }
 
-    /// It writes nothing.
+    /// Reads the record of `owner`, and imports what only `target` has. After a rename of the target, this takes the
+    /// values of the previous one. It writes nothing.
     pub(crate) async fn read(
         view: &View,
         owner: &ExternalSecret,
@@ -79,12 +82,15 @@ impl Stored {
             if let Some(generation) =
                 earlier.section.current.filter(|_| earlier.location != Location::DeletedTarget)
             {
-                (stored.section.current, stored.location) = (Some(detached(generation)), Location::Record);
+                stored.section.current = Some(detached(generation));
+                stored.location = Location::Record;
             }
         }
+
         if let Some(current) = &mut stored.section.current {
             current.set_interval(writer::interval(spec), view.clock.now());
-            // ESO may have served them. Under a policy without refreshes, they ask for nothing.
+            // The requests count as served if the last sync, perhaps by ESO, saw them, or if the policy never
+            // refreshes.
             if owner.status.synced == owner.current() || writer::never_refreshes(spec) {
                 current.requests = writer::requests(owner, spec);
             }
@@ -93,6 +99,7 @@ impl Stored {
         Ok(stored)
     }
 
+    /// Reads the record that is named after `subject`, and reconciles the owner's section with `target`.
     async fn at(
         view: &View,
         owner: &ExternalSecret,
@@ -102,6 +109,8 @@ impl Stored {
     ) -> Result<Self, Error> {
         let mut record = Record::read(&view.api, subject).await?;
         let neighbours = writer::neighbours(&view.caches.external_secrets, owner, subject);
+
+        // Take the owner's own section, or else that of a departed writer which it continues.
         let mut departed =
             record.sections.iter().filter(|(name, _)| neighbours.iter().all(|it| it.key.name != **name));
         let predecessor =
@@ -111,6 +120,7 @@ impl Stored {
             record.sections.remove(&owner.key.name).or_else(|| record.sections.remove(&predecessor?));
         let Section { mut current, mut pending, deletion } = section.unwrap_or_default();
 
+        // A pending generation that the target has was delivered, although that was not recorded.
         let found = target.as_ref().map(|it| digests(&it.data)).unwrap_or_default();
         let has =
             |it: &Generation, key: &String| found.contains_key(key) && found.get(key) == it.hashes.get(key);
@@ -120,10 +130,13 @@ impl Stored {
                 || !it.hashes.is_empty() && it.hashes.keys().all(|key| has(it, key))
         });
         current = delivered.or(current);
+
         let uid = target.as_ref().and_then(|it| it.metadata.uid.clone());
         let mut is_in_target = current
             .as_ref()
             .is_some_and(|it| Some(&it.target_uid) == uid.as_ref() || it.keys().any(|key| has(it, key)));
+
+        // The passwords of a deleted writer either pass to this one or are left behind.
         let mut left_behind = SecretMap::new();
         match deletion.filter(|_| !is_in_target) {
             Some(deletion) if deletion.passes_to(owner, has_same_name) => {
@@ -139,6 +152,7 @@ impl Stored {
             }
             None => {}
         }
+
         if let Some(inherited) = current.take_if(|it| it.writer_uid != owner.uid) {
             current = Some(Generation {
                 writer_uid: owner.uid.clone(),
@@ -147,22 +161,25 @@ impl Stored {
             });
         }
 
+        // Import the values in which the target differs from the record.
         let mut overwritten = SecretMap::new();
         let import = target
             .as_ref()
             .and_then(|it| Import::new(view, (owner, spec), &neighbours, it, current.as_ref()));
-        // A Secret that someone has made in place of the target is no edit of its values.
+        // A Secret that someone has created in place of the target is not an edit of its values.
         if let Some(import) = import.filter(|it| it.is_vouched || is_in_target || current.is_none()) {
             let imported = Budget::current().for_rehearsal().scope(Box::pin(import.run())).await;
             let imported = imported.map_err(|error| Error::Api(subject.name.clone(), error))?;
             if let Some(earlier) = current.as_ref().filter(|_| !import.is_vouched) {
                 overwritten = earlier.discarded(imported.as_ref());
             }
-            (current, is_in_target) = (imported, true);
+            current = imported;
+            is_in_target = true;
         }
+
         let location = match &mut current {
             Some(current) if is_in_target => {
-                // If the target still goes with a predecessor, its deletion asks for nothing.
+                // While a predecessor still controls the target, its deletion is not a request for new values.
                 let mut owners = target.iter().flat_map(|it| it.metadata.owner_references.iter().flatten());
                 let has_other_owner = owners.any(|it| {
                     it.controller == Some(true) && it.kind == "ExternalSecret" && it.uid != owner.uid
@@ -221,7 +238,8 @@ impl Stored {
     }
 }
 
-/// Takes the present generators for those of the values from ESO or an earlier release, so that only a later edit counts.
+/// Gives the entries without an `issuer`, as from ESO or an earlier release, the digest of their present generator.
+/// Only a later edit of that generator then replaces them.
 async fn note_issuers(view: &View, (owner, spec): (&ExternalSecret, &Spec), generation: &mut Generation) {
     for (index, reference) in
         Vec::from_iter(spec.generators().filter(|(_, it)| !generator::is_local(&it.kind)))
@@ -230,15 +248,14 @@ async fn note_issuers(view: &View, (owner, spec): (&ExternalSecret, &Spec), gene
         for entry in
             generation.entries.iter_mut().filter(|it| it.issuer.is_none() && it.source.generator == name)
         {
-            entry.issuer = generator::resolve(view, &owner.key.namespace, reference)
-                .await
-                .ok()
-                .and_then(|it| it.digest());
+            let resolved = generator::resolve(view, &owner.key.namespace, reference).await;
+            entry.issuer = resolved.ok().and_then(|it| it.digest());
         }
     }
 }
 
-/// Whether `owner` takes the place of the departed writer of `section`. In a shared Secret, that may have been a neighbour.
+/// Whether `owner` takes over `section` from its departed writer. In a shared Secret, that writer may have been a
+/// neighbour, so `owner` has to be new and to have matching generator entries.
 fn continues(owner: &ExternalSecret, spec: &Spec, section: &Section) -> bool {
     let Some(generation) = section.current.as_ref().or(section.pending.as_ref()) else { return false };
     let sources = writer::sources(spec);
@@ -249,11 +266,13 @@ fn continues(owner: &ExternalSecret, spec: &Spec, section: &Section) -> bool {
             .template
             .as_ref()
             .is_none_or(|it| it.keeps_fetched() || generation.keys().all(|key| it.may_render(key)));
-    !spec.target.creation.keeps_foreign_keys()
-        || !writer::has_synced(owner) && writer::generates(spec) && is_alike
+
+    let is_shared = spec.target.creation.keeps_foreign_keys();
+    !is_shared || !writer::has_synced(owner) && writer::generates(spec) && is_alike
 }
 
-/// `generation` for another writer or target. A GeneratorState names both, and its token may be revoked with them.
+/// Prepares `generation` for another writer or target. Its revocable tokens become doubted, because their
+/// GeneratorStates name the former ones and may be revoked with them.
 fn detached(mut generation: Generation) -> Generation {
     generation.target_uid.clear();
     generation.entries.iter_mut().for_each(|entry| entry.doubted |= entry.revocable);

@@ -12,7 +12,7 @@ use super::generation::{Entry, Generation, Source};
 use crate::api::requests::is_request;
 use crate::context::schedule;
 
-/// A digest of each annotation that asks for new values. Only a new one counts, because a manifest that replaces an
+/// A digest of each annotation that requests new values. Only an added one counts, because a manifest that replaces an
 /// object removes the annotations that commands have left.
 pub(crate) type Requests = BTreeSet<String>;
 
@@ -48,7 +48,7 @@ pub(crate) enum Trigger {
     Due,
 }
 
-/// What a generation is compared with.
+/// The present facts that a generation is compared with, to decide whether it is replaced.
 pub(crate) struct Occasion<'a> {
     pub(crate) writer: &'a ObjectKey,
     pub(crate) requests: &'a Requests,
@@ -56,7 +56,7 @@ pub(crate) struct Occasion<'a> {
     pub(crate) now: Timestamp,
 }
 
-/// The first trigger that applies.
+/// Why `generation` has to be replaced, or `None` if it stays. If several triggers apply, this is the first.
 pub(crate) fn trigger(generation: &Generation, occasion: &Occasion<'_>) -> Option<Trigger> {
     let period = generation.interval.map(|it| schedule::period(occasion.writer, it, generation.since));
     let checks = [
@@ -67,14 +67,17 @@ pub(crate) fn trigger(generation: &Generation, occasion: &Occasion<'_>) -> Optio
     checks.into_iter().find_map(|(trigger, applies)| applies.then_some(trigger))
 }
 
-/// The `stored` entry that each of `sources` keeps, by its index. The others have to be issued.
+/// Matches the `stored` entries to the spec's `sources`, and returns the kept ones by their new index. A source without
+/// a match has to be issued.
 ///
 /// An entry keeps its values if an edit moves it or changes its rewrite. A GeneratorState belongs to an index, so a
 /// token that gets revoked does not move.
 pub(crate) fn values(stored: &[Entry], sources: &[Source]) -> BTreeMap<usize, Entry> {
+    // Three passes match ever more loosely: the same source, the same rewrite, and then just the same generator.
     let likenesses: [fn(&Source, &Source) -> bool; 3] =
         [|a, b| a == b, |a, b| a.rewrite == b.rewrite, |_, _| true];
-    let (mut left, mut kept) = (Vec::from_iter(stored), BTreeMap::new());
+    let mut left = Vec::from_iter(stored);
+    let mut kept = BTreeMap::new();
     for is_alike in likenesses {
         for source in sources {
             let fits = |entry: &&Entry| {

@@ -1,4 +1,4 @@
-//! What an ExternalSecret asks of its generated values, and what shows that it has written a Secret. Pure.
+//! What an ExternalSecret's spec says about its generated values, and what shows that it has written a Secret. Pure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) fn generates(spec: &Spec) -> bool {
     spec.has_generators() || spec.renders_random || template.is_some_and(|it| calls_random_function(it, None))
 }
 
-/// `None` if the values never become due.
+/// The time after which generated values are replaced. `None` if they never become due.
 pub(crate) fn interval(spec: &Spec) -> Option<Duration> {
     (spec.is_periodic() && !spec.target.immutable).then_some(spec.interval)
 }
@@ -33,6 +33,7 @@ pub(crate) fn never_refreshes(spec: &Spec) -> bool {
     spec.refresh != RefreshPolicy::OnChange && !spec.is_periodic()
 }
 
+/// The generator entries of `spec`.
 pub(crate) fn sources(spec: &Spec) -> Vec<Source> {
     let source = |(index, reference)| {
         let source = Source::new(index, reference);
@@ -45,9 +46,11 @@ pub(crate) fn sources(spec: &Spec) -> Vec<Source> {
     spec.generators().map(source).collect()
 }
 
+/// The requests for new values that the annotations of `owner` make.
 pub(super) fn requests(owner: &ExternalSecret, spec: &Spec) -> Requests {
     let mut requests = triggers::requests(&owner.annotations);
-    // Only a credential that is issued under this annotation is sure to be renewed and searched for.
+    // Adding `coffer.dev/retire` is a request too, because only a credential that is issued under it is sure to be
+    // renewed and searched for.
     if owner.annotations.contains_key(RETIRE) && spec.generators().any(|(_, it)| !is_local(&it.kind)) {
         requests.insert(RETIRE.to_owned());
     }
@@ -70,10 +73,10 @@ pub(crate) fn neighbours(
 ) -> Vec<Arc<ExternalSecret>> {
     all.select(&key.namespace, |_, other| {
         let writes = !other.deleting && other.creation() != Some(CreationPolicy::None);
-        (writes
+        let is_neighbour = writes
             && other.key != owner.key
-            && (other.previous_target().as_ref() == Some(key) || subject(other) == *key))
-            .then(|| other.clone())
+            && (other.previous_target().as_ref() == Some(key) || subject(other) == *key);
+        is_neighbour.then(|| other.clone())
     })
 }
 
@@ -81,19 +84,20 @@ pub(crate) fn is_adopted(owner: &ExternalSecret) -> bool {
     owner.annotations.get(ADOPT).is_some_and(|value| value == "true")
 }
 
-/// Whether an ExternalSecret of this name has written it under the policy Owner.
+/// Whether the label of `existing` shows that an ExternalSecret with the name of `owner` wrote it under the policy
+/// Owner.
 pub(crate) fn is_labelled(owner: &ExternalSecret, existing: &Secret) -> bool {
     let label = hash::owner_label(&owner.key.namespace, &owner.key.name);
     existing.label(OWNER_LABEL) == Some(&label)
 }
 
-/// Whether the status shows a write to its target. ESO sets the binding before a write that may fail, and a sync that
-/// writes nothing sets the version.
+/// Whether the status of `owner` shows a write to its target. That takes both the binding, which ESO sets before a
+/// write that may fail, and the version, which a sync also sets if it writes nothing.
 pub(crate) fn has_synced(owner: &ExternalSecret) -> bool {
     owner.is_bound() && !owner.status.synced.is_empty()
 }
 
-/// Whether its last sync was of the present spec.
+/// Whether the last sync of `owner` was of its present spec.
 pub(crate) fn is_unedited(owner: &ExternalSecret) -> bool {
     owner.status.synced_generation() == Some(owner.generation)
 }

@@ -17,7 +17,7 @@ use crate::context::view::View;
 /// The member of a recorded generator that names its ClusterGenerator, if that shares its administrator.
 const ORIGIN: &str = "clusterGenerator";
 
-/// The ClusterGenerator `name`, if `namespace` may use it.
+/// Reads the ClusterGenerator `name`. Fails unless its conditions let `namespace` use it.
 pub(super) async fn resolve(view: &View, namespace: &str, name: &str) -> Result<Resolved, Unresolved> {
     let failed = |why: &str| Unresolved::Failed(format!("ClusterGenerator {name:?} {why}"));
     let (resolved, conditions) = read(view, name).await?;
@@ -36,6 +36,7 @@ pub(super) async fn resolve(view: &View, namespace: &str, name: &str) -> Result<
     }
 }
 
+/// Reads the ClusterGenerator `name`, and returns it with its conditions unchecked.
 async fn read(view: &View, name: &str) -> Result<(Resolved, Vec<Namespaces>), Unresolved> {
     let (spec, settings) = read_manifest(view, &CLUSTER_GENERATORS, &ObjectKey::new("", name)).await?;
     let mut outer: ClusterSpec = eso::decode_partly(&spec);
@@ -71,13 +72,15 @@ impl Resolved {
         Ok(self)
     }
 
-    /// A recorded kind is a tenant's choice too, so it must be one that can share the administrator of `spec`.
+    /// Whether `spec` shares an administrator for the same server as this generator. A tenant chooses the recorded kind
+    /// too, so that kind has to be one that can share it.
     fn has_same_server(&self, spec: &Json) -> bool {
         self.generator.shares_administrator(spec)
             && self.generator.relation(self.spec(), spec) == Relation::SameServer
     }
 
-    /// One commit can delete a tenant and its ClusterGenerator, and no namespace may have a copy of that login.
+    /// Caches the spec of a ClusterGenerator that shares its administrator, for later revocations. One commit can
+    /// delete both a tenant and its ClusterGenerator, and no namespace may have a copy of that login.
     pub(crate) fn remember(&self, shared: &Shared) {
         let Some(name) = self.resource[ORIGIN].as_str().filter(|_| self.shares_administrator) else { return };
         let mut all = shared.shared_administrators.lock();

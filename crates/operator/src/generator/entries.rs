@@ -15,7 +15,7 @@ pub(crate) type Generators = BTreeMap<usize, Result<Resolved, Unresolved>>;
 /// How many generators of one spec may fail before the rest are no longer read.
 const MAX_FAILURES: usize = 10;
 
-/// Reads each generator that `spec` names once. `None` if one of them belongs to another controller class.
+/// Reads each generator that `spec` names, once. Returns `None` if one of them belongs to another controller class.
 pub(crate) async fn resolve_all(view: &View, owner: &ExternalSecret, spec: &Spec) -> Option<Generators> {
     let mut generators = Generators::new();
     let mut first_entries = BTreeMap::new();

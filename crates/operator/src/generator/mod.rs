@@ -1,4 +1,4 @@
-//! Generators: resolving a `generatorRef`.
+//! Resolves a `generatorRef` to the generator's spec and its implementation.
 
 mod cluster;
 mod entries;
@@ -23,7 +23,7 @@ use crate::context::view::View;
 pub(crate) const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
 
-/// A generator of the state's namespace, or a ClusterGenerator.
+/// Names a generator in the namespace of a GeneratorState, or a ClusterGenerator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct GeneratorName {
     pub(crate) kind: String,
@@ -43,15 +43,15 @@ impl From<GeneratorName> for GeneratorRef {
 #[derive(Clone)]
 pub(crate) struct Resolved {
     generator: Arc<dyn Generator>,
-    /// Has `apiVersion`, `kind` and `spec`, as a GeneratorState stores it.
+    /// The generator's `apiVersion`, `kind` and `spec`, as a GeneratorState stores them.
     pub(crate) resource: Json,
-    /// The object that it was read from. `None` if it is from a GeneratorState.
+    /// The object that the generator was read from. `None` if it is from a GeneratorState.
     pub(crate) name: Option<GeneratorName>,
-    /// Whether its references can name other namespaces. Only [`cluster`] sets this.
+    /// Whether the generator's references can name other namespaces. Only [`cluster`] sets this.
     shares_administrator: bool,
-    /// Whether its spec is known to be that of a ClusterGenerator, which an administrator wrote.
+    /// Whether the spec is known to be that of a ClusterGenerator, which an administrator wrote.
     is_cluster_wide: bool,
-    /// Empty if it is from a GeneratorState.
+    /// The settings from the generator's annotations. They are empty if it is from a GeneratorState.
     settings: Box<Settings>,
 }
 
@@ -69,7 +69,7 @@ impl Resolved {
         }
     }
 
-    /// From the `spec.resource` of a GeneratorState. `None` if its kind is unknown.
+    /// The generator that a GeneratorState has recorded in its `spec.resource`. `None` if its kind is unknown.
     pub(crate) fn recorded(view: &View, resource: &Json) -> Option<Self> {
         Some(Self {
             generator: implementation(view, resource["kind"].as_str()?)?,
@@ -85,20 +85,21 @@ impl Resolved {
         self.is_cluster_wide
     }
 
-    /// Gives it an administrator's authority. The caller has proof that a ClusterGenerator had its spec.
+    /// Gives the generator an administrator's authority. The caller must have proof that a ClusterGenerator had its
+    /// spec.
     pub(crate) fn cluster_wide(self) -> Self {
         Self { is_cluster_wide: true, ..self }
     }
 
-    /// What `present` can do for a credential that this one has issued.
+    /// Whether the generator `present` can act on a credential that this one has issued, and on which server.
     pub(crate) fn relation(&self, present: &Self) -> Relation {
-        match self.kind() == present.kind() {
-            true => self.generator.relation(self.spec(), present.spec()),
-            false => Relation::Unrelated,
+        if self.kind() != present.kind() {
+            return Relation::Unrelated;
         }
+        self.generator.relation(self.spec(), present.spec())
     }
 
-    /// For a ClusterGenerator, the kind that it wraps.
+    /// The generator's kind. For a ClusterGenerator, this is the kind that it wraps.
     pub(crate) fn kind(&self) -> &'static str {
         self.generator.kind()
     }
@@ -111,12 +112,12 @@ impl Resolved {
         &self.resource["spec"]
     }
 
-    /// A digest of its spec, if it calls a service. An edit can then mean another server or account.
+    /// A digest of the spec, if the generator calls a service. An edit can then mean another server or account.
     pub(crate) fn digest(&self) -> Option<String> {
         (!is_local(self.kind())).then(|| coffer_model::hash::text_hash(&self.resource.to_string()))
     }
 
-    /// Whether both would log in and act alike.
+    /// Whether this generator and `other` would log in and act alike.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.resource == other.resource
             && self.is_cluster_wide == other.is_cluster_wide
@@ -124,11 +125,12 @@ impl Resolved {
             && self.settings == other.settings
     }
 
-    /// The context for its calls, given that of the namespace that uses it.
+    /// Adds the generator's authority and settings to the `context` of the namespace that uses it.
     pub(crate) fn context(&self, context: &ProviderContext) -> ProviderContext {
-        let mut context = match self.is_cluster_wide {
-            true => context.with_author(Author::Administrator),
-            false => context.with_spec(self.kind(), self.spec()),
+        let mut context = if self.is_cluster_wide {
+            context.with_author(Author::Administrator)
+        } else {
+            context.with_spec(self.kind(), self.spec())
         };
         if let Some(namespace) = &self.settings.login_namespace {
             context = context.with_login_namespace(namespace);
@@ -139,20 +141,20 @@ impl Resolved {
         if self.shares_administrator { context.with_cluster_scope() } else { context }
     }
 
-    /// `None` if it has no check.
+    /// Tries to log in with `values`, which this generator has issued. `None` if it has no check.
     pub(crate) async fn check(&self, values: &SecretMap, context: &ProviderContext) -> Option<Outcome> {
         let checked = self.generator.check(self.spec(), values, &self.context(context)).await;
         checked.unwrap_or_else(|error| Some(Outcome::Unreachable(error.to_string())))
     }
 
-    /// Whether its controller class lets this operator use it.
+    /// Whether the generator's controller class lets this operator use it.
     pub(crate) fn is_ours(&self, view: &View) -> bool {
         let class = self.resource["spec"]["controller"].as_str().unwrap_or_default();
         view.resolver.accepts_class(class)
     }
 }
 
-/// Whether a generator of this kind makes its values without a service.
+/// Whether a generator of this kind creates its values without calling a service.
 pub(crate) fn is_local(kind: &str) -> bool {
     ["Fake", "MFA", "Password", "SSHKey", "UUID"].contains(&kind)
 }
@@ -196,9 +198,10 @@ pub(crate) async fn resolve(
     Ok(Resolved { name: Some(name), ..resolved })
 }
 
-/// `by` says what names the kind.
-fn find(view: &View, kind: &str, by: &str) -> Result<Arc<dyn Generator>, Unresolved> {
-    implementation(view, kind).ok_or_else(|| Unresolved::Unsupported(format!("{by} has unknown kind {kind}")))
+/// The implementation of `kind`. `named_by` is the field or object that names the kind, for the error message.
+fn find(view: &View, kind: &str, named_by: &str) -> Result<Arc<dyn Generator>, Unresolved> {
+    implementation(view, kind)
+        .ok_or_else(|| Unresolved::Unsupported(format!("{named_by} has unknown kind {kind}")))
 }
 
 fn implementation(view: &View, kind: &str) -> Option<Arc<dyn Generator>> {
@@ -225,11 +228,8 @@ async fn read_manifest(
         Ok(Some(object)) if object.metadata.name.is_some() => {
             view.note_unknown_fields(resource, &object);
             if resource.namespaced && !is_local(resource.kind) {
-                let about = crate::api::object::reference(
-                    resource,
-                    key,
-                    object.metadata.uid.as_deref().unwrap_or_default(),
-                );
+                let uid = object.metadata.uid.as_deref().unwrap_or_default();
+                let about = crate::api::object::reference(resource, key, uid);
                 view.note_spec(&about, resource.kind, &object.spec).await;
             }
             let settings = checked_settings(view, resource, &object)?;
@@ -261,7 +261,7 @@ fn checked_settings(view: &View, resource: &Resource, object: &Object) -> Result
     Err(Unresolved::Failed(format!("{} {name:?}: {error}", resource.kind)))
 }
 
-/// The last cause that a generator has reported.
+/// The last [`Cause`] of a failure that a generator has reported through its context.
 #[derive(Clone, Default)]
 pub(crate) struct LastCause(Arc<Mutex<Option<Cause>>>);
 
@@ -271,7 +271,7 @@ impl LastCause {
     }
 }
 
-/// A context like `context`, and what is reported to it.
+/// Returns a copy of `context`, and a handle that shows the last cause which a generator reports through that copy.
 pub(crate) fn with_last_cause(context: &ProviderContext) -> (ProviderContext, LastCause) {
     let last = LastCause::default();
     let writer = last.clone();

@@ -1,6 +1,6 @@
 //! The annotations of a generator, and the mistakes in them. Pure.
 //!
-//! The operator, the plan and the validator of manifests all ask here, so they cannot disagree.
+//! The operator, the plan and the validator of manifests all call this module, so they cannot disagree.
 
 use coffer_model::Labels;
 use coffer_model::annotations::generators::{self, CENTRAL_LOGIN_KINDS, EXPIRES, IDENTITY, LOGIN_NAMESPACE};
@@ -12,13 +12,13 @@ use serde_json::Value as Json;
 use super::CLUSTER_GENERATORS;
 
 const WEBHOOK: &str = "Webhook";
-/// The audiences that nearly every API server accepts. The generator also asks the actual one.
+/// The audiences that nearly every API server accepts. The generator also checks with the actual API server.
 const USUAL_API_AUDIENCES: [&str; 3] = [
     "https://kubernetes.default.svc",
     "https://kubernetes.default.svc.cluster.local",
     "kubernetes.default.svc",
 ];
-/// The fields whose members have names of the user's, and so are no references.
+/// The fields whose members the user names freely, so that a `namespace` in them is not part of a reference.
 const FREE_FORM_FIELDS: [&str; 4] = ["data", "headers", "parameters", "permissions"];
 
 /// What the annotations of a generator add to its spec.
@@ -34,7 +34,7 @@ pub(crate) struct Settings {
 
 /// A `namespace` in a reference of a ClusterGenerator that has no effect.
 pub(crate) struct IgnoredNamespace {
-    /// The fields that lead to it from the spec.
+    /// The fields that lead from the spec to that `namespace`.
     pub(crate) path: Vec<String>,
     pub(crate) message: String,
     pub(crate) remedy: String,
@@ -50,7 +50,8 @@ pub(crate) struct Manifest<'a> {
 }
 
 impl<'a> Manifest<'a> {
-    /// The settings that apply to its kind. They may be used only if none of its [`Self::mistakes`] is an error.
+    /// The settings that apply to the generator's kind. They may be used only if none of its [`Self::mistakes`] is an
+    /// error.
     pub(crate) fn settings(self) -> Settings {
         let mut exchange = Exchange::default();
         if self.generator_kind() == WEBHOOK {
@@ -63,7 +64,8 @@ impl<'a> Manifest<'a> {
         }
     }
 
-    /// The mistakes that the table of names reveals, followed by the settings that do not fit the spec.
+    /// The mistakes in the labels and annotations: first unknown names and invalid values, then settings that do not
+    /// fit the spec.
     pub(crate) fn mistakes(self) -> Vec<Mistake> {
         let mut mistakes = names::mistakes(Kind::of(self.kind), self.labels, self.annotations);
         mistakes.extend(self.central_login_error());
@@ -112,12 +114,12 @@ impl<'a> Manifest<'a> {
         references.into_iter().map(describe).collect()
     }
 
-    /// For a ClusterGenerator, the kind that it wraps.
+    /// The generator's kind. For a ClusterGenerator, this is the kind that it wraps.
     pub(crate) fn generator_kind(self) -> &'a str {
         if self.is_cluster_wide() { self.spec["kind"].as_str().unwrap_or_default() } else { self.kind }
     }
 
-    /// For a ClusterGenerator, the spec that it wraps.
+    /// The generator's spec. For a ClusterGenerator, this is the spec that it wraps.
     pub(crate) fn generator_spec(self) -> &'a Json {
         self.wrapped().map_or(self.spec, |(_, spec)| spec)
     }
@@ -164,7 +166,8 @@ impl<'a> Manifest<'a> {
         secrets.any(|secret| secret["name"] == Identity::TEMPLATE_NAME).then(|| error(IDENTITY, &problem))
     }
 
-    /// The table of names already rejects a value that does not begin like a path.
+    /// The error for an expiry annotation that is not a valid JSONPath. `names::mistakes` already rejects a value that
+    /// does not begin like one.
     fn expiry_error(self) -> Option<Mistake> {
         let path = self.annotations.get(EXPIRES).filter(|path| path.starts_with('$'))?;
         Exchange::check_path(path).err().map(|_| error(EXPIRES, "is not a valid JSONPath"))
@@ -175,7 +178,8 @@ fn error(name: &str, problem: &str) -> Mistake {
     Mistake::invalid_annotation(name, format!("the annotation {name} {problem}"))
 }
 
-/// Adds the path and the value of each `namespace` beside a `name` in `value`, which is at `path`.
+/// Adds to `found` the path and the value of each `namespace` that has a sibling `name` within `value`, which is at
+/// `path`.
 fn find_namespaces<'a>(value: &'a Json, path: &mut Vec<String>, found: &mut Vec<(Vec<String>, &'a str)>) {
     let Some(members) = value.as_object() else { return };
     for (field, member) in members.iter().filter(|(field, _)| !FREE_FORM_FIELDS.contains(&field.as_str())) {

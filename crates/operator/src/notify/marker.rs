@@ -16,24 +16,26 @@ use super::message::Change;
 use crate::api::refresh::{may_refresh, request_refresh};
 use crate::context::shared::Shared;
 
-/// Requests to the API server at once.
+/// The most requests to the API server at a time.
 const CONCURRENT: usize = 8;
-/// The time for pending annotations at shutdown.
+/// The time limit for writing the pending annotations at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Requests a refresh of each notified ExternalSecret after a delay, so that a burst of notifications causes one.
 pub(super) struct Marker {
     shared: Arc<Shared>,
     delay: Duration,
     queue: Arc<WorkQueue<ObjectKey, ()>>,
-    /// What was accepted and is not being written. `None` once nothing more is accepted.
+    /// The ExternalSecrets that wait for their annotation. `None` once the shutdown has begun and nothing more is
+    /// accepted.
     pending: Mutex<Option<BTreeSet<ObjectKey>>>,
 }
 
-/// The ExternalSecrets that read a changed key.
+/// How many ExternalSecrets read a changed key.
 pub(super) struct Counts {
-    /// Those that will refresh.
+    /// The number that will refresh.
     pub(super) matched: usize,
-    /// Those whose spec does not allow it.
+    /// The number that are being deleted, or whose spec allows no refresh now.
     pub(super) skipped: usize,
 }
 
@@ -45,14 +47,15 @@ impl Marker {
         Self { shared, delay, queue, pending: Mutex::new(Some(BTreeSet::new())) }
     }
 
-    /// Schedules the readers of `changes`. `None` during shutdown.
+    /// Schedules a refresh of the ExternalSecrets that read one of the `changes`. Returns `None` during shutdown.
     pub(super) fn accept(&self, changes: &[Change]) -> Option<Counts> {
         let shared = &self.shared;
-        // Copied first, so that matching does not block the watch.
+        // The objects are copied out of the cache first, so that matching does not block the watch.
         let mut readers = shared.caches.external_secrets.select("", |_, object| Some(object.clone()));
         readers.retain(|object| {
             matching::reads(object, changes, &|key| shared.store(key)) && shared.manages(object)
         });
+
         let mut pending = self.pending.lock();
         let pending = pending.as_mut()?;
         let mut counts = Counts { matched: 0, skipped: 0 };
@@ -91,7 +94,7 @@ impl Marker {
     }
 
     async fn work(self: Arc<Self>, Work { key, cancelled, .. }: Work<ObjectKey>) -> Outcome {
-        // Removed first: a notification that arrives during the write needs another one.
+        // The key is removed first, because a notification that arrives during the write needs another write.
         let is_pending = self.pending.lock().as_mut().is_some_and(|pending| pending.remove(&key));
         if !is_pending || cancelled.run_until_cancelled(self.annotate(&key)).await == Some(true) {
             return Outcome::Done;
@@ -102,7 +105,7 @@ impl Marker {
         Outcome::Retry
     }
 
-    /// Returns whether nothing is left to do.
+    /// Annotates the ExternalSecret `key` so that it refreshes. Returns false if that has to be retried.
     async fn annotate(&self, key: &ObjectKey) -> bool {
         let object = self.shared.caches.external_secrets.get(key);
         let Some(object) = object.filter(|object| self.may_refresh(object)) else { return true };
@@ -111,7 +114,7 @@ impl Marker {
             Err(error) if error.is_not_found() => {}
             Err(error) => {
                 self.count("error");
-                let (name, namespace) = (&key.name, &key.namespace);
+                let ObjectKey { name, namespace } = key;
                 tracing::warn!(name, namespace, %error, "cannot record a notification in an ExternalSecret");
                 return false;
             }

@@ -12,7 +12,8 @@ use coffer_resolver::stores::Store;
 
 use super::message::{Change, Origin};
 
-/// Each notification compiles the patterns of all searches. An object with more of them counts as affected.
+/// An object with more `find` entries than this matches every notification, because each would compile all its
+/// patterns.
 const MAX_SEARCHES: usize = 100;
 
 /// Whether `object` reads one of the changed secrets.
@@ -30,10 +31,14 @@ pub(super) fn reads(
     })
 }
 
+/// Whether `read` from `store`, by an ExternalSecret of `namespace`, covers one of the `changes`.
 fn is_changed(read: Read<'_>, store: &Store, namespace: &str, changes: &[Change]) -> bool {
     let Ok((key, spec)) = &store.provider else { return false };
     let allows = |filter: &str, own: &str| filter.is_empty() || filter == own;
-    let (mut keys, mut events) = (Vec::new(), Vec::new());
+
+    // A generic message names keys as a spec does. A cloud's event is compared by the store's provider.
+    let mut keys = Vec::new();
+    let mut events = Vec::new();
     for Change { name, origin } in changes {
         match origin {
             Origin::Cloud(source) => events.push((source, name.as_str())),
@@ -44,6 +49,7 @@ fn is_changed(read: Read<'_>, store: &Store, namespace: &str, changes: &[Change]
             }
         }
     }
+
     let provider = registry::store(key);
     let is_named = match read {
         Read::Key(key) => keys.contains(&key),
@@ -70,7 +76,8 @@ mod tests {
         ExternalSecret::parse(&json!({"metadata": {"name": "e", "namespace": "ns"}, "spec": spec})).unwrap()
     }
 
-    /// `read` is a remote key or a `find`. Only the store `s` exists.
+    /// Asserts whether a change of `name` at `origin` matches `read`, which is a remote key or a `find`. Only the store
+    /// `s` exists.
     #[track_caller]
     fn check(origin: &Origin, name: &str, provider: &Json, read: Json, expected: bool) {
         let store = json!({"metadata": {"name": "s", "namespace": "ns"}, "spec": {"provider": provider}});

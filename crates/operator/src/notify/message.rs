@@ -1,11 +1,11 @@
-//! From a request's body to the remote keys that changed. Pure. No error quotes the body.
+//! Parses the body of a notification into the remote keys that changed. Pure. No error quotes the body.
 
 use coffer_providers::contract::EventSource;
 use serde_json::Value as Json;
 
 /// The most keys or events in one request.
 const MAX_KEYS: usize = 100;
-/// The length of the longest ARN.
+/// The longest key in bytes, which is the length of the longest ARN.
 const MAX_KEY_LENGTH: usize = 2048;
 
 /// The CloudTrail events that change a secret. Reads are events too, and must not cause more reads.
@@ -20,7 +20,7 @@ const SECRETS_MANAGER_CHANGES: [&str; 9] = [
     "UpdateSecret",
     "UpdateSecretVersionStage",
 ];
-/// Where Secrets Manager's events name their secret, best first.
+/// JSON pointers to the fields in which Secrets Manager's events name their secret, best first.
 const SECRET_IDS: [&str; 7] = [
     "/detail/name",
     "/detail/responseElements/arn",
@@ -60,12 +60,12 @@ pub(super) enum Invalid {
 
 type Result<T> = std::result::Result<T, Invalid>;
 
-/// What a request says.
+/// The content of a request to the endpoint.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// Empty for events that change nothing.
+    /// These secrets have changed. The list is empty for events that change nothing.
     Changes(Vec<Change>),
-    /// Event Grid expects this code back.
+    /// The handshake of Azure Event Grid, which expects this code back.
     EventGridValidation(String),
     /// The arguments of SNS's `ConfirmSubscription`. Both are safe in a log and a shell.
     SnsConfirmation { topic: String, token: String },
@@ -78,10 +78,10 @@ pub(super) struct Change {
     pub(super) origin: Origin,
 }
 
-/// Where a secret lives. An empty field matches any store.
+/// Which stores a changed secret may be in. An empty field matches any store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// The names of the store and of the ExternalSecrets' namespace.
+    /// A generic message, which can restrict the names of the store and of the ExternalSecrets' namespace.
     Generic {
         store: String,
         namespace: String,
@@ -89,6 +89,7 @@ pub(super) enum Origin {
     Cloud(EventSource),
 }
 
+/// Parses a generic message, a cloud's event or batch of events, or a subscription handshake.
 pub(super) fn parse(body: &[u8]) -> Result<Message> {
     let body = decode(body)?;
     let changes = match text(&body["Type"]) {
@@ -140,6 +141,7 @@ fn changes(body: &Json) -> Result<Vec<Change>> {
     Ok(found)
 }
 
+/// Parses a message with `key` or `keys`, and optionally `store` and `namespace`.
 fn generic(message: &Json) -> Result<Vec<Change>> {
     let mut fields = message.as_object().into_iter().flatten();
     if fields.any(|(field, _)| !matches!(field.as_str(), "key" | "keys" | "store" | "namespace")) {
@@ -159,8 +161,10 @@ fn generic(message: &Json) -> Result<Vec<Change>> {
     keys.iter().map(|key| name(key).map(|name| Change { name, origin: origin.clone() })).collect()
 }
 
+/// Parses an AWS EventBridge event. Returns `None` if it changes no secret or parameter.
 fn event_bridge(event: &Json) -> Result<Option<Change>> {
-    let (detail, region) = (&event["detail"], text(&event["region"]).to_owned());
+    let detail = &event["detail"];
+    let region = text(&event["region"]).to_owned();
     let is_write =
         SECRETS_MANAGER_CHANGES.contains(&text(&detail["eventName"])) && detail["errorCode"].is_null();
     match (text(&event["source"]), text(&event["detail-type"])) {
@@ -177,10 +181,10 @@ fn event_bridge(event: &Json) -> Result<Option<Change>> {
     }
 }
 
-/// The attributes suffice, so the message's `data` is never decoded.
+/// Parses a Google Pub/Sub message from its `attributes`. They suffice, so its `data` is never decoded.
 fn pub_sub(attributes: &Json) -> Result<Option<Change>> {
     let kind = text(&attributes["eventType"]);
-    // `SECRET_ROTATE` only asks for a rotation.
+    // `SECRET_ROTATE` only requests a rotation, and changes no value.
     if !kind.starts_with("SECRET_") || kind == "SECRET_ROTATE" {
         return Ok(None);
     }
@@ -195,6 +199,7 @@ fn pub_sub(attributes: &Json) -> Result<Option<Change>> {
     Ok(Some(Change { name: secret.to_owned(), origin }))
 }
 
+/// Parses an Azure Key Vault event. Returns `None` unless it announces a new version.
 fn key_vault(event_type: &str, event: &Json) -> Result<Option<Change>> {
     let kind = match event_type {
         "Microsoft.KeyVault.SecretNewVersionCreated" => "secret",
@@ -210,6 +215,7 @@ fn key_vault(event_type: &str, event: &Json) -> Result<Option<Change>> {
     }))
 }
 
+/// The string in `value`, if it has the length of a key.
 fn name(value: &Json) -> Result<String> {
     value
         .as_str()

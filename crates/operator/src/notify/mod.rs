@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use self::marker::Marker;
+use self::marker::{Counts, Marker};
 use self::message::Message;
 use self::tokens::TokenFile;
 use crate::context::metrics::NotificationMetrics;
@@ -34,14 +34,14 @@ use crate::context::shared::Shared;
 
 /// The endpoint's path.
 pub const PATH: &str = "/notify";
-/// An event has a few kilobytes; this leaves room for a batch.
+/// The largest request body. An event has a few kilobytes, so this allows for a batch.
 const BODY_LIMIT: usize = 256 * 1024;
 
 /// The settings of an [`Endpoint`].
 pub struct Settings {
     /// The path of a file with one accepted token per line.
     pub token_file: String,
-    /// Reads that file.
+    /// The environment through which the token file is read.
     pub environment: Arc<dyn Environment>,
     /// Authenticated requests per second, and the largest burst.
     pub rate: u32,
@@ -53,7 +53,7 @@ pub struct Settings {
 pub struct Endpoint {
     clock: Arc<dyn Clock>,
     tokens: TokenFile,
-    /// It allows a burst of one second's requests.
+    /// The limit for authenticated requests. It allows a burst of one second's requests.
     rate: Rate,
     bucket: Mutex<TokenBucket>,
     delay: Duration,
@@ -96,7 +96,7 @@ impl Endpoint {
         })
     }
 
-    /// The response, and the `result` label of the metric.
+    /// Authenticates, throttles and handles a request. Returns the `result` label of the metric, and the response.
     async fn respond(&self, request: &Request<Bytes>) -> (&'static str, Reply) {
         let now = self.clock.monotonic();
         match self.tokens.accepts(request, now).await {
@@ -108,10 +108,12 @@ impl Endpoint {
             }
             Some(true) => {}
         }
-        // After authentication, so that strangers cannot use up the senders' rate.
+
+        // Throttling comes after authentication, so that strangers cannot use up the senders' rate.
         if !self.bucket.lock().try_take(self.rate, now) {
             return ("throttled", with_header(status_reply(StatusCode::TOO_MANY_REQUESTS), RETRY_AFTER, "1"));
         }
+
         if request.method() == Method::POST {
             return self.receive(request.body());
         }
@@ -129,6 +131,7 @@ impl Endpoint {
         (result, with_header(response, ALLOW, "POST"))
     }
 
+    /// Handles the body of a POST: a handshake, or changes whose readers are scheduled for a refresh.
     fn receive(&self, body: &[u8]) -> (&'static str, Reply) {
         let changes = match message::parse(body) {
             Ok(Message::Changes(changes)) => changes,
@@ -147,21 +150,21 @@ impl Endpoint {
                 return ("invalid", reply(StatusCode::BAD_REQUEST, "text/plain", format!("{why}\n")));
             }
         };
+
         let marker = self.marker.lock().clone();
         let Some(counts) = marker.and_then(|marker| marker.accept(&changes)) else {
             return unavailable("the operator is starting or stopping");
         };
-        let (keys, matched, skipped) = (changes.len(), counts.matched, counts.skipped);
+        let keys = changes.len();
+        let Counts { matched, skipped } = counts;
         tracing::info!(keys, matched, skipped, "accepted a notification");
         let result = match (keys, matched + skipped) {
             (0, _) => "ignored",
             (_, 0) => "unmatched",
             _ => "matched",
         };
-        (
-            result,
-            json_reply(StatusCode::ACCEPTED, &json!({"keys": keys, "matched": matched, "skipped": skipped})),
-        )
+        let body = json!({"keys": keys, "matched": matched, "skipped": skipped});
+        (result, json_reply(StatusCode::ACCEPTED, &body))
     }
 }
 

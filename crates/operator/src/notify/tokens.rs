@@ -8,13 +8,13 @@ use coffer_providers::contract::Environment;
 use coffer_types::SecretBytes;
 use http::Request;
 
-/// Failed attempts are not throttled, so a token must be too long to guess.
+/// The shortest token. Failed attempts are not throttled, so a token must be too long to guess.
 const MIN_LENGTH: usize = 32;
 const MAX_TOKENS: usize = 16;
 /// The file is read at most this often.
 const RELOAD: Duration = Duration::from_secs(5);
 
-/// The accepted tokens, which follow their file.
+/// The accepted tokens, which are reloaded from their file.
 pub(super) struct TokenFile {
     path: String,
     environment: Arc<dyn Environment>,
@@ -22,7 +22,7 @@ pub(super) struct TokenFile {
     current: tokio::sync::Mutex<(Duration, Vec<SecretBytes>)>,
 }
 
-/// Why the file is unusable. No variant quotes it.
+/// Why the token file is unusable. No variant quotes its content.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error("cannot read {0}: {1}")]
@@ -52,12 +52,14 @@ impl TokenFile {
     /// Whether `request` has an accepted token. `None` while the file is unusable.
     pub(super) async fn accepts(&self, request: &Request<bytes::Bytes>, now: Duration) -> Option<bool> {
         let mut current = self.current.lock().await;
-        if current.0 + RELOAD <= now {
-            let tokens = read(&*self.environment, &self.path).await;
-            let tokens = tokens.inspect_err(|error| tracing::warn!(%error, "notifications are refused"));
-            *current = (now, tokens.unwrap_or_default());
+        let (read_at, tokens) = &mut *current;
+        if *read_at + RELOAD <= now {
+            let reloaded = read(&*self.environment, &self.path).await;
+            let reloaded = reloaded.inspect_err(|error| tracing::warn!(%error, "notifications are refused"));
+            *tokens = reloaded.unwrap_or_default();
+            *read_at = now;
         }
-        (!current.1.is_empty()).then(|| is_authorized(&current.1, request))
+        (!tokens.is_empty()).then(|| is_authorized(tokens, request))
     }
 }
 
@@ -72,7 +74,7 @@ fn parse(content: &[u8]) -> Result<Vec<SecretBytes>, ContentError> {
     let lines = (1_usize..).zip(content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
     let mut tokens = Vec::new();
     for (number, line) in lines.filter(|(_, line)| !line.is_empty()) {
-        // These need no escaping in a URL's query or password.
+        // These characters need no escaping in a URL's query or password.
         let is_plain = line.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(byte));
         if line.len() < MIN_LENGTH || !is_plain {
             return Err(ContentError::Line(number));
@@ -86,7 +88,7 @@ fn parse(content: &[u8]) -> Result<Vec<SecretBytes>, ContentError> {
 }
 
 fn is_authorized<B>(tokens: &[SecretBytes], request: &Request<B>) -> bool {
-    // Either place suffices: Pub/Sub may send a header of its own beside the query.
+    // Either the header or the query suffices, because Pub/Sub may send a header of its own along with the query.
     let presented = [from_header(request), from_query(request)];
     // `SecretBytes` compares in constant time.
     let matches = presented.iter().flatten().flat_map(|one| tokens.iter().filter(move |token| *token == one));

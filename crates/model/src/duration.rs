@@ -22,11 +22,14 @@ pub fn parse(text: &str) -> Option<Duration> {
 /// Parses a duration in a field of the External Secrets Operator, which could not read an object that had days there.
 ///
 /// # Errors
-/// Go's error. If the text has days, it is followed by the same duration in hours.
+/// Returns Go's error message. If `text` uses days, the message also gives the same duration in hours.
 pub fn parse_upstream(text: &str) -> Result<Duration, String> {
     parse_non_negative(text).map_err(|error| match parse(text) {
-        Some(meant) => {
-            format!("{error}; this field has no unit for days, so write {}h", meant.as_secs_f64() / 3600.0)
+        Some(with_days) => {
+            format!(
+                "{error}; this field has no unit for days, so write {}h",
+                with_days.as_secs_f64() / 3600.0
+            )
         }
         None => error,
     })

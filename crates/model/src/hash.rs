@@ -1,7 +1,7 @@
 //! The hashes and names that External Secrets writes into objects.
 //!
-//! They are SHA3-224 over what Go's `%+v` prints. The text goes into the hash
-//! piece by piece, so that no second copy of a secret is made.
+//! The hashes are SHA3-224 over what Go's `%+v` prints. A Secret's data is fed to the hash in chunks, so that no second
+//! copy of it is created.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -13,12 +13,14 @@ use sha3::{Digest, Sha3_224};
 
 use crate::secret::SecretMap;
 
-/// The largest field manager.
+/// The longest field manager name, in bytes, that is used without hashing.
 const MANAGER_LIMIT: usize = 63;
+/// The start of the field manager name under which each ExternalSecret writes its target.
 pub(crate) const MANAGER_PREFIX: &str = "externalsecrets.external-secrets.io/";
 
-/// The data-hash annotation's value for the complete data of a Secret.
+/// Computes the value of the data-hash annotation from all the data of a Secret.
 pub fn data_hash(data: &SecretMap) -> String {
+    // Go prints a map of byte slices as `map[a:[1 2] b:[3]]`.
     let mut hash = Sha3_224::new();
     hash.update(b"map[");
     for (index, (key, value)) in data.iter().enumerate() {
@@ -39,12 +41,12 @@ pub fn data_hash(data: &SecretMap) -> String {
     hex(&hash.finalize())
 }
 
-/// The hash of labels and annotations.
+/// Hashes an object's labels and annotations as the External Secrets Operator does.
 pub fn metadata_hash(labels: &BTreeMap<String, String>, annotations: &BTreeMap<String, String>) -> String {
     text_hash(&format!("{{annotations:{} labels:{}}}", go_map(annotations), go_map(labels)))
 }
 
-/// `status.syncedResourceVersion`.
+/// Computes `status.syncedResourceVersion`, which is `GENERATION-HASH` with the [`metadata_hash`].
 pub fn synced_version(
     generation: i64,
     labels: &BTreeMap<String, String>,
@@ -53,18 +55,18 @@ pub fn synced_version(
     format!("{generation}-{}", metadata_hash(labels, annotations))
 }
 
-/// The owner label's value.
+/// Computes the value of the label that marks a Secret as owned by the ExternalSecret `namespace/name`.
 pub fn owner_label(namespace: &str, name: &str) -> String {
     text_hash(&format!("{namespace}/{name}"))
 }
 
-/// The field manager of an ExternalSecret's writes; hashed when it would be too long.
+/// Returns the field manager under which the ExternalSecret `name` writes. A name that is too long is hashed.
 pub fn field_manager(name: &str) -> String {
     let plain = unhashed_field_manager(name);
     if plain.len() <= MANAGER_LIMIT { plain } else { format!("{MANAGER_PREFIX}sha3/{}", text_hash(name)) }
 }
 
-/// The field manager that ESO 0.16 uses for a name of any length.
+/// Returns the field manager that ESO 0.16 uses for the ExternalSecret `name`, however long that is.
 pub fn unhashed_field_manager(name: &str) -> String {
     format!("{MANAGER_PREFIX}{name}")
 }
@@ -74,12 +76,13 @@ pub fn json_hash(content: &Json) -> String {
     text_hash(&go_value(content))
 }
 
-/// A cheap digest for indexes and for detecting changes. It never leaves the process.
+/// Computes a cheap digest for indexes and for detecting changes. It is neither stable nor cryptographic, so it must
+/// not leave the process.
 pub fn digest(value: &impl Hash) -> u64 {
     fingerprint(value, [])
 }
 
-/// Like [`digest`], with secret values.
+/// Like [`digest`], but covers the keys and secret values of `data` in addition to `context`.
 pub fn fingerprint<'a>(
     context: &impl Hash,
     data: impl IntoIterator<Item = (&'a String, &'a SecretBytes)>,
@@ -92,6 +95,7 @@ pub fn fingerprint<'a>(
     hasher.finish()
 }
 
+/// Formats decoded JSON as Go's `%+v` does.
 fn go_value(value: &Json) -> String {
     match value {
         Json::Null => "<nil>".to_owned(),
@@ -103,7 +107,7 @@ fn go_value(value: &Json) -> String {
     }
 }
 
-/// The hash of a string, in hexadecimal.
+/// Returns the SHA3-224 hash of `text` in hexadecimal.
 pub fn text_hash(text: &str) -> String {
     hex(&Sha3_224::digest(text.as_bytes()))
 }
@@ -117,6 +121,7 @@ fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
 }
 
+/// The decimal form of every byte, so that hashing a value allocates nothing.
 static DECIMAL: std::sync::LazyLock<[String; 256]> =
     std::sync::LazyLock::new(|| std::array::from_fn(|byte| byte.to_string()));
 
@@ -178,7 +183,8 @@ mod tests {
             owner_label("default", "test-es"),
             "a8e09351ea392b727f69f63683b28619fbed1174f572e728706a9ea8"
         );
-        let (fits, long) = ("a".repeat(27), "a".repeat(28));
+        let fits = "a".repeat(27);
+        let long = "a".repeat(28);
         assert_eq!(field_manager(&fits), format!("externalsecrets.external-secrets.io/{fits}"));
         assert_eq!(
             field_manager(&long),

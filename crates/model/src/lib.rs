@@ -27,5 +27,5 @@ pub use object::Object;
 pub use object_ref::ObjectRef;
 pub use selector::Selector;
 
-/// Labels or annotations.
+/// The labels or the annotations of an object, by name.
 pub type Labels = std::collections::BTreeMap<String, String>;

@@ -1,4 +1,6 @@
-//! An API object of any kind. Of `managedFields`, the largest part of most objects, decoding keeps only the names.
+//! An API object of any kind.
+//!
+//! `managedFields` is the largest part of most objects, so decoding keeps only the names of its managers.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +15,28 @@ use crate::tree::{self, Problem, Tree};
 #[serde(from = "Parts")]
 #[non_exhaustive]
 pub struct Object {
-    /// Without `managedFields`.
+    /// The object's metadata, without `managedFields`.
     pub metadata: ObjectMeta,
     /// The names of the managers in `managedFields`.
     pub managers: Vec<String>,
-    /// Null if it has none.
+    /// The object's `spec`, or null if it has none.
     pub spec: Json,
-    /// Null if it has none.
+    /// The object's `status`, or null if it has none.
     pub status: Json,
-    /// Set if `spec` or `status` is incomplete. Such an object may only be reported and deleted.
+    /// The decoding limit that `spec` or `status` has exceeded. Such an incomplete object may only be reported and
+    /// deleted.
     pub problem: Option<Problem>,
 }
 
+/// An [`Object`] as it is deserialized, with separate limits for its `spec` and its `status`.
 #[derive(Deserialize)]
 struct Parts {
     #[serde(deserialize_with = "metadata")]
     metadata: (ObjectMeta, Vec<String>),
     #[serde(default)]
     spec: Tree,
-    /// Only operators write it. It records parts of the spec, a few levels deeper and once for each store.
+    /// The status has higher limits. Only operators write it, and it repeats parts of the spec a few levels deeper,
+    /// once for each store.
     #[serde(default)]
     status: Tree<{ tree::DEPTH + 10 }, { usize::MAX }>,
 }
@@ -49,23 +54,25 @@ impl From<Parts> for Object {
 }
 
 impl Object {
-    /// The object as JSON, for which [`tree::check`] fails if it is incomplete.
+    /// Converts the object to JSON. If it is incomplete, [`tree::check`] fails for the result.
     pub fn into_json(self) -> Json {
         let members = [("metadata", json!(self.metadata)), ("spec", self.spec), ("status", self.status)];
         Tree { json: members.into_iter().collect(), problem: self.problem }.into_marked()
     }
 
-    /// The value of a label, or "".
+    /// Returns the value of the label `key`, or "" if the object does not have it.
     pub fn label(&self, key: &str) -> &str {
         self.metadata.labels.as_ref().and_then(|labels| labels.get(key)).map_or("", String::as_str)
     }
 }
 
+/// Deserializes the fields of `metadata` that Coffer uses, and the names of the field managers.
 fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(ObjectMeta, Vec<String>), D::Error> {
     #[derive(Deserialize)]
     struct Entry {
         manager: Option<String>,
     }
+
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Fields {
@@ -82,6 +89,7 @@ fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(ObjectMeta, V
         owner_references: Option<Vec<OwnerReference>>,
         managed_fields: Option<Vec<Entry>>,
     }
+
     let fields = Fields::deserialize(deserializer)?;
     let metadata = ObjectMeta {
         name: fields.name,
@@ -97,5 +105,6 @@ fn metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(ObjectMeta, V
         owner_references: fields.owner_references,
         ..ObjectMeta::default()
     };
-    Ok((metadata, fields.managed_fields.into_iter().flatten().filter_map(|it| it.manager).collect()))
+    let managers = fields.managed_fields.into_iter().flatten().filter_map(|entry| entry.manager).collect();
+    Ok((metadata, managers))
 }

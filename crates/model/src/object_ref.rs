@@ -9,14 +9,14 @@ use std::fmt;
 pub struct ObjectRef {
     /// `KIND`, or kubectl's `KIND.GROUP` where the kind alone is ambiguous.
     pub kind: String,
-    /// `None` for a cluster-scoped object.
+    /// The object's namespace, or `None` for a cluster-scoped object.
     pub namespace: Option<String>,
     /// The object's name.
     pub name: String,
 }
 
 impl ObjectRef {
-    /// As in an object's metadata, an empty `namespace` means that the object is cluster-scoped.
+    /// Creates a reference. As in an object's metadata, an empty `namespace` means that the object is cluster-scoped.
     pub fn new(kind: impl Into<String>, namespace: &str, name: impl Into<String>) -> Self {
         let namespace = (!namespace.is_empty()).then(|| namespace.to_owned());
         Self { kind: kind.into(), namespace, name: name.into() }

@@ -7,10 +7,10 @@ use coffer_types::SecretBytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Values by key.
+/// The data of a Secret: its values by key.
 pub type SecretMap = BTreeMap<String, SecretBytes>;
 
-/// A whole Secret. No `Debug`.
+/// A Secret with its metadata and data. It does not implement `Debug`, so that it cannot be logged by accident.
 #[derive(Clone, Serialize, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -19,7 +19,7 @@ pub struct Secret {
     api_version: String,
     #[serde(default = "kind")]
     kind: String,
-    /// With `managedFields`.
+    /// The complete metadata, including `managedFields`.
     pub metadata: ObjectMeta,
     /// The decoded values.
     #[serde(
@@ -29,7 +29,7 @@ pub struct Secret {
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub data: SecretMap,
-    /// Such as `Opaque`.
+    /// The Secret's type, such as `Opaque`.
     #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
     pub secret_type: Option<String>,
     /// Whether the API server rejects changes of the data.
@@ -46,7 +46,7 @@ fn kind() -> String {
 }
 
 impl Secret {
-    /// An empty Secret.
+    /// Creates a Secret with this namespace and name, and without data.
     pub fn new(namespace: &str, name: &str) -> Self {
         let metadata = ObjectMeta {
             namespace: Some(namespace.to_owned()),
@@ -63,17 +63,17 @@ impl Secret {
         }
     }
 
-    /// Empty if it has none.
+    /// Returns `metadata.resourceVersion`, or "" if the Secret has none.
     pub fn resource_version(&self) -> &str {
         self.metadata.resource_version.as_deref().unwrap_or_default()
     }
 
-    /// The value of a label.
+    /// Returns the value of the label `key`, if the Secret has it.
     pub fn label(&self, key: &str) -> Option<&str> {
         self.metadata.labels.as_ref()?.get(key).map(String::as_str)
     }
 
-    /// The value of an annotation.
+    /// Returns the value of the annotation `key`, if the Secret has it.
     pub fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
     }
@@ -92,7 +92,7 @@ fn decode<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretMap, D::Er
     entries
         .map(|(key, text)| {
             let bytes = base64::engine::general_purpose::STANDARD.decode(text.unwrap_or_default());
-            // The error of the decoder names a byte of the value.
+            // The decoder's error is dropped, because it would reveal a byte of the value.
             let bytes = bytes.map_err(|_| serde::de::Error::custom("a value is not base64"))?;
             Ok((key, SecretBytes::new(bytes)))
         })

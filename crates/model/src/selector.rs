@@ -24,12 +24,12 @@ impl From<Json> for Selector {
 }
 
 impl Selector {
-    /// The selector, or why it is invalid.
+    /// Returns the parsed selector, or the message that says why it is invalid.
     pub fn valid(&self) -> Result<&LabelSelector, String> {
         self.0.as_ref().map_err(String::clone)
     }
 
-    /// An invalid selector matches nothing.
+    /// Whether the selector matches an object with these labels. An invalid selector matches nothing.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.0.as_ref().is_ok_and(|selector| selector.matches_with(|key| labels.get(key).map(String::as_str)))
     }

@@ -9,44 +9,48 @@ use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
 
-/// Levels of maps and lists. serde_json stops at 128, which includes the list or event around an object.
+/// The limit on nested maps and lists. serde_json stops at 128 levels, which include the list or event around an
+/// object.
 pub(crate) const DEPTH: usize = 100;
-/// Estimated bytes in memory: about 10,000 entries of an ExternalSecret.
+/// The limit on a decoded value's estimated size in memory, in bytes. It fits about 10,000 entries of an
+/// ExternalSecret.
 pub(crate) const SIZE: usize = 16 << 20;
-/// Estimated bytes of a value, and of a map's entry.
+/// The estimated size of one JSON value in memory, in bytes.
 const VALUE: usize = size_of::<Json>();
+/// The estimated overhead of one entry of a map, in bytes.
 const ENTRY: usize = 64;
-/// Estimated bytes of a map's first node.
+/// The estimated size in bytes of the first node that a map allocates.
 pub const MAP: usize = 640;
-/// The maps of these first levels stay complete, because they hold the policies that a deletion needs.
+/// The maps of this many outer levels keep their members in spite of the size limit, because they hold the policies
+/// that a deletion needs.
 const COMPLETE_LEVELS: usize = 2;
-/// The member that reports a [`Problem`] in an object's JSON.
+/// The member that [`Tree::into_marked`] adds to an incomplete object. Its value describes the [`Problem`].
 const MARK: &str = "coffer.dev/undecodable";
 
 /// Why a part of an object was skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Problem {
-    /// It is nested deeper than 100 levels.
+    /// The object is nested deeper than 100 levels.
     #[error("the object is nested deeper than the limit of {DEPTH} levels; flatten its free-form fields")]
     Depth,
-    /// It is larger than 16 MiB in memory.
+    /// The object would take more than 16 MiB in memory.
     #[error("the object exceeds the limit of {} MiB when decoded; split it", SIZE >> 20)]
     Size,
 }
 
-/// A value, which is incomplete if there is a problem.
+/// A JSON value that was decoded up to `LEVELS` levels of nesting and `BYTES` bytes of memory.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Tree<const LEVELS: usize = DEPTH, const BYTES: usize = SIZE> {
-    /// What was decoded.
+    /// The part of the value that was within the limits.
     pub json: Json,
-    /// Why the rest was not.
+    /// The first limit that was exceeded, or `None` if the value is complete.
     pub problem: Option<Problem>,
 }
 
 impl Tree {
-    /// The JSON of a whole object, for which [`check`] fails if it is incomplete.
+    /// Returns the JSON of a whole object. If a part was skipped, the object gets a mark that makes [`check`] fail.
     pub fn into_marked(mut self) -> Json {
         if let (Some(problem), Some(members)) = (self.problem, self.json.as_object_mut()) {
             members.insert(MARK.to_owned(), problem.to_string().into());
@@ -60,30 +64,31 @@ pub fn check(object: &Json) -> Result<(), String> {
     object[MARK].as_str().map_or(Ok(()), |problem| Err(problem.to_owned()))
 }
 
-/// The estimated bytes of `json` in memory, if it is within the limits.
+/// Estimates the size of `json` in memory, in bytes. Fails if it exceeds the limit on depth or size.
 pub fn measure(json: &Json) -> Result<usize, Problem> {
-    let mut left = Left { levels: DEPTH, bytes: SIZE, problem: None };
+    let mut budget = Budget { levels: DEPTH, bytes: SIZE, problem: None };
     // Reading a value that is already in memory cannot fail.
-    let _ = Builder { left: &mut left, level: 0 }.deserialize(json);
-    left.problem.map_or(Ok(SIZE - left.bytes), Err)
+    let _ = Builder { budget: &mut budget, level: 0 }.deserialize(json);
+    budget.problem.map_or(Ok(SIZE - budget.bytes), Err)
 }
 
 impl<'de, const LEVELS: usize, const BYTES: usize> Deserialize<'de> for Tree<LEVELS, BYTES> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut left = Left { levels: LEVELS, bytes: BYTES, problem: None };
-        let json = Builder { left: &mut left, level: 0 }.deserialize(deserializer)?;
-        Ok(Self { json, problem: left.problem })
+        let mut budget = Budget { levels: LEVELS, bytes: BYTES, problem: None };
+        let json = Builder { budget: &mut budget, level: 0 }.deserialize(deserializer)?;
+        Ok(Self { json, problem: budget.problem })
     }
 }
 
-struct Left {
+/// The depth that is allowed and the bytes that remain while one value is decoded.
+struct Budget {
     levels: usize,
     bytes: usize,
     problem: Option<Problem>,
 }
 
-impl Left {
-    /// Whether `bytes` fit. Once some do not, none do.
+impl Budget {
+    /// Deducts `bytes` and returns whether they fit. After the first failure, no bytes remain.
     fn take(&mut self, bytes: usize) -> bool {
         let fits = bytes <= self.bytes;
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -93,6 +98,7 @@ impl Left {
         fits
     }
 
+    /// Returns whether a map or list at `level` may have children, and records a problem if not.
     fn enter(&mut self, level: usize) -> bool {
         if self.levels <= level {
             self.problem.get_or_insert(Problem::Depth);
@@ -101,14 +107,15 @@ impl Left {
     }
 }
 
+/// A visitor that builds the value at one level of nesting, and skips what the budget does not cover.
 struct Builder<'a> {
-    left: &'a mut Left,
+    budget: &'a mut Budget,
     level: usize,
 }
 
 impl Builder<'_> {
     fn child(&mut self) -> Builder<'_> {
-        Builder { left: self.left, level: self.level + 1 }
+        Builder { budget: self.budget, level: self.level + 1 }
     }
 }
 
@@ -148,16 +155,18 @@ impl<'de> Visitor<'de> for Builder<'_> {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Json, E> {
-        self.left.take(text.len());
+        self.budget.take(text.len());
         Ok(text.into())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Json, A::Error> {
         let mut items = Vec::new();
-        while self.left.enter(self.level) && self.left.take(VALUE) {
+        while self.budget.enter(self.level) && self.budget.take(VALUE) {
             let Some(item) = access.next_element_seed(self.child())? else { return Ok(items.into()) };
             items.push(item);
         }
+
+        // A limit was reached. The remaining items are consumed without being built.
         while access.next_element::<IgnoredAny>()?.is_some() {}
         Ok(items.into())
     }
@@ -166,7 +175,7 @@ impl<'de> Visitor<'de> for Builder<'_> {
         let mut members = Map::new();
         while let Some(key) = access.next_key::<String>()? {
             let size = ENTRY + VALUE + key.len() + if members.is_empty() { MAP } else { 0 };
-            if self.left.enter(self.level) && (self.left.take(size) || self.level < COMPLETE_LEVELS) {
+            if self.budget.enter(self.level) && (self.budget.take(size) || self.level < COMPLETE_LEVELS) {
                 members.insert(key, access.next_value_seed(self.child())?);
             } else {
                 access.next_value::<IgnoredAny>()?;

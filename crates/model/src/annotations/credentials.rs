@@ -1,4 +1,5 @@
-//! What a target records about its credentials that expire or get revoked. It is written together with the values.
+//! The record that a target Secret keeps of its expiring or revocable credentials. It is written together with the
+//! values.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +14,10 @@ use crate::{Object, eso};
 
 /// The start of the name of every [`annotation`].
 pub const PREFIX: &str = "coffer.dev/credentials-";
-/// The entry for all leases that were read from stores.
+/// The key in [`Credentials::entries`] that stands for all leases that were read from stores.
 pub const STORES: &str = "stores";
-/// The annotation of a GeneratorState that names its destination, and the state itself by its `uid`.
+/// The annotation of a GeneratorState that names the destination of its credential. It also has the state's own `uid`,
+/// by which a copy is recognized.
 pub const NOTE: &str = "coffer.dev/credential";
 /// The annotation of a GeneratorState that lists the [`Leftover`]s on its server.
 pub const LEFTOVERS: &str = "coffer.dev/leftovers";
@@ -27,18 +29,18 @@ pub const STATE_FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Leftover {
-    /// What the server calls it.
+    /// The credential's name on the server.
     pub name: String,
-    /// `KIND/NAME` of the object that it was issued for, or "" if that is unknown.
+    /// `KIND/NAME` of the object that the credential was issued for, or "" if that is unknown.
     pub owner: String,
-    /// Whether its operator has stopped telling the server that it is kept.
+    /// Whether the operator that issued the credential has stopped marking it as kept on the server.
     pub overdue: bool,
-    /// `None` if the server could not say.
+    /// Whether the credential has open sessions, or `None` if the server does not report that.
     pub has_sessions: Option<bool>,
     /// The date of its last use, if the server records that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_use: Option<String>,
-    /// Whether the server has no room for a new credential beside it and the current one.
+    /// Whether this credential and the current one leave the server no slot for a new one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_last_slot: bool,
     /// The `spec.state` of a GeneratorState that would revoke it.
@@ -46,7 +48,7 @@ pub struct Leftover {
 }
 
 impl Leftover {
-    /// Those that a GeneratorState lists.
+    /// Returns the leftovers that a GeneratorState lists in its annotation [`LEFTOVERS`].
     pub fn all(state: &ObjectMeta) -> Vec<Self> {
         let text = state.annotations.as_ref().and_then(|it| it.get(LEFTOVERS));
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
@@ -59,17 +61,17 @@ impl Leftover {
 pub struct FailedRevocation {
     /// The cause and the remedy.
     pub message: String,
-    /// Whether it has failed for so long that a person has to look at it.
+    /// Whether the revocation has been failing for so long that a person has to act.
     pub is_stuck: bool,
 }
 
 impl FailedRevocation {
-    /// The reason of the state's condition after a failure.
+    /// The reason of a GeneratorState's condition after a failed revocation.
     pub const FAILED: &str = "Error";
-    /// That reason once it is stuck.
+    /// The reason of a GeneratorState's condition once its revocation needs a person.
     pub const STUCK: &str = "RevocationStuck";
 
-    /// Reads the condition of a GeneratorState.
+    /// Reads the failure from the conditions of a GeneratorState, if they report one.
     pub fn of(state: &Object) -> Option<Self> {
         let status: StateStatus = eso::decode_partly(&state.status);
         let failure =
@@ -78,7 +80,8 @@ impl FailedRevocation {
     }
 }
 
-/// Whether a GeneratorState was copied or restored. It then revokes nothing.
+/// Whether a GeneratorState was copied or restored from a backup, which gave it another UID. Such a state revokes
+/// nothing.
 pub fn is_copy(state: &ObjectMeta) -> bool {
     note(state).is_some_and(|note| {
         note["uid"].as_str().is_some_and(|uid| !uid.is_empty() && Some(uid) != state.uid.as_deref())
@@ -97,7 +100,7 @@ fn note(state: &ObjectMeta) -> Option<Json> {
     serde_json::from_str(state.annotations.as_ref()?.get(NOTE)?).ok()
 }
 
-/// The annotation with the record of the ExternalSecret `name`.
+/// Returns the name of the target's annotation that holds the [`Credentials`] of the ExternalSecret `name`.
 pub fn annotation(name: &str) -> String {
     format!("{PREFIX}{}", &crate::hash::text_hash(name)[..12])
 }
@@ -106,34 +109,34 @@ pub fn annotation(name: &str) -> String {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Credentials {
-    /// The name of the companion Secret, or "". Only the companion knows of renewals.
+    /// The name of the companion Secret, or "". Renewals are recorded only there.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub companion: String,
-    /// By the index of the generator entry, or [`STORES`].
+    /// The credentials by the index of their generator entry, or under [`STORES`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub entries: BTreeMap<String, Credential>,
 }
 
-/// One credential.
+/// The lifetime of one credential in a Secret, and what is needed to revoke it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Credential {
-    /// The time of its issue, or of the undo that restored it.
+    /// When the credential was issued, or when an undo restored it.
     #[serde(with = "time")]
     pub since: Timestamp,
-    /// As of its issue. `None` if it does not expire.
+    /// The credential's validity at the time of its issue, or `None` if it does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<Term>,
-    /// Whether a successor would expire at the same time.
+    /// Whether a replacement would expire at the same time, so that replacing the credential early gains nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
-    /// The name of its GeneratorState, or "".
+    /// The name of the credential's GeneratorState, or "" if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub state: String,
-    /// The lease, if that GeneratorState was not created. It has no secret.
+    /// The credential's lease, if its GeneratorState was not created. It contains no secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Json>,
-    /// With `lease`, the UID of the ExternalSecret that it was issued for. No other may revoke it.
+    /// If `lease` is set, the UID of the ExternalSecret that it was issued for. No other one may revoke it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
 }
@@ -142,22 +145,23 @@ pub struct Credential {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Term {
-    /// The end, unless it is renewed.
+    /// When the credential expires unless it is renewed.
     #[serde(with = "time")]
     pub expires: Timestamp,
-    /// The latest end that renewals can reach, if that is known.
+    /// The latest expiry that renewals can reach, if that is known.
     #[serde(default, with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub limit: Option<Timestamp>,
     /// The time of the last renewal.
     #[serde(default, with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub renewed: Option<Timestamp>,
-    /// Whether an attempt to renew it has failed since.
+    /// Whether an attempt to renew the credential has failed since the last renewal.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
 }
 
 impl Credentials {
-    /// The record of the ExternalSecret `name`, unless it is absent or damaged.
+    /// Parses the record of the ExternalSecret `name` in a target's metadata. Returns `None` if it is absent or
+    /// damaged.
     pub fn of(metadata: &ObjectMeta, name: &str) -> Option<Self> {
         serde_json::from_str(metadata.annotations.as_ref()?.get(&annotation(name))?).ok()
     }
@@ -168,25 +172,25 @@ impl Credentials {
         records.filter_map(|(_, text)| serde_json::from_str(text).ok())
     }
 
-    /// Makes this the record of the ExternalSecret `name`.
+    /// Stores this record in a target's metadata as that of the ExternalSecret `name`.
     pub fn write(&self, metadata: &mut ObjectMeta, name: &str) {
         let text = serde_json::to_string(self).unwrap_or_default();
         metadata.annotations.get_or_insert_default().insert(annotation(name), text);
     }
 
-    /// The first expiry, without renewals.
+    /// Returns the earliest expiry among the credentials, ignoring renewals.
     pub fn expires(&self) -> Option<Timestamp> {
         self.entries.values().filter_map(|credential| Some(credential.term?.expires)).min()
     }
 
-    /// The names of the GeneratorStates.
+    /// Returns the names of the credentials' GeneratorStates.
     pub fn states(&self) -> impl Iterator<Item = &str> {
         self.entries.values().map(|credential| credential.state.as_str()).filter(|name| !name.is_empty())
     }
 }
 
 impl Credential {
-    /// One without a GeneratorState.
+    /// Creates a credential that was issued at `since`, and has no GeneratorState.
     pub fn new(since: Timestamp, term: Option<Term>) -> Self {
         Self {
             since: time::whole(since),
@@ -200,7 +204,7 @@ impl Credential {
 }
 
 impl Term {
-    /// Its times are rounded down to seconds.
+    /// Creates a term. Its times are rounded down to whole seconds, as an annotation stores them.
     pub fn new(expires: Timestamp, limit: Option<Timestamp>, renewed: Option<Timestamp>) -> Self {
         Self {
             failing: false,
@@ -210,12 +214,12 @@ impl Term {
         }
     }
 
-    /// One that no renewal extends.
+    /// Creates a term that ends at `end`, and that no renewal can extend.
     pub fn until(end: Timestamp) -> Self {
         Self::new(end, Some(end), None)
     }
 
-    /// Whether no renewal extends it.
+    /// Whether the term has reached its limit, so that no renewal can extend it.
     pub fn is_final(&self) -> bool {
         self.limit.is_some_and(|limit| limit <= self.expires)
     }

@@ -9,7 +9,7 @@ pub const IDENTITY: &str = "coffer.dev/identity";
 /// On a Webhook generator: the JSONPath of the lifetime or the expiry in its response.
 pub const EXPIRES: &str = "coffer.dev/expires";
 
-/// The kinds that accept [`LOGIN_NAMESPACE`].
+/// The generator kinds that accept [`LOGIN_NAMESPACE`].
 ///
 /// None of them has a cleanup. A tenant can write the GeneratorStates from which a cleanup starts, so with a central
 /// login it could end the token of another team.
@@ -23,7 +23,7 @@ pub const CENTRAL_LOGIN_KINDS: &[&str] = &[
     "STSSessionToken",
 ];
 
-/// The ServiceAccount and the audience in the value of [`IDENTITY`].
+/// Parses the value of [`IDENTITY`] into the ServiceAccount's name and the audience.
 pub fn identity(text: &str) -> Option<(&str, &str)> {
     let [account, option] = Vec::from_iter(text.split_whitespace())[..] else { return None };
     let audience = option.strip_prefix("audience=").filter(|audience| !audience.is_empty())?;

@@ -1,4 +1,4 @@
-//! The past rotations of an ExternalSecret, as its companion and its Rotation object have them.
+//! The past rotations of an ExternalSecret, which both its companion Secret and its Rotation object store.
 
 use coffer_types::time::Timestamp;
 use schemars::JsonSchema;

@@ -14,17 +14,19 @@ pub const PASSWORD_ONLY_CONSUMERS: &str = "coffer.dev/password-only-consumers";
 /// On a workload: the Secrets, with commas between them, that it reads without needing their new values. A database
 /// that a chart bundles with its application does so.
 pub const IGNORED_SECRETS: &str = "coffer.dev/ignored-secrets";
-/// On a target: a [`Checked`] and the [`HASH_ANNOTATION`] of the values that it is about.
+/// On a target: the result of the login check, as a [`Checked`] followed by the [`HASH_ANNOTATION`] of the checked
+/// values.
 pub const RESULT: &str = "coffer.dev/login-checked";
 /// The reason of the Ready condition while a credential that has logged in waits for its `deliveryDelay`.
 pub const DELAYED: &str = "DeliveryDelayed";
-/// That reason while the server rejects a credential in the target.
+/// The reason of the Ready condition while the server rejects a credential in the target.
 pub const REJECTED: &str = "LoginRejected";
-/// That reason once a credential in the target has expired.
+/// The reason of the Ready condition once a credential in the target has expired.
 pub const EXPIRED: &str = "CredentialExpired";
-/// That reason while the first credential is withheld, because a consumer would not get its user name.
+/// The reason of the Ready condition while the first credential is withheld, because a consumer would not get its user
+/// name.
 pub const CONSUMER_WOULD_FAIL: &str = "ConsumerWouldFail";
-/// That reason while a refresh waits for a rotation.
+/// The reason of the Ready condition while a refresh waits for a rotation to end.
 pub const WAITING: &str = "RefreshWaiting";
 
 /// Whether a workload with these annotations names `secret` in [`IGNORED_SECRETS`].
@@ -32,29 +34,32 @@ pub fn ignores_secret(annotations: &crate::Labels, secret: &str) -> bool {
     annotations.get(IGNORED_SECRETS).is_some_and(|list| list.split(',').any(|it| it.trim() == secret))
 }
 
-/// What the server said just before the target got its values.
+/// The result of the login check that ran just before the target got its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Checked {
-    /// They have logged in.
+    /// The server has accepted the new values.
     Accepted,
-    /// They have logged in, and those before them were rejected. Every workload needs them at once.
+    /// The server has accepted the new values and rejected the previous ones, so every workload needs the new ones at
+    /// once.
     CutOver,
 }
 
 impl Checked {
-    /// The result for the present values of a Secret. A later change of values ends it.
+    /// Reads the result from a Secret's metadata. Returns `None` if there is none, or if the values have changed since
+    /// the check.
     pub fn of(metadata: &ObjectMeta) -> Option<Self> {
         let found = metadata.annotations.as_ref()?.get(RESULT)?;
         [Self::Accepted, Self::CutOver].into_iter().find(|it| it.text(metadata).as_ref() == Some(found))
     }
 
-    /// Records it in a target that has its [`HASH_ANNOTATION`] already.
+    /// Records this result in a target's metadata, which must already have its [`HASH_ANNOTATION`].
     pub fn write(self, metadata: &mut ObjectMeta) {
         let entry = self.text(metadata).map(|text| (RESULT.to_owned(), text));
         metadata.annotations.get_or_insert_default().extend(entry);
     }
 
+    /// Formats the value of [`RESULT`] for the values whose hash `metadata` has.
     fn text(self, metadata: &ObjectMeta) -> Option<String> {
         let name = match self {
             Self::Accepted => "accepted",

@@ -15,7 +15,7 @@ pub mod server;
 pub mod sessions;
 pub(crate) mod time;
 
-/// The label of the Secrets that Coffer keeps for itself. Its value says what one holds.
+/// The label of the Secrets that Coffer keeps for its own use. Its value says what the Secret holds.
 pub const INTERNAL_LABEL: &str = "coffer.dev/internal";
 
 /// Whether an object with these labels is Coffer's own. Searches, selectors, triggers and reports leave it out.
@@ -31,15 +31,16 @@ pub const OWNER_LABEL: &str = "reconcile.external-secrets.io/created-by";
 pub const HASH_ANNOTATION: &str = "reconcile.external-secrets.io/data-hash";
 /// The annotation of an ExternalSecret with the version of each remote key at the last sync, as a JSON object.
 pub const SOURCE_VERSIONS: &str = "coffer.dev/source-versions";
-/// The time of the last notification about an ExternalSecret. It is not copied to the target.
+/// The annotation of an ExternalSecret with the time of the last notification from its store. It is not copied to the
+/// target.
 pub const NOTIFIED: &str = "coffer.dev/notified-at";
 /// Deprecated, and without effect. It marks a Secret that had values before an ExternalSecret first wrote to it.
 pub const TAKEN_OVER: &str = "coffer.dev/taken-over";
 /// The start of the name of every [`provenance`] annotation.
 pub const PROVENANCE_PREFIX: &str = "coffer.dev/provenance-";
 
-/// The annotation of a target that records the last refresh by the ExternalSecret `name`. Several can merge into one
-/// Secret, so each has its own.
+/// Returns the name of the target's annotation that records the last refresh by the ExternalSecret `name`. Several
+/// ExternalSecrets can merge into one Secret, so each has its own.
 pub fn provenance(name: &str) -> String {
     format!("{PROVENANCE_PREFIX}{}", &crate::hash::text_hash(name)[..12])
 }
@@ -47,7 +48,8 @@ pub fn provenance(name: &str) -> String {
 /// The start of the name of every [`templates`] annotation.
 pub const TEMPLATES_PREFIX: &str = "coffer.dev/templates-";
 
-/// The annotation of a target with the hash of the `templateFrom` texts that the ExternalSecret `name` rendered.
+/// Returns the name of the target's annotation with the hash of the `templateFrom` templates that the ExternalSecret
+/// `name` rendered.
 ///
 /// It lets the operator notice an edit of those texts after a restart. Without it, the edit waits for the interval.
 pub fn templates(name: &str) -> String {

@@ -7,13 +7,14 @@ use serde_json::Value as Json;
 use super::names::Mistake;
 use crate::Labels;
 
-/// On an ExternalSecret: remote keys, or `KEY#PROPERTY`, with commas between them.
+/// On an ExternalSecret: the entries that a sync skips while the store lacks them, as a comma-separated list of remote
+/// keys or `KEY#PROPERTY`.
 pub const OPTIONAL: &str = "coffer.dev/optional";
 
-/// The most items without an entry that are reported for one object.
+/// The limit on warnings about unmatched items for one ExternalSecret.
 const MAX_REPORTED: usize = 10;
 
-/// The items of [`OPTIONAL`].
+/// The parsed items of an ExternalSecret's [`OPTIONAL`] annotation.
 #[derive(Debug, Default)]
 pub struct OptionalEntries<'a>(BTreeSet<&'a str>);
 
@@ -34,12 +35,12 @@ impl<'a> OptionalEntries<'a> {
     }
 }
 
-/// The item that names exactly this reference. `property` may be empty.
+/// Formats the item of [`OPTIONAL`] that names exactly `property` of the remote `key`. `property` may be empty.
 pub fn item(key: &str, property: &str) -> String {
     if property.is_empty() { key.to_owned() } else { format!("{key}#{property}") }
 }
 
-/// A warning for each item that matches no entry in the `spec` of an ExternalSecret.
+/// Returns a warning for each item of [`OPTIONAL`] that matches no entry in the ExternalSecret's `spec`.
 pub fn mistakes(annotations: &Labels, spec: &Json) -> Vec<Mistake> {
     if !annotations.contains_key(OPTIONAL) {
         return Vec::new();

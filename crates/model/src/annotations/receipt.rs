@@ -1,4 +1,4 @@
-//! What has become of the last request for a refresh, as a companion and a Rotation object have it.
+//! The outcome of the last request for a refresh, which both the companion Secret and the Rotation object store.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

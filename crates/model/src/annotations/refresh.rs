@@ -10,52 +10,54 @@ use crate::secret::Secret;
 #[derive(Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Record {
-    /// The UID of the ExternalSecret.
+    /// The UID of the ExternalSecret that wrote the Secret.
     pub uid: String,
-    /// The digest of its spec, if that generates values.
+    /// A digest of the ExternalSecret's spec, if the spec generates values.
     pub spec: String,
-    /// Its `syncedResourceVersion`.
+    /// The ExternalSecret's `syncedResourceVersion` at the refresh.
     pub version: String,
-    /// A hash of everything in it whose edit replaces generated values.
+    /// A hash of those parts of the ExternalSecret whose edit replaces the generated values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<String>,
     /// The time of the refresh.
     pub time: String,
-    /// The keys that were written.
+    /// The keys of the Secret that the refresh wrote.
     pub keys: Vec<String>,
-    /// The hash of their values.
+    /// The hash of the values of `keys`.
     pub hash: String,
-    /// The generator entries whose values appear unchanged in those keys, by index.
+    /// The locations of the generated values that appear unchanged in `keys`, by the index of their generator entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub generated: BTreeMap<String, Generated>,
-    /// The entries whose credentials may have been revoked once that ExternalSecret is gone.
+    /// The generator entries whose credentials may have been revoked once the ExternalSecret is deleted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revocable: BTreeSet<String>,
     /// Whether a periodic refresh was going to replace the values.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rotates: bool,
-    /// Whether an edit has stopped that periodic refresh since.
+    /// Whether a later edit of the ExternalSecret has stopped its periodic refresh.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
-    /// The keys that may have values which were made once, until a spec that refreshes has synced.
+    /// The keys whose values may have been generated only once. They stay listed until a spec that refreshes has
+    /// synced.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub once: BTreeSet<String>,
 }
 
 impl Record {
-    /// The record of the ExternalSecret `name`, unless it is absent or damaged.
+    /// Parses the record that the ExternalSecret `name` has left in `secret`. Returns `None` if it is absent or
+    /// damaged.
     pub fn of(secret: &Secret, name: &str) -> Option<Self> {
         serde_json::from_str(secret.annotation(&super::provenance(name))?).ok()
     }
 }
 
-/// Where the values of one generator entry are.
+/// Where in a Secret's data the values of one generator entry are stored.
 #[derive(Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Generated {
-    /// What tells the entry from others.
+    /// The identity that distinguishes this generator entry from the others.
     pub generator: String,
-    /// The key, offset and length of each value.
+    /// For each generated value, the Secret's key that contains it, and its offset and length there.
     pub values: BTreeMap<String, (String, usize, usize)>,
     /// The hash of the values.
     pub hash: String,

@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 /// The annotation on a pod, set by its node, that holds a [`Report`] as JSON.
 pub const ANNOTATION: &str = "node.coffer.dev/secrets";
 
-/// The type of the pod condition that reports the location of the volumes.
+/// The type of the pod condition in which the node reports where it has written the pod's volumes.
 pub const CONDITION: &str = "coffer.dev/SecretsMaterialized";
 
 /// The `resourceVersion` of a mount that the node can no longer update. Only a restart of the container replaces it.
 pub const UNKNOWN_VERSION: &str = "unknown";
 
-/// What one pod holds.
+/// The versions of the Secrets that the node has delivered to one pod.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// One entry for each use of a Secret, ordered.
+    /// One entry for each use of a Secret, sorted by [`Consumer::order`].
     pub consumers: Vec<Consumer>,
 }
 
@@ -26,30 +26,30 @@ pub struct Report {
 pub struct Consumer {
     /// The Secret's name.
     pub secret: String,
-    /// How it is used.
+    /// How the pod uses the Secret.
     pub kind: ConsumerKind,
-    /// The volume, the container (environment and subPath), or "" (pull credential).
+    /// The name of the volume, or of the container for variables and subPath mounts. It is "" for a pull credential.
     pub place: String,
-    /// For a subPath mount: the volume that it is of.
+    /// For a subPath mount: the name of the mounted volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub volume: String,
     /// For a subPath mount: the `subPath`, or the `subPathExpr` as it was written.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sub_path: String,
-    /// Where the files are on the node, for a volume.
+    /// For a volume: the directory on the node that has its files.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// The `resourceVersion` of the Secret whose content is held; "" when none is.
+    /// The `resourceVersion` of the Secret whose content the pod has, or "" if it has none.
     pub resource_version: String,
-    /// Whether what is held equals the newest that the node knows.
+    /// Whether the pod has the newest content that the node knows.
     pub state: ConsumerState,
-    /// Why it is not current, without any value.
+    /// Why the content is not current, or "". It never contains a secret value.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
 impl Consumer {
-    /// The key that identifies it in a report, and by which reports are sorted.
+    /// Returns the key that identifies this entry in a report, and by which the entries are sorted.
     pub fn order(&self) -> (&str, &str, &str, &str) {
         (&self.secret, &self.place, &self.volume, &self.sub_path)
     }
@@ -70,7 +70,7 @@ pub enum ConsumerKind {
 }
 
 impl ConsumerKind {
-    /// Whether a change of the Secret reaches it without a restart.
+    /// Whether a change of the Secret reaches this kind of consumer without a restart.
     pub fn follows_changes(self) -> bool {
         match self {
             Self::Volume | Self::PullCredential => true,
@@ -79,14 +79,14 @@ impl ConsumerKind {
     }
 }
 
-/// Whether it is the newest.
+/// Whether a consumer has the newest content of its Secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ConsumerState {
-    /// The newest content is held.
+    /// The consumer has the newest content.
     Current,
-    /// Older content is held.
+    /// The consumer has older content.
     Stale,
-    /// Nothing is held, because it failed.
+    /// The consumer has no content, because the delivery failed.
     Missing,
 }

@@ -1,4 +1,8 @@
-//! The settings of a rotation, and the companion Secret that has its progress and its values.
+//! The annotations that configure a rotation, and the record of its progress.
+//!
+//! An ExternalSecret that rotates has a *companion*: a Secret that stores the [`Rotation`] record and the replaced
+//! values. Each set of values that the target has had is a [`Generation`]. A *holder* is an object, such as a pod, that
+//! may still have a replaced value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,19 +18,21 @@ use super::sessions::Client;
 use super::{history, time};
 use crate::secret::SecretMap;
 
-/// On an ExternalSecret, with the value [`WHEN_UNUSED`]: each new value is a rotation.
+/// The annotation that turns rotations on. If an ExternalSecret has it with the value [`WHEN_UNUSED`], each new value
+/// starts a rotation.
 pub const RETIRE: &str = "coffer.dev/retire";
-/// The value of [`RETIRE`].
+/// The only valid value of [`RETIRE`]: a replaced credential is revoked once nothing holds it.
 pub const WHEN_UNUSED: &str = "when-unused";
 /// On an ExternalSecret: the time after which a replaced credential is revoked in spite of its holders, such as `72h`.
 pub const RETIRE_AFTER: &str = "coffer.dev/retire-after";
 /// On an ExternalSecret: the least time for which a replaced credential stays valid, such as `168h`.
 pub const KEEP_FOR: &str = "coffer.dev/keep-for";
-/// On an ExternalSecret, with the value "true": only an emergency refreshes, restarts or revokes anything.
+/// On an ExternalSecret, with the value "true": pauses its refreshes, restarts and revocations, except in an emergency.
 pub const PAUSED: &str = "coffer.dev/paused";
 /// On an ExternalSecret: the share of a credential's lifetime after which it is replaced, such as `67%`.
 pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
-/// On an ExternalSecret, with the value "true": every program reads its mounted files again.
+/// On an ExternalSecret, with the value "true": declares that all consumers reload mounted files, so that pods which
+/// only mount the Secret need no restart.
 pub const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 /// An item that begins with `?` names a holder or a credential that the request could not cover. The operator ignores it.
@@ -35,21 +41,21 @@ pub const REVOKE: &str = "coffer.dev/revoke";
 /// On an ExternalSecret: a request for a rotation, whose value is that of [`REVOKE`] or "". The operator removes it.
 /// If it accepts the request, the same write sets [`RETIRE`], [`REVOKE`] and [`FORCE_SYNC`].
 pub const ROTATE: &str = "coffer.dev/rotate";
-/// On an ExternalSecret: a time, whose change causes a refresh like any other edit.
+/// On an ExternalSecret: an annotation that is set to the current time to request a refresh, which any edit causes.
 pub const FORCE_SYNC: &str = "force-sync";
-/// On a companion: the number of the generation to restore. The operator removes it.
+/// On a companion: a request to restore the generation with this number. The operator removes the annotation.
 pub const UNDO: &str = "coffer.dev/undo";
-/// On a companion: its [`Rotation`].
+/// On a companion: the annotation that holds the [`Rotation`] as JSON.
 pub const RECORD: &str = "coffer.dev/rotation";
-/// The type of a companion.
+/// The Secret type of a companion.
 pub const COMPANION_TYPE: &str = "coffer.dev/previous-values";
 
 const SUFFIX: &str = ".previous";
 const MAX_NAME: usize = 253;
-/// The lifetime that a credential needs for an undo to prefer it to a later one.
+/// The remaining lifetime that an older credential needs for an undo to prefer it to a newer one.
 const UNDO_MARGIN_SECONDS: i64 = 600;
 
-/// The name of the companion of the ExternalSecret `name`.
+/// Returns the name of the companion Secret of the ExternalSecret `name`. A name that is too long is hashed.
 pub fn companion(name: &str) -> String {
     match name.len() + SUFFIX.len() <= MAX_NAME {
         true => format!("{name}{SUFFIX}"),
@@ -67,18 +73,18 @@ pub fn is_paused(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(PAUSED).is_some_and(|value| value == "true")
 }
 
-/// An item of [`Rotation::holders`], which is stored as `[NAMESPACE:]KIND/NAME`.
+/// The namespace and kind in an item of [`Rotation::holders`], which is stored as `[NAMESPACE:]KIND/NAME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HolderName<'a> {
-    /// The namespace, if it is not that of the record.
+    /// The holder's namespace, if it is not that of the rotation.
     pub namespace: Option<&'a str>,
-    /// The kind.
+    /// The holder's kind, such as `Deployment`.
     pub kind: &'a str,
 }
 
 impl<'a> HolderName<'a> {
-    /// Any text has a result, because a tenant can edit a record.
+    /// Parses `[NAMESPACE:]KIND/NAME`. It accepts any string, because a tenant can edit a record.
     pub fn parse(text: &'a str) -> Self {
         let start = text.split('/').next().unwrap_or_default();
         match start.split_once(':') {
@@ -87,12 +93,12 @@ impl<'a> HolderName<'a> {
         }
     }
 
-    /// Whether it only stores a value.
+    /// Whether the holder is a Secret or ConfigMap, which stores a value without using it.
     pub fn is_copy(self) -> bool {
         matches!(self.kind, "Secret" | "ConfigMap")
     }
 
-    /// Whether it runs with a value.
+    /// Whether the holder is a pod, or an object that runs pods.
     pub fn is_workload(self) -> bool {
         matches!(
             self.kind,
@@ -109,7 +115,7 @@ pub enum Stage {
     /// The new credential is being requested and checked.
     #[default]
     Issuing,
-    /// The target does not have it yet.
+    /// The target does not have the new credential yet.
     Delivering,
     /// The stale workloads are restarting.
     Rolling,
@@ -117,16 +123,16 @@ pub enum Stage {
     Verifying,
     /// The earlier credentials are being revoked.
     Retiring,
-    /// Nobody holds an earlier value, and those that can be revoked are.
+    /// Nothing holds an earlier value, and every earlier credential that can be revoked has been.
     Finished,
 }
 
 impl Stage {
-    /// In their order.
+    /// All stages, in the order in which a rotation passes through them.
     pub const ALL: [Self; 6] =
         [Self::Issuing, Self::Delivering, Self::Rolling, Self::Verifying, Self::Retiring, Self::Finished];
 
-    /// As in JSON.
+    /// Returns the stage's name as the record stores it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Issuing => "issuing",
@@ -164,12 +170,12 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Whether nothing of it is left to revoke.
+    /// Whether the operator has nothing left to revoke for a generation with this fate.
     pub fn has_ended(self) -> bool {
         matches!(self, Self::Revoked | Self::Unused)
     }
 
-    /// As in JSON.
+    /// Returns the fate's name as the record stores it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Current => "current",
@@ -181,25 +187,28 @@ impl Fate {
     }
 }
 
-/// The values in which a generation differed from the one that an undo has restored.
+/// Identifies the values that an undo has taken back, so that the operator notices when a refresh would deliver them
+/// again.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Undone {
+    /// The keys in which the undone generation differed from the restored one.
     keys: BTreeSet<String>,
+    /// The hash of the undone values of those keys.
     hash: String,
-    /// A digest of what asks for a refresh in the ExternalSecret, as of the undo.
+    /// A digest of the ExternalSecret's fields that request a refresh, at the time of the undo.
     #[serde(default)]
     pub request: String,
 }
 
 impl Undone {
-    /// `None` if they are equal.
+    /// Records how the `undone` values differ from the `restored` ones. Returns `None` if they are equal.
     pub fn new(undone: &SecretMap, restored: &SecretMap, request: String) -> Option<Self> {
         let keys = undone.keys().chain(restored.keys()).filter(|key| undone.get(*key) != restored.get(*key));
         let keys = BTreeSet::from_iter(keys.cloned());
         (!keys.is_empty()).then(|| Self { hash: Self::hash(&keys, undone), keys, request })
     }
 
-    /// Whether `values` has all of them again.
+    /// Whether `values` contains all the values that the undo has taken back.
     pub fn is_in(&self, values: &SecretMap) -> bool {
         self.hash == Self::hash(&self.keys, values)
     }
@@ -215,132 +224,141 @@ impl Undone {
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Generation {
-    /// It counts from 1.
+    /// The generation's number, counting from 1.
     pub number: u64,
-    /// What has become of it.
+    /// Whether the generation is current, still valid or revoked.
     pub fate: Fate,
-    /// When the operator first saw it in the target.
+    /// When the operator first saw these values in the target.
     #[serde(with = "time")]
     pub delivered: Timestamp,
-    /// The first expiry of its credentials.
+    /// The earliest expiry among the generation's credentials.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub expires: Option<Timestamp>,
-    /// The latest expiry that renewals can reach.
+    /// The time beyond which renewals cannot keep all of the generation's credentials valid.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub limit: Option<Timestamp>,
-    /// If renewals fail, the time from which one of its leases has little left.
+    /// While renewals fail, the time at which the first of the generation's leases is about to expire.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub lapsing: Option<Timestamp>,
-    /// The GeneratorStates of its credentials.
+    /// The names of the GeneratorStates of the generation's credentials.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub states: Vec<String>,
-    /// Those of `states` whose end the server has confirmed. The absence of a state shows nothing.
+    /// The entries of `states` whose revocation the server has confirmed. The deletion of a GeneratorState alone proves
+    /// nothing.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked: BTreeSet<String>,
-    /// Whether a workload has failed with it, or it was undone.
+    /// Whether a workload has failed with these values, or an undo has taken them back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failed: bool,
-    /// Whether it was replaced while workloads still ran with an earlier one, so that it may never have worked.
+    /// Whether the generation was replaced while workloads still ran with an earlier one, so that it may never have
+    /// worked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
-    /// Whether it has passed the login check.
+    /// Whether these values have passed the login check.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub logged_in: bool,
-    /// Whether the server had stopped accepting its predecessor by then.
+    /// Whether the server was found to reject the previous generation's values, so that every workload needs these at
+    /// once.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cut_over: bool,
-    /// When the sessions of earlier users stop delaying its rotation.
+    /// The time after which open sessions of earlier logins no longer delay the rotation to this generation.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub sessions_deadline: Option<Timestamp>,
-    /// The programs that have logged in with it after its last known holder had gone.
+    /// The programs that have logged in with these values after their last known holder had gone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<Client>,
-    /// When the operator has warned that [`RETIRE_AFTER`] will revoke it.
+    /// When the operator warned that [`RETIRE_AFTER`] will revoke this generation.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub warned: Option<Timestamp>,
-    /// When [`RETIRE_AFTER`] will revoke it.
+    /// When [`RETIRE_AFTER`] will revoke this generation in spite of its holders.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
-    /// While [`KEEP_FOR`] or its default keeps it valid, the end of that time.
+    /// While [`KEEP_FOR`] or its default keeps this replaced generation valid, the end of that period.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub kept_until: Option<Timestamp>,
-    /// Whether it has a credential that passed a login check in an earlier generation.
+    /// Whether the generation shares a credential with an earlier one that has passed the login check.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub inherits_check: bool,
     /// For the first generation, when its values were generated.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub generated: Option<Timestamp>,
-    /// When its successor was delivered. Earlier releases have not recorded that.
+    /// When the next generation was delivered. Records of earlier releases lack this field.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub replaced: Option<Timestamp>,
-    /// Whether its values stay for an undo until the next rotation, because nothing has tested their successor.
+    /// Whether the companion keeps these values for an undo until the next rotation, because nothing has tested their
+    /// successor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
-    /// Whether it has a credential that Coffer has not issued, but has recognized and will revoke.
+    /// Whether the generation has a credential that Coffer has not issued, but has recognized and will revoke.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_original: bool,
-    /// The earlier generation that had the same values.
+    /// The number of the earlier generation that had the same values, if this one restores them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
-    /// The [`Generation::created`] of that one.
+    /// The [`Generation::created`] time of the generation that `restores` names.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<Timestamp>,
-    /// For the current one, whether each key of its predecessor has another value. That outlasts the earlier values.
+    /// For each key that the previous generation had too, whether its value has changed. Only the current generation
+    /// has this map, which remains after the earlier values are deleted.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replaces: BTreeMap<String, bool>,
-    /// What an undo has taken back of it.
+    /// If an undo has taken this generation back, what identifies its values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone: Option<Undone>,
-    /// The operator's records in the target, which an undo puts back.
+    /// The operator's annotations on the target while it had these values. An undo restores them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
 
 impl Generation {
-    /// The current generation.
+    /// Creates a generation with the fate [`Fate::Current`].
     pub fn new(number: u64, delivered: Timestamp) -> Self {
         Self { number, delivered: time::whole(delivered), ..Self::default() }
     }
 
-    /// When its oldest credential was issued, or else when its values replaced others. `None` if they precede the record.
+    /// Returns when the generation's oldest credential was issued, or else when its values were generated or replaced
+    /// others. Returns `None` for values that are older than the record.
     pub fn created(&self) -> Option<Timestamp> {
         if self.restores.is_some() {
             return self.restored_from;
         }
-        let issued = self.credentials().and_then(|it| it.entries.values().map(|it| it.since).min());
+        let issued = self
+            .credentials()
+            .and_then(|record| record.entries.values().map(|credential| credential.since).min());
         issued.or(self.generated).or((1 < self.number).then_some(self.delivered))
     }
 
-    /// The start of the keys under which the companion has its values.
+    /// Returns the prefix of the keys under which the companion stores this generation's values.
     pub fn prefix(&self) -> String {
         format!("generation-{}.", self.number)
     }
 
-    /// Its values among the `data` of the companion.
+    /// Extracts this generation's values from the companion's `data`, under their original keys.
     pub fn values(&self, data: &SecretMap) -> SecretMap {
         let prefix = self.prefix();
         let own = data.iter().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
         own.map(|(key, value)| (key.to_owned(), value.clone())).collect()
     }
 
-    /// What the target has recorded about its credentials.
+    /// Returns the record of credentials that the target had together with these values, if it had one.
     pub fn credentials(&self) -> Option<Credentials> {
         let (_, text) = self.annotations.iter().find(|(name, _)| name.starts_with(credentials::PREFIX))?;
         serde_json::from_str(text).ok()
     }
 
-    /// Whether it has a credential that is not revoked, and whose GeneratorState is missing or from a backup or a clone.
+    /// Whether the generation has an unrevoked credential that this operator cannot revoke, because its GeneratorState
+    /// is missing or comes from a backup or a clone.
     pub fn has_foreign_credential(&self) -> bool {
         let named = self.credentials().unwrap_or_default();
         self.fate != Fate::Revoked && named.states().any(|name| !self.states.iter().any(|own| own == name))
     }
 
-    /// The clients whose sessions keep it from being revoked.
+    /// Returns the clients whose sessions keep this generation from being revoked.
     pub fn holding_clients(&self) -> impl Iterator<Item = &Client> {
         self.clients.iter().filter(|client| self.fate == Fate::Kept && client.holds_revocation())
     }
 
-    /// Whether an undo may put it back.
+    /// Whether an undo may restore this generation: its values are still kept, and have neither failed nor expired.
     pub fn is_restorable(&self, now: Timestamp) -> bool {
         (self.fate == Fate::Kept || self.spare)
             && !self.failed
@@ -360,30 +378,31 @@ pub struct ConsumerWarning {
 }
 
 impl ConsumerWarning {
-    /// `workload` is `KIND/NAME`.
+    /// Creates a warning about `workload`, which is given as `KIND/NAME`.
     pub fn new(workload: String, message: String) -> Self {
         Self { workload, message }
     }
 }
 
-/// The progress of the latest rotation of one ExternalSecret. It has no value.
+/// The record of the latest rotation of one ExternalSecret, which its companion stores. It contains no secret value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Rotation {
-    /// The name of the target.
+    /// The name of the Secret that the ExternalSecret writes.
     pub target: String,
     /// The ExternalSecret's `syncedResourceVersion` that this record reflects.
     pub synced: String,
     /// The first stage that has not ended.
     pub stage: Stage,
-    /// What that stage waits for, or "".
+    /// A description of what the current stage waits for, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub obstacle: String,
     /// Why the operator restarts nothing more for the current generation, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub halt: String,
-    /// `KIND/NAME` of the workload whose failure has caused the halt, or "". Earlier releases have not recorded that.
+    /// `KIND/NAME` of the workload whose failure has caused the halt, or "". Records of earlier releases lack this
+    /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_workload: Option<String>,
     /// Whether the rotation cannot end until a person acts.
@@ -392,23 +411,23 @@ pub struct Rotation {
     /// The version of the ExternalSecret whose refresh keeps failing or waits for a stuck rotation, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stuck_refresh: String,
-    /// The objects that may hold an earlier value.
+    /// The objects that may hold an earlier value, each as `[NAMESPACE:]KIND/NAME`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<String>,
-    /// Whether the last search has found no holder. A search that has failed names none either.
+    /// Whether the last search for holders has succeeded and found none. `holders` is also empty after a failed search.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub clear: bool,
-    /// Whether the namespace is isolated, so that no search finds a hand-made copy in another one.
+    /// Whether the namespace is isolated, so that a search cannot find a manual copy in another namespace.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub isolated: bool,
     /// The GeneratorStates that have ended since the last delivery without the server's confirmation.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed: BTreeSet<String>,
-    /// The last generation that was proven to be the only one in use, or 0.
+    /// The number of the last generation that was proven to be the only one in use, or 0.
     pub verified: u64,
-    /// The last generation that was current under [`RETIRE`], or 0.
+    /// The number of the last generation that was current while the ExternalSecret had [`RETIRE`], or 0.
     pub begun: u64,
-    /// The oldest comes first, and the current one last.
+    /// The recorded generations, from the oldest to the current one.
     pub generations: Vec<Generation>,
     /// When the operator will issue the next credential by itself.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
@@ -416,75 +435,80 @@ pub struct Rotation {
     /// The UIDs of the workloads that the unfinished rotation has restarted, so that each counts once.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub restarted: BTreeSet<String>,
-    /// If only [`KEEP_FOR`] or its default keeps earlier credentials valid, when the last of them is due.
+    /// If only [`KEEP_FOR`] or its default keeps earlier credentials valid, when the last of them may be revoked.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub kept_until: Option<Timestamp>,
-    /// The seconds of [`KEEP_FOR`], which outlast the removal of [`RETIRE`].
+    /// The value of [`KEEP_FOR`] in seconds. It is recorded so that it still applies after [`RETIRE`] is removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_for: Option<u64>,
-    /// Whether [`RETIRE`] was removed, and the rotations go on until the credentials from before have ended.
+    /// Whether [`RETIRE`] was removed, and rotations continue only until the credentials from before its removal have
+    /// ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
-    /// The copies that held the rotation until the search began to ignore revoked values.
+    /// The Secrets and ConfigMaps that may still contain an already revoked value, and no longer delay the rotation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revoked_copies: Vec<String>,
-    /// The last revocations, from the oldest.
+    /// The most recent revocations, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revocations: Vec<Revocation>,
-    /// Why no emergency could run now.
+    /// Why an emergency rotation could not run now, or `None` if it could.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emergency_obstacle: Option<EmergencyObstacle>,
-    /// Whether a stage is left while the ExternalSecret is paused.
+    /// Whether the ExternalSecret is paused while its rotation is unfinished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// The message of the Rotation if that needs a person although no stage is stuck, for those who read only this record.
+    /// The message of the Rotation object if that needs a person although no stage is stuck, or "". It serves programs
+    /// that read only this record.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stalled: String,
-    /// The consumers that read only the password when the last credential was issued.
+    /// The consumers that read the password but not the user name, as of the last issued credential.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub password_only: Vec<ConsumerWarning>,
-    /// The last request for a refresh. Earlier releases have not recorded that.
+    /// The last request for a refresh and its outcome. Records of earlier releases lack this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Receipt>,
-    /// The latest rotations, from the oldest.
+    /// The most recent rotations, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<history::Entry>,
 }
 
 impl Rotation {
-    /// The record of a companion, unless it is absent or damaged.
+    /// Parses the record in a companion's metadata. Returns `None` if it is absent or damaged.
     pub fn of(metadata: &ObjectMeta) -> Option<Self> {
         serde_json::from_str(metadata.annotations.as_ref()?.get(RECORD)?).ok()
     }
 
-    /// Without the operator's records, which have hashes of values. A report shows only this form.
+    /// Removes the operator's internal bookkeeping, which includes hashes of secret values. Reports show a record only
+    /// in this form.
     #[must_use]
     pub fn without_digests(mut self) -> Self {
         for generation in &mut self.generations {
-            (generation.annotations, generation.undone, generation.replaces) = Default::default();
+            generation.annotations.clear();
+            generation.undone = None;
+            generation.replaces.clear();
         }
         self.restarted.clear();
         self.revocations.clear();
         self
     }
 
-    /// The generation that the target has.
+    /// Returns the generation that the target has now.
     pub fn current(&self) -> Option<&Generation> {
         self.generations.last()
     }
 
-    /// The other generations.
+    /// Returns all generations but the current one, oldest first.
     pub fn previous(&self) -> &[Generation] {
         self.generations.split_last().map_or(&[], |(_, previous)| previous)
     }
 
-    /// Whether nobody holds another generation than the current one.
+    /// Whether the current generation was proven to be the only one in use.
     pub fn is_verified(&self) -> bool {
         self.current().is_some_and(|current| current.number == self.verified)
     }
 
-    /// The generation that an issued credential has replaced, and that Coffer leaves valid because it has not issued
-    /// it, such as a hand-made password.
+    /// Returns the replaced generation that stays valid because Coffer has not issued it and cannot revoke it, such as
+    /// a manually set password that an issued credential has replaced.
     pub fn left_valid(&self) -> Option<&Generation> {
         self.current().filter(|current| !current.states.is_empty() && !current.cut_over)?;
         let unissued = self.previous().iter().rfind(|it| it.states.is_empty() && !it.failed)?;
@@ -493,34 +517,41 @@ impl Rotation {
         (!is_revoked && !unissued.has_foreign_credential()).then_some(unissued)
     }
 
-    /// Whether the operator has nothing to do, except to revoke what it keeps for a time.
+    /// Whether the rotation has finished, or only waits for `kept_until` to revoke the earlier credentials.
     pub fn is_at_rest(&self) -> bool {
         self.stage == Stage::Finished || self.stage == Stage::Retiring && self.kept_until.is_some()
     }
 
-    /// `KIND/NAME` of the workload that has caused the halt, if one has.
+    /// Returns `KIND/NAME` of the workload whose failure has halted the restarts, if there is one.
     pub fn halted_by(&self) -> Option<&str> {
-        // Up to 0.1.1, only the start of the halt named it.
-        let released = || Some(self.halt.split_once(": ")?.0).filter(|start| !start.contains(' '));
-        self.failed_workload.as_deref().or_else(released).filter(|name| !name.is_empty())
+        // Releases up to 0.1.1 named the workload only at the start of the halt's message.
+        let from_message = || Some(self.halt.split_once(": ")?.0).filter(|start| !start.contains(' '));
+        self.failed_workload.as_deref().or_else(from_message).filter(|name| !name.is_empty())
     }
 
-    /// When the first generation that is not verified was delivered.
+    /// Returns when the rotation began: the delivery of the first unverified generation that replaced another, or else
+    /// that of the current one.
     pub fn started(&self) -> Option<Timestamp> {
         let first = self.generations.iter().skip(1).find(|it| self.verified < it.number);
         first.or(self.current()).map(|it| it.delivered)
     }
 
-    /// The generation that an undo restores.
+    /// Returns the generation that an undo would restore: normally the newest restorable one.
+    ///
+    /// If that one's rollout was interrupted, it may never have worked, so an older one that is certainly valid is
+    /// preferred.
     pub fn undoable(&self, now: Timestamp) -> Option<&Generation> {
-        let restorable = || self.previous().iter().rev().filter(|it| it.is_restorable(now));
+        let restorable = || self.previous().iter().rev().filter(|generation| generation.is_restorable(now));
         // A person may have disabled an older value of a store, but the operator keeps its own credentials valid.
-        let lasts = |it: &Generation| {
-            let end = it.limit.or(it.expires);
-            !it.states.is_empty()
+        let stays_valid = |generation: &Generation| {
+            let end = generation.limit.or(generation.expires);
+            !generation.states.is_empty()
                 && end.is_none_or(|end| UNDO_MARGIN_SECONDS < end.as_second() - now.as_second())
         };
+
         let latest = restorable().next()?;
-        restorable().find(|it| latest.interrupted && !it.interrupted && lasts(it)).or(Some(latest))
+        restorable()
+            .find(|older| latest.interrupted && !older.interrupted && stays_valid(older))
+            .or(Some(latest))
     }
 }

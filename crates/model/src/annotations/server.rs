@@ -1,4 +1,4 @@
-//! What the record of a rotation knows about the server of its credentials.
+//! The parts of a rotation's record that describe the server which accepts its credentials.
 
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -11,29 +11,30 @@ use super::time;
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Revocation {
-    /// The `spec.state` of its GeneratorState. It has no secret.
+    /// The `spec.state` of the credential's GeneratorState, which identifies it on the server. It contains no secret.
     pub mark: Json,
-    /// The UID of the ExternalSecret. In a copied or restored record, it is not the owner's.
+    /// The UID of the ExternalSecret that has revoked the credential. In a copied or restored record, it differs from
+    /// the UID of the record's owner.
     pub owner: String,
-    /// Whether an emergency has revoked it.
+    /// Whether an emergency rotation has revoked the credential.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leaked: bool,
-    /// Since when the server has been listing it again.
+    /// When the operator first saw the revoked credential on the server again, or `None` while it is absent.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub returned: Option<Timestamp>,
-    /// When its revocation was last repeated.
+    /// When the operator last repeated the revocation of the returned credential.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub repeated: Option<Timestamp>,
 }
 
-/// Why no emergency could run.
+/// Why an emergency rotation could not run if one were requested now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum EmergencyObstacle {
     /// The generator cannot log in as the administrator or cannot issue, for this reason.
     Administrator(String),
-    /// The leftover of this name has the only slot for a new credential.
+    /// The server has no slot for a new credential, because the unrecorded credential of this name occupies it.
     Leftover(String),
     /// The target has a credential whose GeneratorState, of this name, is missing or is a copy.
     LostRecord(String),

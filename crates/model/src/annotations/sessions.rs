@@ -11,30 +11,31 @@ use serde::{Deserialize, Serialize};
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Client {
-    /// The GeneratorState of the login. It is empty for a login that Coffer has not issued, and does not revoke.
+    /// The name of the login's GeneratorState. It is empty for a login that Coffer has not issued, and does not revoke.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub state: String,
-    /// Its address, as the server sees it.
+    /// The client's network address, as the server sees it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub address: String,
-    /// The name that it has given to the server.
+    /// The application name that the client has sent to the server.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub application: String,
     /// The pod of the rotation's namespace that had this address.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pod: String,
-    /// `KIND/NAME` of that pod's workload, or of the pod if it has none.
+    /// `KIND/NAME` of the workload that owns `pod`, or of the pod itself if it has no owner.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub workload: String,
-    /// Whether it uses a later login too, as a pooler or a gateway for several programs does.
+    /// Whether the client also uses a newer login, as a pooler or a gateway for several programs does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
-    /// For how long the operator has watched the server without seeing it use the login, in steps of five minutes.
+    /// How long the operator has watched the server without seeing this client use the login. It grows in steps of five
+    /// minutes.
     pub quiet_seconds: u64,
 }
 
 impl Client {
-    /// Whether it keeps a credential from being revoked.
+    /// Whether this client delays a revocation, which it does only for a login that Coffer has issued.
     pub fn holds_revocation(&self) -> bool {
         !self.state.is_empty()
     }

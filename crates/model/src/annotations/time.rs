@@ -11,11 +11,12 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     String::deserialize(deserializer)?.parse().map_err(|_| de::Error::custom("not an RFC 3339 time"))
 }
 
-/// Drops the part of `time` that an annotation would lose.
+/// Truncates `time` to whole seconds, so that it equals what is read back from an annotation.
 pub(crate) fn whole(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
+/// The same format for an `Option<Timestamp>`.
 pub(crate) mod optional {
     use coffer_types::time::{Timestamp, rfc3339};
     use serde::{Deserialize, Deserializer, Serialize as _, Serializer};

@@ -67,23 +67,27 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// A condition that changed at `last_transition_time`, which may be empty.
+    /// Creates a condition of the type `kind`, whose status is True if `holds`. `last_transition_time` may be empty.
     pub fn new(
         kind: &str,
         (holds, reason, message): (bool, &str, &str),
         last_transition_time: String,
     ) -> Self {
-        let status = if holds { "True" } else { "False" }.to_owned();
-        let (kind, reason, message) = (kind.to_owned(), reason.to_owned(), message.to_owned());
-        Self { kind, status, reason, message, last_transition_time }
+        Self {
+            kind: kind.to_owned(),
+            status: if holds { "True" } else { "False" }.to_owned(),
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            last_transition_time,
+        }
     }
 
-    /// The Ready condition among `conditions`.
+    /// Finds the condition of the type Ready.
     pub fn ready(conditions: &[Self]) -> Option<&Self> {
         conditions.iter().find(|condition| condition.kind == "Ready")
     }
 
-    /// Whether its status is True.
+    /// Whether the condition's status is True.
     pub fn holds(&self) -> bool {
         self.status == "True"
     }
@@ -123,7 +127,8 @@ pub(super) fn decoding(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// An object with exactly one member. The generator of the CRDs adds the members, which the providers declare.
+/// The schema of an object with exactly one member. The CRD generator adds the possible members, which the providers
+/// declare.
 pub(super) fn one_member(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "minProperties": 1, "maxProperties": 1})
 }

@@ -34,7 +34,8 @@ pub fn decode_partly<T: DeserializeOwned + Default>(fields: &Json) -> T {
     })
 }
 
-/// The API server drops null fields, but a manifest that is read from a file still has them.
+/// Removes null fields at every level. The API server drops them, but a manifest that is read from a file still has
+/// them.
 fn without_nulls(value: &Json) -> Json {
     match value {
         Json::Object(fields) => {

@@ -4,10 +4,10 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpecError {
-    /// `refreshInterval` is no duration, or is negative.
+    /// `refreshInterval` is not a duration.
     #[error("invalid refreshInterval: {0}")]
     RefreshInterval(String),
-    /// The length of a sync window is no duration.
+    /// The length of a sync window is not a duration.
     #[error("invalid syncWindows duration: {0}")]
     WindowDuration(String),
     /// A `generatorRef` names this group instead of that of the generators.

@@ -1,4 +1,4 @@
-//! ExternalSecret.
+//! The spec and status of an ExternalSecret, which writes values from stores and generators to a Secret.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::duration;
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(3600);
 /// ESO's message for a `dataFrom` entry with more than one of [`DataFrom::sources`].
 pub const SEVERAL_SOURCES: &str = "extract, find, or generatorRef cannot be set at the same time";
-/// Starts the message of a Ready condition that is true although the target lacks the values that were read.
+/// The start of the Ready condition's message when the sync succeeded, but the target is immutable and still has other
+/// values.
 pub const IMMUTABLE_KEPT: &str =
     "the immutable secret keeps other values and must be deleted to get the new ones";
 
@@ -239,10 +240,10 @@ struct Binding {
 }
 
 impl Spec {
-    /// The refresh interval. Zero means never.
+    /// Parses `refreshInterval`. Zero means that the values are never refreshed periodically.
     ///
     /// # Errors
-    /// If it is not a duration, or is negative.
+    /// If it is not a duration.
     pub fn interval(&self) -> Result<Duration, SpecError> {
         let interval =
             self.refresh_interval.as_deref().map_or(Ok(DEFAULT_INTERVAL), duration::parse_upstream);
@@ -251,7 +252,7 @@ impl Spec {
 }
 
 impl StoreRef {
-    /// Which store that is for an ExternalSecret in `namespace`.
+    /// Identifies the store that this reference means in an ExternalSecret of `namespace`.
     pub fn key(&self, namespace: &str) -> StoreKey {
         StoreKey::new(self.kind == "ClusterSecretStore", namespace, &self.name)
     }
@@ -281,12 +282,13 @@ impl Status {
         self.synced.split('-').next()?.parse().ok()
     }
 
-    /// The status of the Ready condition, or "".
+    /// Returns the status of the Ready condition, such as "True", or "" if there is no such condition.
     pub fn ready(&self) -> &str {
         Condition::ready(&self.conditions).map_or("", |ready| &ready.status)
     }
 }
 
+/// Deserializes `status.binding` as the name of the Secret.
 fn bound_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Binding::deserialize(deserializer).map(|binding| binding.name)
 }

@@ -43,7 +43,7 @@ pub const OWN_KINDS: &[(&str, &str)] = &[
     ("HttpCredential", "httpCredentialSpec"),
 ];
 
-/// The API group of a generator's kind.
+/// Returns the API group of the generator kind `kind`: [`OWN_GROUP`] for Coffer's kinds, and otherwise [`GROUP`].
 pub fn group_of(kind: &str) -> &'static str {
     if OWN_KINDS.iter().any(|(own, _)| *own == kind) { OWN_GROUP } else { GROUP }
 }
@@ -124,7 +124,7 @@ impl GeneratorRef {
 }
 
 impl ClusterSpec {
-    /// The spec that it holds under `passwordSpec`, `sshKeySpec` and so on.
+    /// Extracts the spec of the wrapped generator from the field for its kind, such as `passwordSpec`.
     ///
     /// # Errors
     /// If the field of its kind is not set.

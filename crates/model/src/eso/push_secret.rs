@@ -1,4 +1,4 @@
-//! PushSecret.
+//! The spec and status of a PushSecret, which writes values from the cluster to stores.
 
 use std::collections::BTreeMap;
 
@@ -162,6 +162,7 @@ pub struct DataTo {
     pub conversion_strategy: Conversion,
 }
 
+/// The error message for a `dataTo` rule that has both `remoteKey` and `rewrite`.
 pub const BUNDLE_REWRITE: &str = "remoteKey and rewrite are mutually exclusive: rewrite is only supported in per-key mode (without remoteKey)";
 
 /// Selects source keys. Defaults to all keys.
@@ -199,25 +200,30 @@ pub struct Status {
     pub conditions: Vec<Condition>,
 }
 
-/// The member of a pushed entry's `metadata` that holds Coffer's records. Upstream's CRD keeps unknown fields only there.
+/// The member of a pushed entry's `metadata` that holds Coffer's receipts for the values it wrote. `metadata` is the
+/// only part of the status in which upstream's CRD keeps unknown fields.
 pub const RECORDS: &str = "coffer.dev/receipts";
-/// The member that holds the receipts of values that were left in their stores, in the first entry that has records.
-/// Upstream would delete an entry of its own.
+/// The member of `metadata` that holds the receipts of values that are no longer pushed but were left in their stores.
+///
+/// It is stored in the first entry that has [`RECORDS`]. If such a value had an entry of its own, upstream's operator
+/// would delete the value.
 pub const SHELF: &str = "coffer.dev/left";
 
-/// `status.syncedPushSecrets`: entries by [`store_id`] and [`Entry::id`].
+/// The type of `status.syncedPushSecrets`: the pushed entries by [`store_id`], and then by [`Entry::id`].
 pub type Pushed = BTreeMap<String, BTreeMap<String, Entry>>;
 
+/// Returns `KIND/NAME`, the key of a store in [`Pushed`].
 pub fn store_id(store: &StoreKey) -> String {
     format!("{}/{}", store.kind(), store.name)
 }
 
 impl Entry {
-    /// The same entry with other options.
+    /// Returns a copy of this entry with other provider-specific options.
     pub fn with_metadata(&self, metadata: Option<Json>) -> Self {
         Self { route: self.route.clone(), metadata, conversion_strategy: self.conversion_strategy }
     }
 
+    /// Returns `REMOTE_KEY` or `REMOTE_KEY/PROPERTY`, the key of this entry in [`Pushed`].
     pub fn id(&self) -> String {
         let Destination { remote_key, property } = &self.route.remote_ref;
         if property.is_empty() { remote_key.clone() } else { format!("{remote_key}/{property}") }
@@ -225,7 +231,7 @@ impl Entry {
 }
 
 impl DataTo {
-    /// The entry that pushes `secret_key` to `remote_key`.
+    /// Builds the entry with which this rule pushes `secret_key` to `remote_key`.
     pub fn entry(&self, secret_key: &str, remote_key: String) -> Entry {
         Entry {
             route: Route {
@@ -237,7 +243,7 @@ impl DataTo {
         }
     }
 
-    /// Its one entry, if it pushes all keys together.
+    /// Returns the rule's only entry if it pushes all keys as one remote secret, and otherwise `None`.
     pub fn bundle(&self) -> Option<Entry> {
         (!self.remote_key.is_empty()).then(|| self.entry("", self.remote_key.clone()))
     }
@@ -248,7 +254,8 @@ impl StoreRef {
         self.kind == StoreKind::ClusterSecretStore
     }
 
-    /// Whether a dataTo rule with this reference writes to `store`.
+    /// Whether a `dataTo` rule with this reference writes to `store`, which has these `labels`. A name takes precedence
+    /// over a selector.
     pub fn means(&self, store: &StoreKey, labels: &Labels) -> bool {
         if self.name.is_some() { self.matches_name(store) } else { self.matches_labels(store, labels) }
     }
@@ -264,7 +271,7 @@ impl StoreRef {
 }
 
 impl Spec {
-    /// Checks the store references of dataTo.
+    /// Checks that each `dataTo` rule names a store of `secretStoreRefs`, or has a valid label selector.
     pub fn validate(&self) -> Result<(), SpecError> {
         for (index, rule) in self.data_to.iter().enumerate() {
             self.validate_rule(rule).map_err(|reason| SpecError::DataToStore { index, reason })?;
@@ -274,10 +281,10 @@ impl Spec {
 
     fn validate_rule(&self, rule: &DataTo) -> Result<(), String> {
         let target = rule.store_ref.as_ref().ok_or("storeRef is required")?;
-        let listed =
+        let is_listed =
             self.secret_store_refs.iter().any(|store| store.kind == target.kind && store.name == target.name);
         match (&target.name, &target.label_selector) {
-            (Some(_), _) if listed => Ok(()),
+            (Some(_), _) if is_listed => Ok(()),
             (Some(name), _) => Err(format!("storeRef {:?} not found in secretStoreRefs", name.0)),
             (None, Some(selector)) => {
                 selector.valid().map(drop).map_err(|error| format!("invalid labelSelector: {error}"))

@@ -62,25 +62,25 @@ pub struct Status {
     pub conditions: Vec<Condition>,
 }
 
-/// The identity of a store.
+/// Identifies one SecretStore or ClusterSecretStore.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 #[non_exhaustive]
 pub struct StoreKey {
-    /// Whether it is a ClusterSecretStore.
+    /// Whether the store is a ClusterSecretStore.
     pub cluster: bool,
-    /// Its namespace; "" for a cluster store.
+    /// The store's namespace, or "" for a ClusterSecretStore.
     pub namespace: String,
-    /// Its name.
+    /// The store's name.
     pub name: String,
 }
 
 impl StoreKey {
-    /// The store that `name` refers to from `namespace`.
+    /// Identifies the store that an object in `namespace` calls `name`. With `cluster`, the namespace is ignored.
     pub fn new(cluster: bool, namespace: &str, name: &str) -> Self {
         Self { cluster, namespace: if cluster { "" } else { namespace }.to_owned(), name: name.to_owned() }
     }
 
-    /// Its kind.
+    /// Returns `SecretStore` or `ClusterSecretStore`.
     pub fn kind(&self) -> &'static str {
         if self.cluster { "ClusterSecretStore" } else { "SecretStore" }
     }

@@ -101,7 +101,7 @@ pub enum SourceKind {
 }
 
 impl TemplateFrom {
-    /// The ConfigMap and the Secret that it names.
+    /// Returns the ConfigMap and the Secret from which this entry reads templates, where it names them.
     pub fn references(&self) -> impl Iterator<Item = (SourceKind, &TemplateSource)> {
         let both = [(SourceKind::ConfigMap, &self.config_map), (SourceKind::Secret, &self.secret)];
         both.into_iter().filter_map(|(kind, reference)| Some((kind, reference.as_ref()?)))
@@ -118,7 +118,8 @@ pub enum Section {
 }
 
 impl Section {
-    /// `None` if `target` is a path into a generic target.
+    /// Parses the `target` of a `templateFrom` entry, ignoring case. Returns `None` for anything else, such as a field
+    /// path of a generic target.
     pub fn parse(target: &str) -> Option<Self> {
         let names = [
             ("", Self::Data),
@@ -131,23 +132,24 @@ impl Section {
 }
 
 impl Template {
-    /// The ConfigMaps and Secrets that `templateFrom` names.
+    /// Returns the kinds and names of the ConfigMaps and Secrets that `templateFrom` reads.
     pub fn sources(&self) -> impl Iterator<Item = (SourceKind, &str)> {
         let references = self.template_from.iter().flat_map(TemplateFrom::references);
         references.map(|(kind, reference)| (kind, reference.name.as_str()))
     }
 
-    /// Whether the fetched values go into the Secret beside the rendered ones.
+    /// Whether the Secret gets the fetched values in addition to the rendered ones.
     pub fn keeps_fetched(&self) -> bool {
         self.merge_policy == "Merge" || (self.data.is_empty() && self.template_from.is_empty())
     }
 
-    /// Whether it may give the data key `key` its value.
+    /// Whether the template may produce the data key `key`. With `templateFrom`, any key is possible.
     pub fn may_render(&self, key: &str) -> bool {
         self.data.contains_key(key) || !self.template_from.is_empty()
     }
 
-    /// The checks that the controller repeats, so that a missing webhook does not bypass them.
+    /// Validates the template. The controller calls this too, so that a missing admission webhook does not bypass the
+    /// rules. `targets_secret` is false for a generic target.
     pub fn check(&self, targets_secret: bool) -> Result<(), SpecError> {
         let violations = self.violations(targets_secret);
         if !violations.is_empty() {
@@ -162,10 +164,12 @@ impl Template {
         }
     }
 
-    /// Uses of Secret types that the control plane fills or trusts, and of paths that could set such a type.
+    /// Returns a message for each use of a Secret type that the control plane fills or trusts, and for each field path
+    /// that could set such a type.
     pub(super) fn violations(&self, targets_secret: bool) -> Vec<String> {
         let mut errors = Vec::new();
         let targets = || self.template_from.iter().map(|from| from.target.as_str());
+
         if self.secret_type == SERVICE_ACCOUNT_TOKEN {
             if self.metadata.annotations.contains_key(SERVICE_ACCOUNT_NAME) {
                 errors.push(format!(
@@ -188,7 +192,7 @@ impl Template {
     }
 }
 
-/// The message for a `target` that is no [`Section`] of a Secret.
+/// Builds the error message for a `templateFrom` target that is not a [`Section`] of a Secret.
 pub fn invalid_target(target: &str) -> String {
     format!(
         "templateFrom target={target:?} is not allowed when targeting a Secret, must be one of \"Data\", \"Annotations\" or \"Labels\""

@@ -16,6 +16,7 @@ pub fn validate_external_secret(object: &Json) -> Result<(), String> {
     }
     let spec: Spec = super::decode(&object["spec"]).map_err(|error| error.to_string())?;
     spec.interval()?;
+
     let target = &spec.target;
     let mut errors: Vec<String> = Vec::new();
     errors.extend(policy_conflict(&target.deletion_policy, &target.creation_policy).map(str::to_owned));
@@ -26,14 +27,17 @@ pub fn validate_external_secret(object: &Json) -> Result<(), String> {
         errors.extend(template.violations(target.manifest.as_deref().is_none_or(Manifest::is_secret)));
     }
     errors.extend(spec.data_from.iter().flat_map(source_errors).map(str::to_owned));
+
     if matches!(target.deletion_policy.as_str(), "" | "Retain") {
         let mut seen = BTreeSet::new();
         let repeated = spec.data.iter().map(|entry| &entry.secret_key).filter(|key| !seen.insert(*key));
         errors.extend(repeated.map(|key| format!("duplicate secretKey found: {key}")));
     }
+
     if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
 }
 
+/// Returns the error message if a target's deletion policy and creation policy cannot be combined.
 fn policy_conflict(deletion: &str, creation: &str) -> Option<&'static str> {
     match (deletion, creation) {
         ("Delete", "Merge" | "None" | "CreateOrMerge") => Some(
@@ -46,16 +50,18 @@ fn policy_conflict(deletion: &str, creation: &str) -> Option<&'static str> {
     }
 }
 
-fn source_errors(entry: &DataFrom) -> impl Iterator<Item = &'static str> {
+/// Checks that a `dataFrom` entry names exactly one source.
+fn source_errors(entry: &DataFrom) -> Vec<&'static str> {
     let source = entry.source_ref.as_ref();
-    let empty = source.is_some_and(|source| source.generator_ref.is_none() && source.store_ref.is_none());
-    let rules = [
-        (1 < entry.sources(), SEVERAL_SOURCES),
-        (
-            entry.sources() == 0 && source.is_none(),
-            "either extract, find, or sourceRef must be set to dataFrom",
-        ),
-        (empty, "generatorRef or storeRef must be set when using sourceRef in dataFrom"),
-    ];
-    rules.into_iter().filter_map(|(violated, message)| violated.then_some(message))
+    let mut errors = Vec::new();
+    if 1 < entry.sources() {
+        errors.push(SEVERAL_SOURCES);
+    }
+    if entry.sources() == 0 && source.is_none() {
+        errors.push("either extract, find, or sourceRef must be set to dataFrom");
+    }
+    if source.is_some_and(|source| source.generator_ref.is_none() && source.store_ref.is_none()) {
+        errors.push("generatorRef or storeRef must be set when using sourceRef in dataFrom");
+    }
+    errors
 }

@@ -12,9 +12,9 @@ use serde::Deserialize;
 
 use super::SpecError;
 
-/// The wait when no window will ever open.
+/// How long a refresh is postponed if none of its `allow` windows will ever open.
 const RECHECK: Duration = Duration::from_secs(3600);
-/// Each refresh evaluates all windows. This many allow for several on each day of a year.
+/// The limit on windows, all of which each refresh evaluates. It allows for several on each day of a year.
 const MAX_WINDOWS: usize = 1000;
 /// A leap year and a common year, which between them have every length of every month.
 const SAMPLE_YEARS: [i32; 2] = [2000, 2001];
@@ -62,10 +62,11 @@ impl SyncWindows {
         self.kind == "allow" && !self.windows.is_empty() && self.windows.iter().all(never_occurs)
     }
 
-    /// How long a refresh that is due at `now` has to wait, or `None` if it may run.
+    /// Returns how long a refresh that is due at `now` has to wait, or `None` if it may run.
     pub fn blocked_for(&self, now: Timestamp) -> Option<Duration> {
         let now = now.as_second();
         let spans = self.windows.iter().filter_map(|window| window.current_or_next(now));
+
         let until = match self.kind.as_str() {
             "deny" => spans.filter(|(start, _)| *start <= now).map(|(_, end)| end + 1).max()?,
             "allow" if !self.windows.is_empty() => match spans.map(|(start, _)| start).min() {
@@ -79,8 +80,8 @@ impl SyncWindows {
 }
 
 impl Window {
-    /// The first and last second of the earliest occurrence that has not ended. As in ESO, an invalid schedule
-    /// never occurs.
+    /// Returns the first and last Unix second of the earliest occurrence that has not ended at `now`. As in ESO, an
+    /// invalid schedule never occurs.
     fn current_or_next(&self, now: i64) -> Option<(i64, i64)> {
         let length = seconds(&self.duration)?;
         let start = next_start(&self.schedule, now - length - 1)?;
@@ -88,11 +89,13 @@ impl Window {
     }
 }
 
-/// The first occurrence of a cron schedule in UTC after the Unix second `after`, unless it is invalid or has none.
+/// Returns the first occurrence of a cron schedule, in UTC, after the Unix second `after`. Returns `None` if the
+/// schedule is invalid or never occurs.
 pub fn next_start(schedule: &str, after: i64) -> Option<i64> {
     if let Some(period) = schedule.strip_prefix("@every ") {
         return Some(after + seconds(period)?.max(1));
     }
+
     let schedule = if schedule == "@midnight" { "@daily" } else { schedule };
     let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
     let cron = parser.sloppy_ranges(true).build().parse(schedule).ok().filter(|it| has_date(&it.pattern))?;
@@ -115,6 +118,7 @@ fn has_date(pattern: &CronPattern) -> bool {
     months.any(|month| SAMPLE_YEARS.into_iter().any(|year| matches_some_day(year, month)))
 }
 
+/// Parses a Go duration into whole seconds.
 fn seconds(text: &str) -> Option<i64> {
     duration::parse(text).ok().map(|nanoseconds| nanoseconds / 1_000_000_000)
 }
@@ -144,6 +148,8 @@ mod tests {
         }
     }
 
+    /// Each case has the kind and schedule of a two-hour window, a time on a Friday, and the seconds that a refresh
+    /// waits.
     #[test]
     fn a_window_includes_both_of_its_ends() {
         let cases = [

@@ -1,25 +1,27 @@
-//! The one table from a status to the result of `coffer rotate`.
+//! Derives the exit code of `coffer rotate` from a rotation's status, for every mode of the command.
 
 use super::reason::Reason;
 use super::{Shortfall, Status};
 
-/// What a mode of the command asks about a rotation.
+/// The question that one mode of `coffer rotate` answers with its exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Question {
-    /// A request without `--wait`, once the target has the new value.
+    /// Did the new value reach the target without a failed workload or an incomplete revocation? A request without
+    /// `--wait` asks this once the target has the value.
     Delivered,
-    /// `--wait`, once the operator has taken any request.
+    /// Does the rotation end successfully? `--wait` asks this repeatedly, once the operator has accepted any request.
     Finishes,
-    /// `--status` for one ExternalSecret.
+    /// Has the rotation ended successfully by now? `--status` asks this about a single ExternalSecret.
     Finished,
-    /// `--status` for a list. Only this question suits a status that was read from a Rotation object.
+    /// Is the Ready condition true? `--status` asks this about each item of a list. It is the only question that a
+    /// status read from a Rotation object can answer.
     Ready,
-    /// `--emergency --dry-run`.
+    /// Could an emergency rotation run now? `--emergency --dry-run` asks this.
     EmergencyPossible,
 }
 
-/// What a status knows beyond the Rotation object.
+/// The facts that [`Status::new`] takes from the record, and that the Rotation object does not store.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Detail {
     pub(super) reason: Reason,
@@ -32,13 +34,15 @@ pub(super) struct Detail {
 }
 
 impl Status {
-    /// `true` is the exit code 0, and `false` is 1. With `None`, the command goes on waiting.
+    /// Returns `Some(true)` if the command should exit with 0, `Some(false)` if with 1, and `None` if it should keep
+    /// waiting.
     pub fn answer(&self, question: Question) -> Option<bool> {
         let Detail { reason, is_finished, is_stuck, has_unconfirmed, is_emergency_possible, ref shortfall } =
             self.detail;
         let is_ready = self.holding("Ready").is_some();
         let leaves_valid = has_unconfirmed || shortfall.is_some();
         let is_broken = matches!(reason, Reason::LoginRejected | Reason::CredentialExpired);
+
         match question {
             Question::Ready => Some(is_ready),
             Question::EmergencyPossible => Some(is_emergency_possible),
@@ -49,12 +53,13 @@ impl Status {
         }
     }
 
-    /// What the last emergency has left valid.
+    /// Returns why the last emergency rotation may have left a leaked credential valid, if it has.
     pub fn shortfall(&self) -> Option<&Shortfall> {
         self.detail.shortfall.as_ref()
     }
 
-    /// The value of the metric `coffer_rotation_stuck`. Whoever has paused a rotation knows that it waits.
+    /// Whether a person has to act, which is the value of the metric `coffer_rotation_stuck`. A paused rotation does
+    /// not count, because whoever paused it knows that it waits.
     pub fn needs_person(&self) -> bool {
         self.holding(super::STALLED).is_some_and(|it| it.reason != format!("{:?}", Reason::Paused))
     }

@@ -1,29 +1,37 @@
-//! What an emergency asks for, and what it leaves valid. The request has both, so that it outlasts the command. Pure.
+//! The request for an emergency rotation, and the credentials that such a rotation leaves valid. Pure.
+//!
+//! The request is stored in an annotation. It also lists what cannot be revoked, so that this is still known after the
+//! command has exited.
 
 use std::fmt;
 
 use crate::Labels;
 use crate::annotations::rotation::{REVOKE, ROTATE};
 
-/// The holders that a request names.
+/// The limit on the entries of [`Emergency::unrevocable`] that are written to the annotation.
 const MAX_UNREVOCABLE: usize = 20;
-/// The start of an item that names a generation. No GeneratorState has such a name, so earlier operators ignore it.
+/// The prefix of an annotation's item that names a generation. No GeneratorState has such a name, so earlier operators
+/// ignore the item.
 const GENERATION: &str = "generation/";
 
-/// The request for an emergency. An ordinary rotation has the default.
+/// A request to replace leaked credentials and revoke them at once. The default value requests an ordinary rotation.
+///
+/// It is displayed as the value of the annotation [`ROTATE`].
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Emergency {
-    /// The GeneratorStates to revoke.
+    /// The names of the GeneratorStates whose credentials are to be revoked.
     pub states: Vec<String>,
     /// The leaked generations, if Coffer can revoke none of their values. Their holders are still restarted at once.
     pub generations: Vec<u64>,
-    /// The holders that may have a lease which nothing records, and the restored credentials.
+    /// Descriptions of what the request cannot revoke: holders that may have an unrecorded lease, and credentials that
+    /// were restored from a backup.
     pub unrevocable: Vec<String>,
 }
 
 impl Emergency {
-    /// The one that waits for the operator or was accepted last, unless a later request has removed it.
+    /// Parses the request in an ExternalSecret's annotations: the one that waits for the operator, or else the last
+    /// accepted one. Returns `None` if there is none, or if it names nothing that has leaked.
     pub fn of(annotations: &Labels) -> Option<Self> {
         let text = [ROTATE, REVOKE]
             .into_iter()
@@ -45,16 +53,15 @@ impl Emergency {
 
 impl fmt::Display for Emergency {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let doubts =
+        let unrevocable =
             self.unrevocable.iter().take(MAX_UNREVOCABLE).map(|it| format!("?{}", it.replace(',', " ")));
         let generations = self.generations.iter().map(|number| format!("{GENERATION}{number}"));
-        formatter.write_str(
-            &Vec::from_iter(self.states.iter().cloned().chain(generations).chain(doubts)).join(","),
-        )
+        let items = Vec::from_iter(self.states.iter().cloned().chain(generations).chain(unrevocable));
+        formatter.write_str(&items.join(","))
     }
 }
 
-/// What an emergency has left valid.
+/// Why a leaked credential may still be valid after an emergency rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Shortfall {

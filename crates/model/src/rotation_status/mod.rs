@@ -1,6 +1,7 @@
 //! The status of a Rotation object, which shows a companion's record to those who may not read Secrets.
 //!
-//! It has no value, no digest and no name from another namespace, so it copies no obstacle from that record.
+//! The status must contain no secret value, no digest of one and no name from another namespace. It therefore never
+//! copies the record's `obstacle`, which may name objects anywhere.
 
 mod answer;
 mod emergency;
@@ -24,9 +25,9 @@ use crate::eso::Condition;
 
 /// The API group of the kind Rotation.
 pub const GROUP: &str = "coffer.dev";
-/// Its version.
+/// The API version of the kind Rotation.
 pub const VERSION: &str = "v1alpha1";
-/// The condition that holds while a person has to act.
+/// The type of the condition that is true while a person has to act.
 pub const STALLED: &str = "Stalled";
 
 /// How old the credential of an ExternalSecret is, and how far its rotation has come.
@@ -111,44 +112,50 @@ impl From<Leftover> for ListedLeftover {
     }
 }
 
-/// What a [`Status`] takes from its ExternalSecret.
+/// The facts about an ExternalSecret that the [`Status`] of its rotation depends on.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Owner<'a> {
-    /// Its namespace.
+    /// The ExternalSecret's namespace.
     pub namespace: &'a str,
-    /// Its name.
+    /// The ExternalSecret's name.
     pub name: &'a str,
-    /// The name of its target.
+    /// The name of the Secret that the ExternalSecret writes.
     pub target: String,
-    /// Its Ready condition.
+    /// The ExternalSecret's Ready condition, if it has one.
     pub ready: Option<&'a Condition>,
-    /// Whether that has been false for so long that a retry is unlikely to help.
+    /// Whether the Ready condition has been false for so long that a retry is unlikely to help.
     pub has_lasting_failure: bool,
-    /// Whether its annotation pauses it.
+    /// Whether the annotation `coffer.dev/paused` pauses the ExternalSecret.
     pub is_paused: bool,
-    /// Whether it has an edit or a request that the record does not reflect yet.
+    /// Whether the ExternalSecret has an edit or a request that the rotation's record does not reflect yet.
     pub is_pending: bool,
-    /// What its last emergency has left valid.
+    /// The leaked credentials that the last emergency rotation could not revoke, if there are any.
     pub shortfall: Option<Shortfall>,
 }
 
 impl Status {
-    /// It has no leftovers, and its conditions have no times.
+    /// Computes the status from a companion's `record`. The caller adds the leftovers and the conditions' transition
+    /// times.
     pub fn new(owner: &Owner<'_>, record: &Rotation) -> Self {
-        let is_unconfirmed = |it: &Generation| it.states.iter().any(|name| record.unconfirmed.contains(name));
-        let valid = record.generations.iter().filter(|it| !it.fate.has_ended() || is_unconfirmed(it));
-        let credentials = Vec::from_iter(valid.map(|it| Credential {
-            generation: it.number,
-            state: it.fate,
-            delivered: it.delivered,
-            expires: it.limit,
-            failed: it.failed,
-        }));
+        let is_unconfirmed =
+            |generation: &Generation| generation.states.iter().any(|name| record.unconfirmed.contains(name));
+        let may_be_valid =
+            |generation: &&Generation| !generation.fate.has_ended() || is_unconfirmed(generation);
+        let credentials =
+            Vec::from_iter(record.generations.iter().filter(may_be_valid).map(|generation| Credential {
+                generation: generation.number,
+                state: generation.fate,
+                delivered: generation.delivered,
+                expires: generation.limit,
+                failed: generation.failed,
+            }));
 
+        // A request that the operator has not picked up yet already counts as the first stage of the next rotation.
         let is_waiting = owner.is_pending && !owner.is_paused && record.is_at_rest();
         let stage = if is_waiting { Stage::Issuing } else { record.stage };
         let reason = Reason::of(owner, record, stage);
+
         Self {
             conditions: reason.conditions(owner, record),
             reason: if reason == Reason::Rotated { String::new() } else { format!("{reason:?}") },
@@ -173,7 +180,7 @@ impl Status {
         }
     }
 
-    /// The condition of this type, if it holds.
+    /// Returns the condition of the type `kind` if its status is True.
     pub fn holding(&self, kind: &str) -> Option<&Condition> {
         self.conditions.iter().find(|it| it.kind == kind && it.holds())
     }

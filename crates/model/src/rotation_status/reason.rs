@@ -9,7 +9,7 @@ use crate::annotations::server::EmergencyObstacle;
 use crate::annotations::sessions::Client;
 use crate::eso::Condition;
 
-/// The names of the variants are the reasons of the conditions.
+/// The reason in a Rotation object's conditions. A variant's name is shown to users as it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reason {
     Rotated,
@@ -33,10 +33,12 @@ pub(super) enum Reason {
 }
 
 impl Reason {
+    /// Chooses the most urgent reason that applies to a rotation in `stage`. The arms are in order of precedence.
     pub(super) fn of(owner: &Owner<'_>, record: &Rotation, stage: Stage) -> Self {
-        let failure = owner.ready.filter(|it| !it.holds()).map(|it| it.reason.as_str());
+        let failure = owner.ready.filter(|ready| !ready.holds()).map(|ready| ready.reason.as_str());
         let holders = || record.holders.iter().map(|it| HolderName::parse(it));
         let is_at_rest = record.is_at_rest() && stage != Stage::Issuing;
+
         match failure {
             Some(REJECTED) => Self::LoginRejected,
             Some(EXPIRED) => Self::CredentialExpired,
@@ -58,21 +60,24 @@ impl Reason {
         }
     }
 
-    /// Exactly one of them holds, as Flux's health checks expect.
+    /// Builds the conditions Ready, Reconciling and Stalled. Exactly one of them is true, as Flux's health checks
+    /// expect.
     pub(super) fn conditions(self, owner: &Owner<'_>, record: &Rotation) -> Vec<Condition> {
-        let holding = match self {
+        let true_kind = match self {
             Self::Rotated | Self::Keeping => "Ready",
             Self::Paused if record.is_at_rest() => "Ready",
             Self::InProgress => "Reconciling",
             Self::RefreshFailed if !record.stuck && !owner.has_lasting_failure => "Reconciling",
             _ => STALLED,
         };
+
         let reason = format!("{self:?}");
         let message = self.message(owner, record);
-        let condition = |kind| Condition::new(kind, (kind == holding, &reason, &message), String::new());
+        let condition = |kind| Condition::new(kind, (kind == true_kind, &reason, &message), String::new());
         ["Ready", "Reconciling", STALLED].map(condition).into()
     }
 
+    /// The message of the conditions, which names the problem and the command that shows more about it.
     fn message(
         self,
         Owner { namespace, name, shortfall, ready, .. }: &Owner<'_>,
@@ -80,6 +85,7 @@ impl Reason {
     ) -> String {
         let describe = format!("kubectl describe -n {namespace} externalsecret/{name}");
         let status = format!("coffer rotate -n {namespace} es/{name} --status");
+
         match self {
             Self::Rotated => match record.left_valid() {
                 Some(generation) => format!(
@@ -100,16 +106,18 @@ impl Reason {
             Self::InProgress => "a rotation is under way".to_owned(),
             Self::Paused => "the annotation coffer.dev/paused stops its rotations".to_owned(),
             Self::RefreshFailed => format!("the ExternalSecret cannot be refreshed; see: {describe}"),
-            // That condition names only workloads of the same namespace.
+            // The ExternalSecret's message is safe to copy, because it names only workloads of the same namespace.
             Self::ConsumerWouldFail => ready.map(|it| it.message.clone()).unwrap_or_default(),
             Self::LoginRejected => format!("the server rejects the current credential; see: {describe}"),
             Self::CredentialExpired => format!("the current credential has expired; see: {describe}"),
             Self::WorkloadFailed => format!("a workload has failed with the new value; see: {status}"),
             Self::PodHasOldValue => format!(
                 "{} may have an old value; restart or delete the pods, or see: {status}",
-                holders(record)
+                describe_holders(record)
             ),
-            Self::CopyHasOldValue => format!("{} may have an old value; see: {status}", holders(record)),
+            Self::CopyHasOldValue => {
+                format!("{} may have an old value; see: {status}", describe_holders(record))
+            }
             Self::OldLoginInUse => {
                 let client = holding_client(record).map(Client::to_string).unwrap_or_default();
                 format!("{client} still logs in with an old credential; see: {status}")
@@ -135,12 +143,14 @@ impl Reason {
     }
 }
 
+/// Returns the first client whose sessions keep a replaced credential from being revoked.
 fn holding_client(record: &Rotation) -> Option<&Client> {
     record.previous().iter().flat_map(Generation::holding_clients).next()
 }
 
-/// Names only the holders that are certainly in the same namespace.
-fn holders(record: &Rotation) -> String {
+/// Lists the holders of old values for a message. It names only those that are certainly in the rotation's namespace,
+/// and counts the rest.
+fn describe_holders(record: &Rotation) -> String {
     let is_local = |text: &&str| {
         let holder = HolderName::parse(text);
         holder.namespace.is_none() && (holder.is_workload() || holder.is_copy())
@@ -160,6 +170,8 @@ mod tests {
     use super::super::{Question, Status};
     use super::*;
 
+    /// The status of `record`, for an ExternalSecret whose Ready condition is false for the reason `failure`, or true
+    /// if that is "".
     fn status(record: Json, failure: &str) -> Status {
         let ready = Condition::new("Ready", (failure.is_empty(), failure, ""), String::new());
         let owner = Owner { ready: Some(&ready), ..Owner::default() };
@@ -188,6 +200,8 @@ mod tests {
         }
     }
 
+    /// Each expected string has one character per question, in the order Delivered, Finishes, Finished, Ready and
+    /// EmergencyPossible. It is the exit code, or `-` if the command keeps waiting.
     #[test]
     fn each_mode_of_the_command_has_its_exit_code() {
         use Question::*;

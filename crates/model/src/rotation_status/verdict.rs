@@ -1,26 +1,29 @@
-//! The verdict of a status, which the operator also notes in the record for those who read no Rotation object.
+//! A one-word summary of a rotation's status.
+//!
+//! The operator also stores its inputs in the companion's record, for programs that do not read the Rotation object.
 
 use super::{STALLED, Status};
 use crate::annotations::rotation::Rotation;
 
-/// Whether a rotation needs a person. Trace and the console show this, and read none of its inputs.
+/// The state of a rotation, reduced to whether it needs a person. `coffer trace` and the console show this instead of
+/// interpreting the record themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// No stage is left, apart from a wait for a date.
+    /// The rotation has finished, or only waits for the date on which it may revoke an old credential.
     Ready,
     /// The operator is at work on a stage.
     InProgress,
-    /// A stage is left, and a person has paused the ExternalSecret.
+    /// The rotation is unfinished, and a person has paused the ExternalSecret.
     Paused,
     /// A stage cannot end until a person acts.
     Stuck,
-    /// A person has to act on something that holds no stage, such as an unconfirmed revocation.
+    /// A person has to act on something that blocks no stage, such as an unconfirmed revocation.
     Stalled,
 }
 
 impl Verdict {
-    /// The verdict that the operator has noted in `record`.
+    /// Derives the verdict from a `record` that the operator has updated with [`Status::note_in`].
     pub fn of(record: &Rotation) -> Self {
         if record.stuck {
             Self::Stuck
@@ -35,19 +38,20 @@ impl Verdict {
         }
     }
 
-    /// The same as [`Status::needs_person`], and so as the metric `coffer_rotation_stuck`.
+    /// Whether a person has to act. This agrees with [`Status::needs_person`] and the metric `coffer_rotation_stuck`.
     pub fn needs_person(self) -> bool {
         matches!(self, Self::Stuck | Self::Stalled)
     }
 }
 
 impl Status {
-    /// Notes in the `record` from which this status was computed what [`Verdict::of`] needs.
+    /// Sets the fields `paused` and `stalled` of the `record` from which this status was computed, so that
+    /// [`Verdict::of`] can work from the record alone.
     pub fn note_in(&self, record: &mut Rotation) {
         let stalled = self.holding(STALLED);
         record.paused = stalled.is_some() && !self.needs_person();
 
-        // The obstacle of a stuck stage says more.
+        // A stuck record needs no message here, because its `obstacle` is more specific.
         let stalled = stalled.filter(|_| !record.paused && !record.stuck);
         record.stalled = stalled.map(|it| it.message.clone()).unwrap_or_default();
     }

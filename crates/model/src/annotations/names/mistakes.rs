@@ -13,25 +13,25 @@ const MAX_SHOWN_BYTES: usize = 317;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Mistake {
-    /// Whether it is a label or an annotation.
+    /// Whether the mistake is in a label or in an annotation.
     pub form: Form,
-    /// Its name, as it was typed.
+    /// The name of the label or annotation, as it was typed.
     pub name: String,
-    /// Whether it stops the work on its object. Otherwise it has no effect.
+    /// Whether the mistake stops the work on its object. Otherwise the label or annotation merely has no effect.
     pub is_error: bool,
     /// What is wrong.
     pub message: String,
-    /// What to do, unless the message says that.
+    /// How to fix the mistake, or `None` if the message already says so.
     pub remedy: Option<String>,
 }
 
 impl Mistake {
-    /// An annotation that stops the work on its object.
+    /// Creates the error for an annotation that stops the work on its object.
     pub fn invalid_annotation(name: &str, message: String) -> Self {
         Self { form: Form::Annotation, name: name.to_owned(), is_error: true, message, remedy: None }
     }
 
-    /// An annotation that has no effect, in whole or in part.
+    /// Creates the warning for an annotation that has no effect, in whole or in part.
     pub fn ineffective_annotation(name: &str, message: String, remedy: &str) -> Self {
         Self { is_error: false, remedy: Some(remedy.to_owned()), ..Self::invalid_annotation(name, message) }
     }
@@ -46,7 +46,8 @@ impl fmt::Display for Mistake {
     }
 }
 
-/// The mistakes in the names that an object of `kind` has for Coffer.
+/// Finds the labels and annotations of an object of `kind` that are meant for Coffer, but are unknown, misplaced or
+/// invalid.
 pub fn mistakes(kind: Kind, labels: &Labels, annotations: &Labels) -> Vec<Mistake> {
     let annotations =
         annotations.iter().map(|(name, value)| Entry { kind, form: Form::Annotation, name, value });
@@ -91,13 +92,17 @@ impl Entry<'_> {
         })
     }
 
+    /// Reports an ExternalSecret's annotation that would be a setting if it had the domain `coffer.dev`.
     fn lacks_domain(self) -> Option<Mistake> {
         let is_place_of_settings = self.kind == Kind::ExternalSecret && self.form == Form::Annotation;
         let setting = setting_without_domain(self.name).filter(|_| is_place_of_settings)?;
         Some(self.without_effect("has no effect", format!("did you mean {}?", setting.name)))
     }
 
-    /// Coffer keeps its records on objects of many kinds, so one is out of place only where people set the settings.
+    /// Whether the name of `row` may occur on this kind of object.
+    ///
+    /// Coffer writes its own names on objects of many kinds, so one of them counts as misplaced only on an
+    /// ExternalSecret or PushSecret.
     fn may_have(self, row: &Name) -> bool {
         let has_settings = matches!(self.kind, Kind::ExternalSecret | Kind::PushSecret);
         row.kinds.contains(&self.kind) || row.writer == Writer::Coffer && !has_settings
@@ -126,7 +131,10 @@ impl Entry<'_> {
         }
     }
 
-    /// In a file, `name=value` or `name:value` is one key, so the name is shown only as far as it is valid.
+    /// Returns "the label NAME" or "the annotation NAME" for a message.
+    ///
+    /// In a file, a mistyped `name=value` or `name:value` is one key, so the name is cut at its first invalid character
+    /// to hide the value.
     fn subject(self) -> String {
         let is_valid = |character: &char| character.is_ascii_alphanumeric() || "./-_".contains(*character);
         let shown = String::from_iter(self.name.chars().take_while(is_valid).take(MAX_SHOWN_BYTES));
@@ -134,6 +142,7 @@ impl Entry<'_> {
     }
 }
 
+/// Lists `kinds` for a message, as in "a Secret or a ConfigMap".
 fn described(kinds: &[Kind]) -> String {
     let nouns = kinds.iter().map(|kind| match kind {
         Kind::ExternalSecret => "an ExternalSecret",

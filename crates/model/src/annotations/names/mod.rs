@@ -25,13 +25,13 @@ use self::values::Syntax;
 /// The names under one heading of the manual.
 #[non_exhaustive]
 pub struct Section {
-    /// The heading.
+    /// The heading of the section in the manual.
     pub title: &'static str,
-    /// The rows of its table.
+    /// The rows of the section's table.
     pub names: &'static [Name],
 }
 
-/// The whole table.
+/// Every name under `coffer.dev`, grouped as in the manual.
 pub static SECTIONS: [Section; 9] = [
     Section { title: "Names that you set", names: settings::SETTINGS },
     Section { title: "Names that commands set", names: settings::REQUESTS },
@@ -44,7 +44,7 @@ pub static SECTIONS: [Section; 9] = [
     Section { title: "Names without effect", names: records::RETIRED },
 ];
 
-/// One row of the table.
+/// The description of one label, annotation or other name under `coffer.dev`.
 #[non_exhaustive]
 pub struct Name {
     /// The name. A final `HASH` stands for any ending.
@@ -53,9 +53,10 @@ pub struct Name {
     pub writer: Writer,
     /// What the name is, such as an annotation or a label.
     pub form: Form,
-    /// The kinds on which Coffer reads the name. A record lists only ExternalSecrets and PushSecrets here.
+    /// The kinds on which Coffer reads the name. For a name that Coffer writes itself, this lists at most
+    /// ExternalSecrets and PushSecrets.
     pub kinds: &'static [Kind],
-    /// The parser of its value, if a person writes that.
+    /// The valid values, for a name that a person sets.
     pub syntax: Option<&'static Syntax>,
     /// Whether a new value of this annotation requests new generated values.
     pub requests_value: bool,
@@ -69,15 +70,15 @@ pub struct Name {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Writer {
-    /// A person, in a manifest.
+    /// A person sets the name in a manifest.
     Person,
-    /// A command, to carry a request to a controller.
+    /// A `coffer` command sets the name to send a request to a controller.
     Command,
-    /// Coffer, as one of its records.
+    /// Coffer sets the name to record its own state.
     Coffer,
 }
 
-/// What a name is.
+/// Whether a name is an annotation, a label or something else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Form {
@@ -85,7 +86,7 @@ pub enum Form {
     Annotation,
     /// A label.
     Label,
-    /// Anything else, such as a finalizer, as the manual calls it.
+    /// Anything else. The string is the manual's term for it, such as "finalizer".
     Other(&'static str),
 }
 
@@ -130,12 +131,12 @@ impl Kind {
     }
 }
 
-/// The names that a person sets.
+/// Returns the rows of the labels and annotations that a person sets.
 pub fn settings() -> &'static [Name] {
     settings::SETTINGS
 }
 
-/// The row of `name`, which has to be spelled exactly.
+/// Finds the table's row for `name`, which has to be spelled exactly.
 pub fn find(name: &str) -> Option<&'static Name> {
     let mut rows = SECTIONS.iter().flat_map(|section| section.names);
     rows.find(|row| match row.name.strip_suffix("HASH") {
@@ -146,8 +147,8 @@ pub fn find(name: &str) -> Option<&'static Name> {
 
 /// Whether a new value of the annotation `name` requests new generated values, unless a deployment tool has set it.
 ///
-/// Other people's annotations do, as in the External Secrets Operator. A name that is meant for Coffer does only if its
-/// row says so, which makes a typing mistake harmless.
+/// Annotations of other domains do, as in the External Secrets Operator. A name that is meant for Coffer does only if
+/// its row says so, which makes a typing mistake harmless.
 pub fn requests_value(name: &str) -> bool {
     if is_meant_for_coffer(name) {
         return find(name).is_some_and(|row| row.requests_value);

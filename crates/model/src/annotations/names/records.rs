@@ -19,6 +19,7 @@ const fn label(name: &'static str, location: &'static str, description: &'static
     Name { form: Form::Label, ..annotation(name, location, description) }
 }
 
+/// Builds the row of a name that is neither a label nor an annotation. `form` is what the manual calls it.
 const fn other(
     form: &'static str,
     name: &'static str,

@@ -8,6 +8,7 @@ use crate::annotations::rotation::{
     FILES_REREAD, KEEP_FOR, PAUSED, REFRESH_AT, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, UNDO,
 };
 
+/// The defaults for a row of [`SETTINGS`].
 const SETTING: Name = Name {
     name: "",
     writer: Writer::Person,
@@ -19,6 +20,7 @@ const SETTING: Name = Name {
     description: "",
 };
 
+/// The defaults for a row of [`REQUESTS`].
 const REQUEST: Name = Name { writer: Writer::Command, ..SETTING };
 
 pub(super) const SETTINGS: &[Name] = &[
@@ -70,7 +72,7 @@ pub(super) const SETTINGS: &[Name] = &[
         description: "You confirm that a restored [generated token](../syncing/generators.md) still works.",
         ..SETTING
     },
-    // The operator treats the addition of this one as a request if a generator calls a service.
+    // If a generator calls a service, the operator treats the addition of this annotation as a request for a new value.
     Name {
         name: RETIRE,
         kinds: &[Kind::ExternalSecret],

@@ -7,9 +7,9 @@ use super::{Kind, Name};
 
 const DOMAIN: &str = "coffer.dev";
 const PRODUCT: &str = "coffer";
-/// The most letters by which a mistyped setting differs. Two swapped letters count as one.
+/// The largest edit distance at which a name counts as a mistyped setting. Two swapped letters count as one edit.
 const MAX_DISTANCE: usize = 2;
-/// A longer name is far from every setting, and is not compared.
+/// The length of the longest name that is compared. A longer one cannot be close to any setting.
 const MAX_COMPARED_BYTES: usize = 64;
 
 /// Whether `name` is in Coffer's domain, or is a setting with a mistake in that domain, such as `cofer.dev/paused`.
@@ -29,7 +29,8 @@ pub(super) fn setting_without_domain(name: &str) -> Option<&'static Name> {
     settings.find(|setting| setting.name.split_once('/').is_some_and(|(_, rest)| rest == bare))
 }
 
-/// The setting that is nearest to `name`. Among equally near ones, those that apply to `kind` come first.
+/// Finds the setting of which `name` is most likely a misspelling. Among equally close ones, it prefers one that
+/// applies to `kind`.
 pub(super) fn intended_setting(name: &str, kind: Kind) -> Option<&'static Name> {
     if MAX_COMPARED_BYTES < name.len() {
         return None;
@@ -45,7 +46,7 @@ pub(super) fn intended_setting(name: &str, kind: Kind) -> Option<&'static Name> 
         .map(|(_, setting)| setting)
 }
 
-/// Replaces a domain such as `coffer.io` or `coffer`.
+/// Replaces a mistaken domain such as `coffer.io` or `coffer` with `coffer.dev`.
 fn with_usual_domain(name: &str) -> String {
     match name.split_once('/') {
         Some((domain, rest)) if domain.split('.').next() == Some(PRODUCT) => format!("{DOMAIN}/{rest}"),
@@ -53,7 +54,8 @@ fn with_usual_domain(name: &str) -> String {
     }
 }
 
-/// Spares nearly all annotations of other programs the comparison with each setting.
+/// Whether `name` contains or starts with something like "coffer". This cheap filter keeps most annotations of other
+/// programs from being compared with every setting.
 fn may_name_coffer(name: &str) -> bool {
     name.contains(PRODUCT)
         || name.get(..PRODUCT.len()).is_some_and(|start| osa_distance(start, PRODUCT) <= MAX_DISTANCE)

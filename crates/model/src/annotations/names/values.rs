@@ -9,9 +9,11 @@ use crate::annotations::rotation::WHEN_UNUSED;
 use crate::duration;
 use crate::eso::windows::next_start;
 
-/// A shorter deadline would end before a rollout and its searches.
+/// The smallest `coffer.dev/retire-after`. A shorter deadline would pass before a rollout and the searches for holders
+/// end.
 const MIN_DEADLINE: Duration = Duration::from_secs(60);
-/// A server is surveyed at least this often, because a login that nobody has marked for a week counts as overdue.
+/// The largest `coffer.dev/check-interval`. The operator marks its logins on the server during these checks, and a
+/// login that nobody has marked for a week counts as overdue.
 pub const MAX_CHECK_INTERVAL: Duration = Duration::from_hours(24);
 const MIN_WINDOW: Duration = Duration::from_secs(60);
 const MAX_WINDOW_BYTES: usize = 256;
@@ -19,7 +21,7 @@ const MAX_WINDOW_BYTES: usize = 256;
 /// The values that a setting accepts.
 #[non_exhaustive]
 pub struct Syntax {
-    /// Completes the sentence "the annotation must be".
+    /// A description of the valid values, which completes the sentence "the annotation must be".
     pub expected: &'static str,
     /// Whether a value is valid.
     pub accepts: fn(&str) -> bool,
@@ -60,7 +62,7 @@ pub(super) const WORKLOADS: Syntax = lenient("a list of KIND/NAME, separated by 
 pub(super) const SECRETS: Syntax =
     lenient("a list of names, separated by commas", |text| !text.contains(['/', ':', ';']));
 pub(super) const UID: Syntax = lenient("the UID of the ExternalSecret", |text| text.contains('-'));
-/// Only the spec shows which items are valid, so the validator compares them with it.
+/// The syntax of `coffer.dev/optional`. It accepts anything, because only the spec shows which items are valid.
 pub(super) const ENTRIES: Syntax = lenient("a list of KEY or KEY#PROPERTY, separated by commas", |_| true);
 pub(super) const NAMESPACE: Syntax =
     strict("the name of a namespace", |text| is_dns1123_label(text).is_empty());
@@ -68,33 +70,37 @@ pub(super) const IDENTITY: Syntax =
     strict("a ServiceAccount and an audience, such as \"shop audience=openbao\"", |text| {
         generators::identity(text).is_some()
     });
-/// Only the providers know the dialect of these paths, so the operator's validator adds the parser.
+/// The syntax of `coffer.dev/expires`. Only the providers know the JSONPath dialect, so the operator's validator does
+/// the full check.
 pub(super) const JSON_PATH: Syntax =
     strict("a JSONPath, such as \"$.expires_in\"", |text| text.starts_with('$'));
-/// Only the operator knows the protocols of a login check, so its validator adds the parser.
+/// The syntax of `coffer.dev/check-login`. It accepts anything, because only the operator's validator knows the
+/// protocols.
 pub(super) const LOGIN: Syntax = strict("a URL and options", |_| true);
 
-/// The value of `coffer.dev/retire-after`.
+/// Parses the value of `coffer.dev/retire-after`, a duration of at least one minute.
 pub fn retire_after(text: &str) -> Option<Duration> {
     duration::parse(text).filter(|deadline| MIN_DEADLINE <= *deadline)
 }
 
-/// The value of `coffer.dev/check-interval`.
+/// Parses the value of `coffer.dev/check-interval`, a duration of at most [`MAX_CHECK_INTERVAL`].
 pub fn check_interval(text: &str) -> Option<Duration> {
     duration::parse(text).filter(|interval| *interval <= MAX_CHECK_INTERVAL)
 }
 
-/// The percentage in `coffer.dev/refresh-at`.
+/// Parses the value of `coffer.dev/refresh-at`, a percentage from `10%` to `90%`.
 pub fn refresh_at(text: &str) -> Option<u32> {
     text.strip_suffix('%')?.parse().ok().filter(|percent| (10..=90).contains(percent))
 }
 
-/// The value of `coffer.dev/restart-wave`.
+/// Parses the value of `coffer.dev/restart-wave`, a whole number.
 pub fn restart_wave(text: &str) -> Option<i32> {
     text.trim().parse().ok()
 }
 
-/// The start of the `coffer.dev/restart-window` that is open at the Unix second `now`, or else of the next one.
+/// Parses the value of `coffer.dev/restart-window`, a cron schedule followed by a duration.
+///
+/// Returns the start of the window that is open at the Unix second `now`, or else of the next one.
 pub fn restart_window(text: &str, now: i64) -> Option<i64> {
     let (schedule, length) = text.trim().rsplit_once(' ').filter(|_| text.len() <= MAX_WINDOW_BYTES)?;
     let length = duration::parse(length).filter(|length| MIN_WINDOW <= *length)?;
@@ -105,7 +111,7 @@ pub fn restart_window(text: &str, now: i64) -> Option<i64> {
     next_start(schedule.trim_end(), now - i64::try_from(length.as_secs()).ok()?)
 }
 
-/// The namespace, the kind and the name in one item of `coffer.dev/acknowledged-holders`.
+/// Splits one item of `coffer.dev/acknowledged-holders`, `[NAMESPACE:]KIND/NAME`, into these three parts.
 pub fn acknowledged_holder(item: &str) -> Option<(Option<&str>, &str, &str)> {
     let (start, name) = item.trim().split_once('/')?;
     let (namespace, kind) =

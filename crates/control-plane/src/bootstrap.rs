@@ -11,9 +11,10 @@ use coffer_server::ports::{GroupResource, Objects};
 
 pub(crate) struct Bootstrap {
     objects: Arc<dyn Objects>,
-    /// Set when the authorizer knows the stored roles, and when the default roles are stored.
+    /// Two flags that both must be set: the authorizer knows the stored roles, and the default roles are stored.
     policy: [Arc<AtomicBool>; 2],
-    /// A namespace that is deleted later does not make the server unhealthy.
+    /// Whether the check has passed once. It then always passes, so that deleting a namespace does not make the server
+    /// unhealthy.
     passed: AtomicBool,
 }
 

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::error::{Error, ErrorKind};
 use crate::watched_file::{WatchedFile, any_changed};
 
-/// Parses a chain, leaf first, and its key. `name` identifies them in an error.
+/// Parses a PEM certificate chain, leaf first, and its private key. `name` identifies them in an error.
 pub fn from_pem(name: &str, chain: &[u8], key: &SecretBytes) -> Result<Arc<ServerCertificate>, Error> {
     let certificate = parse(chain, key)
         .and_then(|(chain, key)| ServerCertificate::new(chain, key).map_err(|error| error.to_string()));
@@ -43,8 +43,11 @@ pub fn follow(
     key: &Path,
     clock: &Arc<dyn Clock>,
 ) -> AbortOnDropHandle<()> {
-    let (certificate, clock) = (certificate.clone(), clock.clone());
-    let (file, files) = (chain.display().to_string(), [chain, key].map(WatchedFile::new));
+    let certificate = certificate.clone();
+    let clock = clock.clone();
+    let file = chain.display().to_string();
+    let files = [chain, key].map(WatchedFile::new);
+
     AbortOnDropHandle::new(tokio::spawn(async move {
         let mut logged = None;
         loop {
@@ -62,11 +65,13 @@ pub fn follow(
     }))
 }
 
+/// Reads both files into `certificate`, and returns the PEM of the new chain.
 async fn reload(
     certificate: &ServerCertificate,
     [chain, key]: &[WatchedFile; 2],
 ) -> Result<SecretBytes, String> {
-    let (pem, key) = (chain.read().await?, key.read().await?);
+    let pem = chain.read().await?;
+    let key = key.read().await?;
     let (chain, key) = parse(pem.expose(), &key)?;
     certificate.replace(chain, key).map_err(|error| error.to_string())?;
     Ok(pem)

@@ -1,7 +1,7 @@
 //! The directory of `coffer up`: keys, certificates, the kubeconfig, and the embedded store.
 //!
-//! Everything secret is a file of mode 0600 in a directory of mode 0700, and is written
-//! beside its place first, synced, and renamed: a crash leaves the old file or the new one.
+//! Each secret file has mode 0600 in a directory of mode 0700. It is written under a temporary name, synced and
+//! renamed, so a crash leaves either the old file or the new one.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -36,7 +36,8 @@ const ENCRYPTED: [&str; 6] = [
     "generatorstates.generators.external-secrets.io",
 ];
 
-/// Lists the directory's own files instead of `*`, because the directory may also hold those of a project.
+/// The content of the directory's `.gitignore`. It lists Coffer's files instead of `*`, because the directory may also
+/// hold a project's files.
 const GITIGNORE: &str = "\
 # Written by coffer up. These files hold keys and Secrets.
 /.gitignore
@@ -68,15 +69,16 @@ impl DataDir {
 
     /// Creates the directory unless it exists, locks it, and hides its files from Git.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(|error| {
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.map_err(|error| {
             let kind = match error.kind() {
                 io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => ErrorKind::DataDirBlocked,
                 _ => ErrorKind::DataDirNotCreated,
             };
             Error::with_context(kind, format!("cannot create the data directory {}", path.display()), error)
         })?;
-        // Absolute, so that the kubeconfig's path works from everywhere.
+
+        // The path is made absolute, so that the kubeconfig's path works from any working directory.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let lock = Lock::take(&path).map_err(|error| Error::from_source(ErrorKind::NotOpened, error))?;
         hide_from_git(&path)?;
@@ -95,21 +97,23 @@ impl DataDir {
         random: &Arc<dyn Random>,
     ) -> Result<(Arc<dyn Kv>, Configured), Error> {
         self.require_store(etcd)?;
-        let new_key = self.ensure_encryption(&**random)?;
+        let is_new_key = self.ensure_encryption(&**random)?;
         let kv = store::open(etcd, &self.store(), clock).await?;
+
         let settings = EncryptionSettings::new(self.encryption(), Reload::Automatic);
         let mut configured = Configured::load(&settings, clock, random).await?;
+
         let transformers = configured.encryption.current().transformers();
-        if let Err(foreign) = store::refuse_foreign_secrets(&*kv, &transformers, prefix, &settings.file).await
-        {
-            if new_key {
-                // A key that decrypts nothing must not be taken for the one that is missing.
+        if let Err(error) = store::check_stored_secrets(&*kv, &transformers, prefix, &settings.file).await {
+            if is_new_key {
+                // The generated key decrypts nothing, and must not be mistaken for the missing one later.
                 self.remove_encryption();
             }
             require_plugins(&configured.encryption.current(), &settings.file).await?;
-            return Err(foreign);
+            return Err(error);
         }
-        configured.vet(store::refuse_losses(&kv, prefix, configured.encryption.clone()));
+
+        configured.vet(store::keep_data_readable(&kv, prefix, configured.encryption.clone()));
         Ok((kv, configured))
     }
 
@@ -118,20 +122,21 @@ impl DataDir {
         self.path.join("store")
     }
 
-    /// Refuses to create an empty store where a server has run before.
+    /// Fails if the embedded store is missing although a server has run here before, so that no empty store replaces
+    /// it.
     fn require_store(&self, etcd: &EtcdSettings) -> Result<(), Error> {
         let file = self.store().join(DATA_FILE);
-        if !etcd.servers.is_empty()
-            || store::find_embedded(&self.store()).is_some()
-            || !self.kubeconfig().exists()
-        {
+        let is_lost = etcd.servers.is_empty()
+            && store::find_embedded(&self.store()).is_none()
+            && self.kubeconfig().exists();
+        if !is_lost {
             return Ok(());
         }
         let message = format!("{} is missing although this data directory has been used", file.display());
         Err(Error::new(ErrorKind::StoreMissing, message))
     }
 
-    /// The node's directory.
+    /// Returns the directory in which the built-in node keeps its files.
     pub fn node(&self) -> PathBuf {
         self.path.join("node")
     }
@@ -146,26 +151,29 @@ impl DataDir {
         self.path.join(Self::KUBECONFIG)
     }
 
-    /// The encryption configuration.
+    /// Returns the path of the encryption configuration file.
     pub fn encryption(&self) -> PathBuf {
         self.path.join("encryption.yaml")
     }
 
-    /// The keys and certificates, made or renewed where needed.
+    /// Loads the keys and certificates, and first creates or renews those that need it. `names` are additional names
+    /// and addresses for the serving certificate.
     pub fn pki(&self, now: Timestamp, names: Vec<String>) -> Result<Files, Error> {
         let directory = self.pki_path();
-        make_private(&directory)?;
+        create_private_directory(&directory)?;
+
         let mut files = Files::new();
         for entry in std::fs::read_dir(&directory).map_err(|error| unreadable(&directory, error))? {
             let entry = entry.map_err(|error| unreadable(&directory, error))?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            // Leftovers of a crash while writing.
+            // A hidden file is the remainder of a write that a crash interrupted.
             if name.starts_with('.') {
                 continue;
             }
             let content = std::fs::read(entry.path()).map_err(|error| unreadable(&entry.path(), error))?;
             files.insert(name, SecretBytes::new(content));
         }
+
         let wanted = Wanted { extra_names: names, clients: vec![Client::admin()] };
         let written = pki::complete(&mut files, &wanted, now)
             .map_err(|error| Error::with_context(ErrorKind::Generation, directory.display(), error))?;
@@ -177,8 +185,8 @@ impl DataDir {
         Ok(files)
     }
 
-    /// Makes an encryption configuration with a new key unless there is one; a key is never replaced.
-    /// Says whether it was made.
+    /// Generates an encryption configuration with a new key unless one exists, and returns whether it did. A key is
+    /// never replaced.
     fn ensure_encryption(&self, random: &dyn Random) -> Result<bool, Error> {
         let path = self.encryption();
         if path.exists() {
@@ -194,6 +202,7 @@ impl DataDir {
                 ),
             ));
         }
+
         let text = coffer_config::encryption::generate(&ENCRYPTED, random).map_err(|error| {
             Error::with_context(ErrorKind::Generation, "cannot generate an encryption key", error)
         })?;
@@ -201,13 +210,14 @@ impl DataDir {
         Ok(true)
     }
 
-    /// Takes back a configuration that was just made.
+    /// Deletes the configuration that [`Self::ensure_encryption`] has just generated.
     fn remove_encryption(&self) {
-        // It protects nothing; whoever starts again meets the same refusal.
+        // A failure is harmless: the key encrypts nothing, and the next start is rejected in the same way.
         let _ = std::fs::remove_file(self.encryption());
     }
 
-    /// Renews the certificates and the kubeconfig before they expire, and serves the current certificate.
+    /// Until `stop`, renews the certificates and the kubeconfig before they expire, and keeps `certificate` up to date
+    /// with its files.
     pub async fn keep_certificates(
         self,
         certificate: Arc<ServerCertificate>,
@@ -217,6 +227,7 @@ impl DataDir {
     ) -> Result<(), Error> {
         let [ca, chain, key] = ["ca.crt", "server.crt", "server.key"].map(|name| self.pki_path().join(name));
         let _reloading = certificate::follow(&certificate, &chain, &key, &clock);
+
         let trusted = std::fs::read(&ca).map_err(|error| unreadable(&ca, error))?;
         let mut published = std::fs::read(self.pki_path().join("admin.crt")).ok().map(SecretBytes::new);
         let mut renew = || {
@@ -232,6 +243,7 @@ impl DataDir {
             }
             Ok(())
         };
+
         while stop.run_until_cancelled(clock.sleep(RENEWAL_INTERVAL)).await.is_some() {
             if let Err(error) = renew() {
                 tracing::error!(error = error.to_string(), "cannot renew the certificates");
@@ -279,7 +291,8 @@ fn hide_from_git(directory: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-fn make_private(path: &Path) -> Result<(), Error> {
+/// Creates a directory of mode 0700 and its parents, unless they exist.
+fn create_private_directory(path: &Path) -> Result<(), Error> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| {
         Error::with_context(
             ErrorKind::SubdirectoryNotCreated,
@@ -293,7 +306,7 @@ fn unreadable(path: &Path, error: io::Error) -> Error {
     Error::with_context(ErrorKind::DataUnreadable, format!("cannot read {}", path.display()), error)
 }
 
-/// Writes a file of mode 0600 in one step.
+/// Atomically and durably replaces the file at `path` with one of mode 0600.
 fn write_private(path: &Path, content: &[u8]) -> Result<(), Error> {
     let unfinished = path.with_file_name(format!(
         ".{}.new",
@@ -318,6 +331,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
 
+    /// A source of randomness that always returns the same byte.
     struct Fixed;
 
     impl Random for Fixed {
@@ -361,9 +375,9 @@ mod tests {
         assert!(std::fs::read(data.encryption()).expect("there") == key, "the key was replaced");
     }
 
-    /// Field case K27: a lost key is noticed before anything is written under another one.
+    /// A lost key is noticed before anything is written under another one.
     #[test]
-    fn k27_a_missing_key_beside_data_is_an_error() {
+    fn a_missing_key_for_existing_data_is_an_error() {
         let base = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(base.path()).expect("opened");
         std::fs::create_dir(data.store()).expect("made");
@@ -388,6 +402,7 @@ mod tests {
             clock.clone(),
             CancellationToken::new(),
         ));
+
         let mut days = 0;
         while format!("{served:?}") == before {
             assert!(days < 365, "the certificate has expired");
@@ -395,6 +410,7 @@ mod tests {
             clock.advance(Duration::from_secs(5 * 24 * 3600));
             days += 5;
         }
+
         assert!(335 <= days, "renewed after {days} days");
         assert!(pki::expires_soon(old["admin.crt"].expose(), clock.now()).is_some());
         let renewed = std::fs::read(data.kubeconfig()).expect("written");
@@ -406,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_cannot_be_is_named() {
+    fn a_file_in_the_path_of_the_directory_is_reported() {
         let base = tempfile::tempdir().expect("a directory");
         let file = base.path().join("file");
         std::fs::write(&file, "").expect("written");

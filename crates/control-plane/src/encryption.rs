@@ -20,16 +20,16 @@ use crate::watched_file::WatchedFile;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct EncryptionSettings {
-    /// The EncryptionConfiguration.
+    /// The path of the EncryptionConfiguration file.
     pub file: PathBuf,
-    /// Whether a changed file is loaded.
+    /// Whether the file is loaded again when it changes.
     pub reload: Reload,
     /// Whether KMS v1 providers are accepted.
     pub kms_v1: bool,
 }
 
 impl EncryptionSettings {
-    /// Rejects KMS v1 providers.
+    /// Creates settings for `file` that reject KMS v1 providers.
     pub fn new(file: impl Into<PathBuf>, reload: Reload) -> Self {
         Self { file: file.into(), reload, kms_v1: false }
     }
@@ -39,13 +39,13 @@ impl EncryptionSettings {
 #[non_exhaustive]
 pub struct Configured {
     pub(crate) encryption: Arc<Encryption>,
-    /// `None` without a configuration.
+    /// The configuration file, or `None` if the server encrypts nothing.
     pub(crate) watched: Option<Watched>,
     /// The metrics of the plugins and of the server.
     pub metrics: Arc<Registry>,
 }
 
-/// A configuration's file and what loads it again.
+/// An encryption configuration file, with the loader and the extra check for reloading it.
 pub(crate) struct Watched {
     loader: Loader,
     pub(crate) reload: Reload,
@@ -54,20 +54,21 @@ pub(crate) struct Watched {
 }
 
 impl Configured {
-    /// Nothing is encrypted.
+    /// Returns the configuration of a server that encrypts nothing.
     pub fn none() -> Self {
         Self { encryption: Encryption::none(), watched: None, metrics: Arc::default() }
     }
 
-    /// Loads the file and probes each plugin once. One that does not respond is no error, since it may start later.
+    /// Loads the file and probes each KMS plugin once. A plugin that does not respond is not an error, since it may
+    /// start later.
     pub async fn load(
         settings: &EncryptionSettings,
         clock: &Arc<dyn Clock>,
         random: &Arc<dyn Random>,
     ) -> Result<Self, Error> {
-        let (file, reload) = (&settings.file, settings.reload);
+        let EncryptionSettings { ref file, reload, .. } = *settings;
         let loader = loader(settings, clock, random);
-        // Before it is read, so that no change is missed.
+        // The watch starts before the file is read, so that no change is missed.
         let watched = WatchedFile::new(file);
         let loaded = load(InputFile::ServerKeys, file, &loader).await?;
         crate::identity::publish_start(loader.metrics(), clock);
@@ -78,7 +79,7 @@ impl Configured {
         })
     }
 
-    /// Uses no later file that `vet` refuses.
+    /// Sets a check that each changed file must pass before it is used.
     pub(crate) fn vet(&mut self, vet: Vet) {
         if let Some(watched) = &mut self.watched {
             watched.vet = Some(vet);
@@ -87,12 +88,13 @@ impl Configured {
 }
 
 impl Watched {
-    /// What the file is called.
+    /// Returns the file's path as it appears in messages.
     pub(crate) fn name(&self) -> String {
         self.loader.file().to_owned()
     }
 
-    /// Keeps `storage` and the file the same, or tells that they are not.
+    /// Builds the task that applies each accepted change of the file to `storage`, and reports a change that is not
+    /// applied.
     pub(crate) fn reloader(
         self,
         encryption: Arc<Encryption>,
@@ -124,7 +126,8 @@ async fn load(input: InputFile, file: &Path, loader: &Loader) -> Result<InUse, E
         .map_err(|error| Error::with_context(ErrorKind::InvalidEncryption, file.display(), error))
 }
 
-/// Fails when a plugin is not well: else every value of it would be called undecryptable.
+/// Fails if a KMS plugin is unhealthy. Without this check, all of that plugin's values would be reported as
+/// undecryptable.
 pub(crate) async fn require_plugins(loaded: &InUse, file: &Path) -> Result<(), Error> {
     loaded.check_plugins().await.map_err(|why| {
         let context = format!("a KMS plugin of {} is unhealthy", file.display());

@@ -15,7 +15,7 @@ pub struct Error {
     source: Option<Source>,
 }
 
-/// What failed. Failures that need different remedies have different kinds.
+/// The category of an [`Error`]. Failures that need different remedies have different kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -82,7 +82,7 @@ pub enum InputFile {
     EtcdCa,
     /// The client certificate for etcd.
     EtcdCertificate,
-    /// The key of that certificate.
+    /// The private key of the client certificate for etcd.
     EtcdKey,
     /// The encryption configuration of a server.
     ServerKeys,
@@ -91,7 +91,7 @@ pub enum InputFile {
 }
 
 impl Error {
-    /// What failed.
+    /// Returns the category of the failure, by which a caller can choose its advice.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }

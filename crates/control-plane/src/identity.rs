@@ -15,10 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ControlPlane;
 
-/// A store that does not respond must not delay the shutdown. The Lease then expires.
-const RELEASE_LIMIT: Duration = Duration::from_secs(2);
+/// How long the shutdown waits for the release of the Lease. If the store does not respond, the Lease expires by
+/// itself.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The task that keeps the server's identity Lease.
+/// A background task that keeps the server's identity Lease, from which the key manager learns that the server exists.
 #[non_exhaustive]
 pub struct Announcement {
     stop: CancellationToken,
@@ -26,42 +27,49 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Does not wait for readiness, because a server that lacks a key takes requests too.
+    /// Starts keeping the Lease under the name `holder`, as soon as the CRD of key rotation is installed.
+    ///
+    /// It does not wait for readiness, because a server that lacks a key takes requests too.
     pub fn start(control_plane: &ControlPlane, holder: String) -> Self {
-        let (metrics, clock) = (control_plane.metrics.clone(), control_plane.clock.clone());
+        let metrics = control_plane.metrics.clone();
+        let clock = control_plane.clock.clone();
         let objects = control_plane.objects.clone();
         let groups = ["system:masters", "system:authenticated"].map(Into::into).into();
         let user = UserInfo { name: "system:apiserver".into(), groups, ..UserInfo::default() };
         let api = Api::new(kube::Client::new(control_plane.server.in_process(user), "default"));
+
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
             if stopped.run_until_cancelled(rotation_installed(&*objects, &*clock)).await.is_none() {
                 return;
             }
+
             let started = || Metrics::parse(&metrics.render()).started_micros;
-            // A server without an encryption configuration has not published it yet.
+            // A server without an encryption configuration has not published its start time yet.
             if started() == 0 {
                 publish_start(&metrics, &clock);
             }
+
             let mut identity = Identity::new(api, holder, started());
             stopped.run_until_cancelled(identity.keep(&*clock)).await;
             tokio::select! {
                 _ = identity.release() => {}
-                () = clock.sleep(RELEASE_LIMIT) => {}
+                () = clock.sleep(RELEASE_TIMEOUT) => {}
             }
         });
         Self { stop, task }
     }
 
-    /// Releases the Lease.
+    /// Releases the Lease, and waits for the task to end.
     pub async fn end(self) {
         self.stop.cancel();
         drop(self.task.await);
     }
 }
 
-/// Sends no request, so a cluster without key rotation sees nothing in its audit log or metrics.
+/// Waits until the CRD of key rotation exists. It sends no request, so a cluster without key rotation sees nothing in
+/// its audit log or metrics.
 async fn rotation_installed(objects: &dyn Objects, clock: &dyn Clock) {
     let definitions = GroupResource::new("apiextensions.k8s.io", "customresourcedefinitions");
     loop {
@@ -80,7 +88,7 @@ async fn rotation_installed(objects: &dyn Objects, clock: &dyn Clock) {
     }
 }
 
-/// Key agents tell servers apart by it, and notice restarts.
+/// Sets the metric `process_start_time_seconds`, by which key agents distinguish servers and notice restarts.
 pub(crate) fn publish_start(metrics: &Registry, clock: &Arc<dyn Clock>) {
     let help = "Start time of the process since unix epoch in seconds.";
     let started = clock.now().as_microsecond() as f64 / 1e6;

@@ -15,12 +15,13 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// How often a conflict is checked again. It ends when the conflicting Secrets are gone.
+/// How often a key conflict is checked again. A conflict ends when the conflicting Secrets are gone.
 const RECHECK: Duration = Duration::from_secs(5);
 
-/// The guard of the current write key.
+/// Blocks writes of Secrets while stored Secrets use another key with the name of the current write key.
 pub(crate) struct Guard {
     current: Mutex<Arc<KeyGuard>>,
+    /// Notified each time that [`Self::run`] finds no conflict.
     clear: Notify,
     kv: Arc<dyn Kv>,
     prefix: String,
@@ -28,7 +29,8 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Also returns the storage's transformers, which write no Secret before [`Self::run`] has checked the key.
+    /// Creates the guard, and the transformers for the storage. They encrypt no Secret until [`Self::run`] has checked
+    /// the key.
     pub(crate) fn new(
         clusters: &Clusters,
         prefix: &str,
@@ -46,10 +48,12 @@ impl Guard {
         (Arc::new(guard), by_resource(transformers, secrets))
     }
 
-    /// Rejects a reloaded file whose write key is in conflict, or that `other` rejects.
+    /// Builds the check that rejects a reloaded configuration if `other` rejects it, or if its write key is in
+    /// conflict.
     pub(crate) fn vet(self: Arc<Self>, other: Option<Vet>) -> Vet {
         Box::new(move |next| {
-            let (guard, other) = (self.clone(), other.as_ref().map(|vet| vet(next.clone())));
+            let guard = self.clone();
+            let other = other.as_ref().map(|vet| vet(next.clone()));
             Box::pin(async move {
                 if let Some(other) = other {
                     other.await?;
@@ -59,7 +63,7 @@ impl Guard {
         })
     }
 
-    /// Guards the transformers of a reloaded file.
+    /// Switches to the write key of a reloaded configuration, and returns the guarded transformers for the storage.
     pub(crate) fn replace(&self, transformers: Arc<Transformers>) -> coffer_store::Transformers {
         let secrets = Arc::new(KeyGuard::new(transformers.transformer_for("", "secrets")));
         *self.current.lock() = secrets.clone();
@@ -93,11 +97,13 @@ impl Guard {
         self.current.lock().clone()
     }
 
+    /// Compares `key` with the stored Secrets. The error describes the conflict, or why the check failed.
     async fn verify(&self, key: &KeyGuard) -> Result<(), String> {
         key.check(&*self.kv, &self.prefix).await.map_err(|error| error.to_string())?.map_or(Ok(()), Err)
     }
 }
 
+/// Returns transformers that use `secrets` for Secrets, and `transformers` for every other resource.
 fn by_resource(transformers: Arc<Transformers>, secrets: Arc<dyn Transformer>) -> coffer_store::Transformers {
     Box::new(move |group: &str, resource: &str| match (group, resource) {
         ("", "secrets") => secrets.clone(),

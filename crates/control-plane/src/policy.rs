@@ -11,14 +11,15 @@ use coffer_store::clusters::Clusters;
 use coffer_store::health::{DEFAULT_TIMEOUT, HealthCheck as StoreCheck};
 use coffer_types::time::Clock;
 
-/// The server's side of `security`.
+/// Builds the request policy from the authenticators, authorizers and admission of `security`. The caller adds the
+/// other parts.
 pub(crate) fn policy(security: &Security) -> Policy {
     Policy {
         authenticator: security.authn.clone(),
         authorizer: security.authorizer.clone(),
         admission: security.admission.clone(),
         create_only: security.create_only.clone(),
-        // An issuer that is no URL has no documents, as upstream.
+        // As upstream, an issuer that is not a URL has no discovery documents.
         routes: security.discovery.as_ref().map(token_documents).unwrap_or_default(),
         health_checks: Vec::new(),
         kubelets: None,
@@ -26,6 +27,7 @@ pub(crate) fn policy(security: &Security) -> Policy {
     }
 }
 
+/// Builds the routes of the ServiceAccount issuer's OpenID configuration and public keys.
 fn token_documents(documents: &Documents) -> Vec<Route> {
     let route = |path, content_type, body: &str| {
         Route::fixed(path, content_type, discovery::CACHE_CONTROL, body.as_bytes().to_vec())
@@ -36,7 +38,7 @@ fn token_documents(documents: &Documents) -> Vec<Route> {
     ]
 }
 
-/// How long the store may take to answer its checks.
+/// How long the store may take to respond to the health check and to the readiness check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CheckTimeouts {
     health: Duration,
@@ -44,14 +46,15 @@ pub(crate) struct CheckTimeouts {
 }
 
 impl CheckTimeouts {
-    /// Of `etcd` and of `etcd-readiness`; none stands for the default, as upstream.
+    /// Takes the timeouts of the checks `etcd` and `etcd-readiness`. As upstream, zero means the default.
     pub(crate) fn new(health: Duration, ready: Duration) -> Self {
         let or_default = |given: Duration| if given.is_zero() { DEFAULT_TIMEOUT } else { given };
         Self { health: or_default(health), ready: or_default(ready) }
     }
 }
 
-/// The checks `etcd` and `etcd-readiness`, and the same of each override under upstream's names.
+/// Builds the checks `etcd` and `etcd-readiness` for the main store, and the same pair under upstream's names for each
+/// per-resource etcd.
 pub(crate) fn store_checks(
     clusters: &Clusters,
     clock: &Arc<dyn Clock>,
@@ -59,12 +62,12 @@ pub(crate) fn store_checks(
     timeouts: CheckTimeouts,
 ) -> Vec<Arc<dyn HealthCheck>> {
     let mut checks: Vec<Arc<dyn HealthCheck>> = Vec::new();
-    for (place, kv) in clusters.all().iter().enumerate() {
-        for (group, of_override, ready_only, timeout) in [
+    for (index, kv) in clusters.all().iter().enumerate() {
+        for (group, override_prefix, ready_only, timeout) in [
             ("etcd", "etcd-override", false, timeouts.health),
             ("etcd-readiness", "etcd-override-readiness", true, timeouts.ready),
         ] {
-            let name = if place == 0 { group.to_owned() } else { format!("{of_override}-{}", place - 1) };
+            let name = if index == 0 { group.to_owned() } else { format!("{override_prefix}-{}", index - 1) };
             let check = StoreCheck::new(kv.clone(), clock.clone(), prefix, timeout);
             checks.push(Arc::new(StoreHealth { name, group, ready_only, check }));
         }
@@ -72,6 +75,7 @@ pub(crate) fn store_checks(
     checks
 }
 
+/// One named health check of one store.
 struct StoreHealth {
     name: String,
     group: &'static str,
@@ -108,26 +112,29 @@ mod tests {
     use crate::slow_store::SlowStore;
     use crate::store::StorageSettings;
 
-    /// TestCreateReadycheck: each check has a time of its own, and none given means the default.
+    /// This follows upstream's TestCreateReadycheck. Each case has the timeouts, and the seconds after which the two
+    /// checks fail.
     #[tokio::test]
     async fn each_check_of_the_store_has_its_own_time() {
-        let (seconds, defaults) = (Duration::from_secs, StorageSettings::default());
-        for (given, last) in [
+        let seconds = Duration::from_secs;
+        let defaults = StorageSettings::default();
+        for (given, expected) in [
             (CheckTimeouts::new(defaults.health_timeout, defaults.ready_timeout), [2, 2]),
             (CheckTimeouts::new(Duration::ZERO, Duration::ZERO), [2, 2]),
             (CheckTimeouts::new(seconds(10), Duration::ZERO), [10, 2]),
             (CheckTimeouts::new(seconds(3), seconds(5)), [3, 5]),
         ] {
             let clock = SimClock::default();
-            let (kv, time): (Arc<dyn Kv>, Arc<dyn Clock>) =
-                (Arc::new(SlowStore::new(1)), Arc::new(clock.clone()));
+            let kv: Arc<dyn Kv> = Arc::new(SlowStore::new(1));
+            let time: Arc<dyn Clock> = Arc::new(clock.clone());
             let mut waiting = store_checks(&Clusters::one(kv), &time, "/registry", given)
                 .into_iter()
                 .map(|check| tokio::spawn(async move { check.check().await }))
                 .collect::<Vec<_>>();
+
             let mut ended = [0; 2];
             for second in 1..=11 {
-                // The checks come to wait, or to their end.
+                // Yield until each check is either waiting for the clock or finished.
                 for _ in 0..100 {
                     tokio::task::yield_now().await;
                 }
@@ -141,7 +148,8 @@ mod tests {
                     }
                 }
             }
-            assert_eq!(ended, last, "{given:?}");
+
+            assert_eq!(ended, expected, "{given:?}");
             for check in &mut waiting {
                 let error = check.await.expect("no panic").expect_err("too slow");
                 assert_eq!(error, "error getting data from etcd: context deadline exceeded");

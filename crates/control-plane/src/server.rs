@@ -38,12 +38,12 @@ use crate::store::StorageSettings;
 use crate::takeover::Survey;
 
 /// How long the server may take until every cache is filled.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(2);
-/// How often a loop checks whether unreadable CRDs have become readable.
+/// How often a waiting controller checks whether unreadable CRDs have become readable.
 const DEFINITIONS_POLL: Duration = Duration::from_secs(1);
 
-/// What an API server is started with.
+/// The stores, keys and settings with which [`ControlPlane::start`] starts an API server.
 #[non_exhaustive]
 pub struct ServerOptions {
     clusters: Clusters,
@@ -51,13 +51,14 @@ pub struct ServerOptions {
     security: SecurityConfig,
     /// The prefix of all keys in the store.
     pub prefix: String,
-    /// How the store is used.
+    /// The storage encoding, the compaction interval and the timeouts of the store's health checks.
     pub storage: StorageSettings,
     /// Authenticators and authorizers in addition to those of the security configuration.
     pub access: Access,
     /// The admission plugins.
     pub admission: Plugins,
-    /// Which of kube-controller-manager's loops run in this server. With none, it also creates no role of its own.
+    /// Which of kube-controller-manager's loops run in this server. If none does, the server also creates none of
+    /// Coffer's own roles.
     pub controllers: Selection,
     /// The limits and other settings of the HTTP server.
     pub serving: Options,
@@ -76,7 +77,8 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
-    /// Uses the prefix `/registry`, the system's clock and randomness, and the default of every other setting.
+    /// Creates options with the prefix `/registry`, the system's clock and randomness, and the default of every other
+    /// setting.
     pub fn new(clusters: Clusters, encryption: Configured, security: SecurityConfig) -> Self {
         Self {
             clusters,
@@ -103,7 +105,7 @@ impl ServerOptions {
 pub struct ControlPlane {
     /// The server, which serves a listener or clients in this process.
     pub server: ApiServer,
-    /// What `/metrics` shows.
+    /// The registry of the metrics that `/metrics` serves.
     pub metrics: Arc<MetricsRegistry>,
     pub(crate) objects: Arc<dyn Objects>,
     tasks: JoinSet<()>,
@@ -137,6 +139,8 @@ impl ControlPlane {
             audit_log,
             health_checks,
         } = options;
+
+        // Open the storage, behind the guard of the write key.
         let Configured { encryption, watched, metrics } = encryption;
         let (guard, transformers) =
             key_guard::Guard::new(&clusters, &prefix, encryption.current().transformers(), &clock);
@@ -157,6 +161,8 @@ impl ControlPlane {
         })
         .map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
         let objects = foundation.objects();
+
+        // Set up authentication and authorization.
         if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
             access.share_store();
         }
@@ -169,6 +175,8 @@ impl ControlPlane {
         }
         let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
             .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
+
+        // Add admission, the audit log and Coffer's own routes to the request policy.
         let mut policy = policy::policy(&security);
         policy.kubelets = kubelets;
         policy.admission = admission.chain(Dependencies {
@@ -193,6 +201,8 @@ impl ControlPlane {
             policy.routes.push(in_use::route(encryption.clone(), watched));
             policy.health_checks.push(guard.clone());
         }
+
+        // Add the health checks, and build the server.
         let policy_fed = Arc::new(AtomicBool::new(false));
         let bootstrap =
             Arc::new(Bootstrap::new(objects.clone(), [policy_fed.clone(), security.policy_ready]));
@@ -202,12 +212,14 @@ impl ControlPlane {
         policy.health_checks.extend(encryption.health_checks());
         policy.health_checks.extend(health_checks);
         let server = foundation.build_with(policy, serving);
+
         let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
         let endpoints =
             endpoint.map(|address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone()));
         let endpoints =
             endpoints.transpose().map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
 
+        // Start the background tasks and the controllers.
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         if let Some(watched) = watched {
@@ -224,10 +236,12 @@ impl ControlPlane {
                 None => tasks.spawn(controllers::run(controller, objects.clone(), clock.clone())),
             };
         }
+
         let runs_controllers = !selection.is_empty();
         let survey =
             Survey { objects: objects.clone(), storage: storage.clone(), clusters, prefix, runs_controllers };
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
+
         let publishing = JoinSet::new();
         Ok(Self {
             server,
@@ -244,12 +258,12 @@ impl ControlPlane {
         })
     }
 
-    /// Waits until every cache is filled, and the default roles and namespaces exist.
+    /// Waits until every cache is filled, the default roles and namespaces exist, and Secrets can be written.
     pub async fn wait_ready(&self) -> Result<(), Error> {
-        let until = self.clock.monotonic() + READY_LIMIT;
+        let deadline = self.clock.monotonic() + READY_TIMEOUT;
         while !(self.server.ready() && self.bootstrap.check().await.is_ok()) {
-            if self.clock.monotonic() > until {
-                let message = format!("the store did not respond within {} s", READY_LIMIT.as_secs());
+            if deadline < self.clock.monotonic() {
+                let message = format!("the store did not respond within {} s", READY_TIMEOUT.as_secs());
                 return Err(Error::new(ErrorKind::NotReady, message));
             }
             self.clock.sleep(READY_POLL).await;
@@ -270,8 +284,10 @@ impl ControlPlane {
         }
     }
 
-    /// Leaves the endpoints and waits for the shutdown delay, during which everything still runs. Then it ends
-    /// controllers, and last watches: a controller whose watches end would only start them again.
+    /// Shuts the server down gracefully.
+    ///
+    /// It first leaves the endpoints and waits for the shutdown delay, during which everything still runs. It then
+    /// stops the controllers, and only then ends the watches, which a running controller would start again.
     pub async fn stop(mut self) {
         self.publishing.shutdown().await;
         let withdraw = async {
@@ -287,8 +303,10 @@ impl ControlPlane {
     }
 }
 
-/// Runs a loop that deletes objects of every kind. Before the CRDs are loaded, it would take a namespace for empty,
-/// or release an owner whose custom dependents it has not orphaned yet.
+/// Runs a controller that deletes objects of every kind as the ServiceAccount `account`, once all CRDs are loaded.
+///
+/// Without the CRDs, it would consider a namespace empty, or release an owner whose custom dependents it has not
+/// orphaned yet.
 async fn run_deleter(
     controller: Box<dyn Controller>,
     account: &str,

@@ -1,4 +1,4 @@
-//! A store that answers when a test lets it.
+//! A store for tests, whose reads block until the test releases them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,28 +11,28 @@ use coffer_store::kv::{
 };
 use tokio::sync::Semaphore;
 
-/// Answers with pages of one Secret each, as many as it has been given leave for.
+/// Returns one Secret per range request, and only when the test has added a permit for it.
 pub(crate) struct SlowStore {
-    all: usize,
-    /// How many more pages it may give.
-    pub(crate) leave: Semaphore,
-    /// How many it has given.
-    pub(crate) asked: AtomicUsize,
+    pages: usize,
+    /// One permit for each further page that the store may return.
+    pub(crate) permits: Semaphore,
+    /// The number of pages that the store has returned.
+    pub(crate) served: AtomicUsize,
 }
 
 impl SlowStore {
-    /// Of so many pages. It has no leave yet.
+    /// Creates a store of `pages` pages, without any permit.
     pub(crate) fn new(pages: usize) -> Self {
-        Self { all: pages, leave: Semaphore::new(0), asked: AtomicUsize::new(0) }
+        Self { pages, permits: Semaphore::new(0), served: AtomicUsize::new(0) }
     }
 }
 
 #[async_trait]
 impl Kv for SlowStore {
     async fn range(&self, _: RangeRequest) -> Result<RangeResponse, KvError> {
-        self.leave.acquire().await.expect("open").forget();
-        let page = self.asked.fetch_add(1, Ordering::SeqCst);
-        let left = self.all - page - 1;
+        self.permits.acquire().await.expect("open").forget();
+        let page = self.served.fetch_add(1, Ordering::SeqCst);
+        let left = self.pages - page - 1;
         let secret = KeyValue {
             key: Bytes::from(format!("/registry/secrets/ns/s{page}")),
             value: Bytes::from_static(b"k8s:enc:aesgcm:v1:gone:x"),

@@ -1,4 +1,4 @@
-//! Opens etcd or the embedded store, and checks that the keys fit its data.
+//! Opens etcd or the embedded store, and checks that the encryption keys can decrypt its data.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -28,13 +28,13 @@ const ETCD_WAIT: Duration = Duration::from_secs(20);
 /// The embedded stores of this process. Background tasks share them until the exit, so they are never dropped.
 static EMBEDDED: Mutex<Vec<Weak<Embedded>>> = Mutex::new(Vec::new());
 
-/// How etcd is reached.
+/// The addresses and TLS files for connecting to etcd.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct EtcdSettings {
     /// The client URLs. Without any, [`open`] uses the embedded store.
     pub servers: Vec<String>,
-    /// etcd's certificate authority.
+    /// The file of the certificate authority that has signed etcd's certificate.
     pub ca_file: Option<PathBuf>,
     /// The files of the client certificate and of its key.
     pub identity: Option<(PathBuf, PathBuf)>,
@@ -67,7 +67,7 @@ impl Default for StorageSettings {
     }
 }
 
-/// Opens etcd, or else the embedded store in `directory`.
+/// Connects to etcd if `etcd` names a server, and otherwise opens the embedded store in `directory`.
 pub async fn open(
     etcd: &EtcdSettings,
     directory: &Path,
@@ -83,7 +83,7 @@ pub async fn open(
     connect(etcd, &etcd.servers, clock).await
 }
 
-/// As [`open`], and also connects to the etcds of `overrides`, with the same certificates.
+/// Like [`open`], and also connects to the per-resource etcd clusters of `overrides`, with the same certificates.
 pub async fn open_all(
     etcd: &EtcdSettings,
     overrides: &[Override],
@@ -101,7 +101,8 @@ pub async fn open_all(
     Ok(clusters)
 }
 
-/// The directory with the data file: `directory` itself, or its `store` as `up` and a restore create it.
+/// Finds the directory with the embedded store's data file: `directory` itself, or the subdirectory `store` that
+/// `coffer up` and a restore create.
 pub fn find_embedded(directory: &Path) -> Option<PathBuf> {
     [directory.to_owned(), directory.join("store")].into_iter().find(|found| found.join(DATA_FILE).is_file())
 }
@@ -114,24 +115,27 @@ pub async fn close_embedded() {
     }
 }
 
-/// Connects a server: it waits for etcd and uses renewed certificates.
+/// Connects a long-running server to etcd. The connection waits for an etcd that is down, and picks up renewed
+/// certificates.
 async fn connect(
     etcd: &EtcdSettings,
     servers: &[String],
     clock: &Arc<dyn Clock>,
 ) -> Result<Arc<dyn Kv>, Error> {
-    let (etcd, clock) = (EtcdSettings { servers: servers.to_vec(), ..etcd.clone() }, clock.clone());
+    let etcd = EtcdSettings { servers: servers.to_vec(), ..etcd.clone() };
+    let clock = clock.clone();
     let config = etcd_config(&etcd, &clock)?;
     let reload = Arc::new(move || etcd_config(&etcd, &clock).map_err(|error| error.to_string()));
     connect_with(config, Reconnect { wait: ETCD_WAIT, reload: Some(reload) }).await
 }
 
-/// Connects a short command, which fails immediately if etcd is down.
+/// Connects a short-lived command to etcd. It fails immediately if etcd is down.
 pub async fn connect_once(etcd: &EtcdSettings, clock: &Arc<dyn Clock>) -> Result<Arc<dyn Kv>, Error> {
     let mut config = etcd_config(etcd, clock)?;
     if config.endpoints.len() == 1 {
         // Neither another endpoint nor a second attempt follows, so a busy etcd gets as long as a server gives it.
-        (config.dial_timeout, config.request_timeout) = (ETCD_WAIT, ETCD_WAIT);
+        config.dial_timeout = ETCD_WAIT;
+        config.request_timeout = ETCD_WAIT;
     }
     connect_with(config, Reconnect::default()).await
 }
@@ -155,13 +159,14 @@ async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Arc<dy
     Ok(Arc::new(store))
 }
 
-/// The cause is a message of the operating system or the TLS library.
+/// Classifies a connection error by its cause, which is only available as a message of the operating system or the TLS
+/// library.
 fn connect_kind(error: &ConnectError) -> ErrorKind {
     let ConnectError::Unreachable(cause) = error else { return ErrorKind::InvalidEtcd };
-    let down = ["refused", "timed out", "lookup", "No such file", "unreachable", "No route"];
+    let signs_of_outage = ["refused", "timed out", "lookup", "No such file", "unreachable", "No route"];
     if cause.contains("invalid peer certificate") {
         ErrorKind::EtcdUntrusted
-    } else if down.iter().any(|text| cause.contains(text)) {
+    } else if signs_of_outage.iter().any(|text| cause.contains(text)) {
         ErrorKind::EtcdDown
     } else {
         // With TLS 1.3, a rejected client certificate often shows only as a closed connection.
@@ -169,38 +174,44 @@ fn connect_kind(error: &ConnectError) -> ErrorKind {
     }
 }
 
-/// Stops before anything is written under keys that do not open what is stored.
-pub(crate) async fn refuse_foreign_secrets(
+/// Checks, before anything is written, that the keys from `file` belong to the stored Secrets.
+///
+/// Fails if none of the keys decrypts the stored Secrets, or if they use another key with the write key's name.
+pub(crate) async fn check_stored_secrets(
     kv: &dyn Kv,
     transformers: &Transformers,
     prefix: &str,
     file: &Path,
 ) -> Result<(), Error> {
-    match foreign_copy(kv, transformers, prefix, "secrets").await {
-        Ok(None) => {
-            let guard = KeyGuard::new(transformers.transformer_for("", "secrets"));
-            match guard.check(kv, prefix).await {
-                Ok(None) => Ok(()),
-                Ok(Some(conflict)) => {
-                    Err(Error::new(ErrorKind::KeyConflict, format!("{}: {conflict}", file.display())))
-                }
-                Err(error) => Err(Error::from_source(ErrorKind::StoreRequest, error)),
-            }
+    let foreign = foreign_copy(kv, transformers, prefix, "secrets").await.map_err(|error| match error {
+        AtRestError::Key(error) => Error::from_source(ErrorKind::InvalidPrefix, error),
+        error @ AtRestError::Store(_) => Error::from_source(ErrorKind::StoreRequest, error),
+    })?;
+    if let Some(key) = foreign {
+        let message =
+            format!("the store contains Secrets that no key of {} decrypts, such as {key}", file.display());
+        return Err(Error::new(ErrorKind::ForeignSecrets, message));
+    }
+
+    let guard = KeyGuard::new(transformers.transformer_for("", "secrets"));
+    match guard.check(kv, prefix).await {
+        Ok(None) => Ok(()),
+        Ok(Some(conflict)) => {
+            Err(Error::new(ErrorKind::KeyConflict, format!("{}: {conflict}", file.display())))
         }
-        Ok(Some(key)) => Err(Error::new(
-            ErrorKind::ForeignSecrets,
-            format!("the store contains Secrets that no key of {} decrypts, such as {key}", file.display()),
-        )),
-        Err(AtRestError::Key(error)) => Err(Error::from_source(ErrorKind::InvalidPrefix, error)),
-        Err(error @ AtRestError::Store(_)) => Err(Error::from_source(ErrorKind::StoreRequest, error)),
+        Err(error) => Err(Error::from_source(ErrorKind::StoreRequest, error)),
     }
 }
 
-/// Refuses each later configuration under which something could not be read that can be read now.
-pub(crate) fn refuse_losses(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encryption>) -> Vet {
-    let (kv, prefix) = (kv.clone(), prefix.to_owned());
+/// Builds the check that rejects a reloaded configuration if it cannot decrypt a stored object that the current one
+/// can.
+pub(crate) fn keep_data_readable(kv: &Arc<dyn Kv>, prefix: &str, encryption: Arc<Encryption>) -> Vet {
+    let kv = kv.clone();
+    let prefix = prefix.to_owned();
     Box::new(move |next| {
-        let (kv, prefix, present) = (kv.clone(), prefix.clone(), encryption.current().transformers());
+        let kv = kv.clone();
+        let prefix = prefix.clone();
+        let present = encryption.current().transformers();
         Box::pin(async move {
             match lost_copy(&*kv, &present, &next, &prefix).await.map_err(|error| error.to_string())? {
                 None => Ok(()),

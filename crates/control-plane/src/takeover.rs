@@ -1,4 +1,5 @@
-//! Finds what a stored cluster uses and this server cannot serve. It only reads, and holds nothing back.
+//! Finds the features that a stored cluster uses and this server cannot serve. It only reads, and never delays the
+//! start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,12 +15,13 @@ use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::status::qualified;
 
-/// The names in one finding. The rest are counted.
+/// The limit on object names in one finding. The rest are only counted.
 const MAX_NAMES: usize = 10;
-/// The requests to one store. Each skips a whole resource, so only another program's keys can exhaust them.
+/// The limit on requests to one store. Each request skips a whole resource, so only another program's keys can exhaust
+/// it.
 const MAX_REQUESTS: usize = 5000;
 
-/// Stored objects that have no effect here.
+/// A rule that recognizes stored objects which have no effect on this server, with the consequence to report.
 struct Unsupported {
     group: &'static str,
     resource: &'static str,
@@ -68,6 +70,7 @@ const UNSUPPORTED: [Unsupported; 6] = [
     },
 ];
 
+/// Inspects a running server's stored cluster for features that the server does not support.
 pub(crate) struct Survey {
     pub(crate) objects: Arc<dyn Objects>,
     pub(crate) storage: Arc<Storage>,
@@ -78,7 +81,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// One sentence for each finding, and for each check that failed.
+    /// Runs all checks. Returns one sentence for each finding, and for each check that could not be completed.
     pub(crate) async fn findings(&self) -> Vec<String> {
         let mut findings = Vec::new();
         for rule in &UNSUPPORTED {
@@ -104,6 +107,7 @@ impl Survey {
         findings
     }
 
+    /// Returns the names of the cached objects that `rule` matches, as `[NAMESPACE/]NAME`.
     async fn matching(&self, rule: &Unsupported) -> Result<Vec<String>, String> {
         let all = self.objects.cached(&GroupResource::new(rule.group, rule.resource), "").await;
         let all = all.map_err(|status| status.message)?;
@@ -115,6 +119,7 @@ impl Survey {
         Ok(names.collect())
     }
 
+    /// Returns the resources that have stored objects but no API on this server.
     async fn unserved(&self) -> Result<Vec<String>, String> {
         let root = clean_prefix(&self.prefix).map_err(|error| error.to_string())?;
         let mut stored = BTreeSet::new();
@@ -127,6 +132,7 @@ impl Survey {
         Ok(Vec::from_iter(stored))
     }
 
+    /// Returns a warning if kube-controller-manager has a Lease in this cluster, since its work would be done twice.
     async fn controller_manager(&self) -> Option<String> {
         let leases = GroupResource::new("coordination.k8s.io", "leases");
         match self.objects.get(&leases, "kube-system", "kube-controller-manager", false).await {
@@ -139,6 +145,7 @@ impl Survey {
     }
 }
 
+/// Formats the result of one check, or returns `None` if it found nothing. `subject` is used only if the check failed.
 fn finding(subject: &str, consequence: &str, names: Result<Vec<String>, String>) -> Option<String> {
     let names = match names {
         Ok(names) if names.is_empty() => return None,
@@ -150,7 +157,7 @@ fn finding(subject: &str, consequence: &str, names: Result<Vec<String>, String>)
     Some(format!("{consequence}: {}{more}", shown.join(", ").escape_debug()))
 }
 
-/// The resources that have an object below `root`. It reads one key of each, and no value.
+/// Returns the resources that have an object below `root`. It reads one key of each resource, and no value.
 async fn stored_resources(kv: &dyn Kv, root: &str) -> Result<BTreeSet<String>, String> {
     let mut resources = BTreeSet::new();
     let mut start = Bytes::from(root.to_owned());
@@ -160,10 +167,13 @@ async fn stored_resources(kv: &dyn Kv, root: &str) -> Result<BTreeSet<String>, S
         let response = kv.range(request).await.map_err(|error| error.to_string())?;
         let Some(first) = response.items.first() else { return Ok(resources) };
 
+        // Continue after all keys of this resource, or directly after a key that belongs to none.
         let key = &first.key[..];
         start = match str::from_utf8(key).ok().and_then(|key| stored_resource(root, key)) {
             Some((resource, name)) => {
-                resources.extend(resource.has_api().then(|| resource.to_string()));
+                if resource.has_api() {
+                    resources.insert(resource.to_string());
+                }
                 prefix_end(&key[..key.len() - name.len()])
             }
             None => [key, b"\0"].concat().into(),

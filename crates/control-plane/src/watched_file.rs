@@ -1,8 +1,8 @@
 //! Reads a file and reports its changes.
 //!
-//! Directories are watched, never the file itself: an editor or a deployment puts another file in its
-//! place, and a mounted ConfigMap flips a symlink beside it. Whatever is not noticed (a network file
-//! system, a directory that comes later) is seen by those who look again after a while.
+//! The file's directories are watched instead of the file itself, because an editor or a deployment replaces the file,
+//! and a mounted ConfigMap swaps a symlink next to it. Some changes cause no notification, such as those on a network
+//! file system or in a directory that is created later. Callers therefore also read the file periodically.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -23,12 +23,13 @@ use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// No configuration is larger; a device or a log that is named by mistake is not read to its end.
-const MOST_BYTES: u64 = 4 << 20;
-/// After so many symlinks a path leads nowhere, as in the kernel.
-const MOST_LINKS: usize = 40;
+/// The size limit of the file. No configuration is larger, and it keeps a device or a log that was named by mistake
+/// from being read to its end.
+const MAX_BYTES: u64 = 4 << 20;
+/// The limit on symlinks that are followed to resolve one path, as in the kernel.
+const MAX_SYMLINKS: usize = 40;
 
-/// What is said of a mounted file that another one took the place of.
+/// The error message for a bind-mounted file whose source has been replaced.
 #[cfg(unix)]
 const REPLACED: &str = "the file is a bind mount whose source was replaced, so the new content is not visible: mount its directory";
 
@@ -37,32 +38,34 @@ const REPLACED: &str = "the file is a bind mount whose source was replaced, so t
 pub struct WatchedFile {
     path: PathBuf,
     changed: Arc<Notify>,
-    watched: Mutex<Watched>,
+    watches: Mutex<Watches>,
 }
 
+/// The file system notifications that are registered for one file.
 #[derive(Default)]
-struct Watched {
-    /// `None` when the system has no watches to give.
+struct Watches {
+    /// The source of notifications, or `None` if the system could not provide one.
     watcher: Option<RecommendedWatcher>,
-    places: Arc<Mutex<Vec<Place>>>,
-    /// Watched directories and their inodes: another directory of the same name is watched anew.
+    /// The directory entries whose events matter. The watcher's callback shares them.
+    entries: Arc<Mutex<Vec<PathEntry>>>,
+    /// The watched directories with their identities, so that a new directory of the same name gets a new watch.
     directories: Vec<(PathBuf, u64)>,
 }
 
-/// A name whose directory entry decides what a path leads to.
+/// A directory entry that determines which file a path resolves to: the file's own, or that of a symlink on the way.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct PathEntry {
     directory: PathBuf,
     name: OsString,
 }
 
 impl WatchedFile {
-    /// Watches from now on.
+    /// Starts watching the file at `path`, which need not exist yet.
     pub fn new(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let file = Self { path, changed: Arc::default(), watched: Mutex::default() };
+        let file = Self { path, changed: Arc::default(), watches: Mutex::default() };
         file.watch();
-        if is_mounted_alone(&file.path) {
+        if is_bind_mount(&file.path) {
             tracing::warn!(
                 file = %file.path.display(),
                 "the file is a bind mount, so replacing its source has no effect: mount its directory"
@@ -71,24 +74,26 @@ impl WatchedFile {
         file
     }
 
-    /// Watches what the path leads through now.
+    /// Resolves the path again, and moves the watches to the directories that it now passes through.
     pub fn watch(&self) {
-        let mut watched = self.watched.lock();
-        if watched.watcher.is_none() {
-            watched.watcher = self.watcher(&watched.places);
+        let mut watches = self.watches.lock();
+        if watches.watcher.is_none() {
+            watches.watcher = self.watcher(&watches.entries);
         }
-        let places = places(&self.path);
+
+        let entries = path_entries(&self.path);
         let mut directories: Vec<(PathBuf, u64)> = Vec::new();
-        for Place { directory, .. } in &places {
+        for PathEntry { directory, .. } in &entries {
             let Ok(metadata) = std::fs::metadata(directory) else { continue };
             if directories.iter().all(|(known, _)| known != directory) {
                 directories.push((directory.clone(), identity(&metadata)));
             }
         }
-        *watched.places.lock() = places;
-        let Watched { watcher: Some(watcher), directories: old, .. } = &mut *watched else { return };
+        *watches.entries.lock() = entries;
+
+        let Watches { watcher: Some(watcher), directories: old, .. } = &mut *watches else { return };
         for (directory, _) in old.iter().filter(|known| !directories.contains(known)) {
-            // It may be gone, and its watch with it.
+            // This fails if the directory was deleted, which has already removed its watch.
             let _ = watcher.unwatch(directory);
         }
         directories.retain(|known| {
@@ -97,15 +102,17 @@ impl WatchedFile {
         *old = directories;
     }
 
-    fn watcher(&self, places: &Arc<Mutex<Vec<Place>>>) -> Option<RecommendedWatcher> {
-        let (places, changed) = (places.clone(), self.changed.clone());
+    /// Creates a watcher that wakes [`ConfigFile::changed`] for each event that affects one of `entries`.
+    fn watcher(&self, entries: &Arc<Mutex<Vec<PathEntry>>>) -> Option<RecommendedWatcher> {
+        let entries = entries.clone();
+        let changed = self.changed.clone();
         let watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-            let concerns = match event {
-                Ok(event) => event.need_rescan() || concerns(&event, &places.lock()),
-                // Something was missed.
+            let may_have_changed = match event {
+                Ok(event) => event.need_rescan() || may_change_content(&event, &entries.lock()),
+                // After an error, an event may have been lost.
                 Err(_) => true,
             };
-            if concerns {
+            if may_have_changed {
                 changed.notify_one();
             }
         });
@@ -120,22 +127,23 @@ impl WatchedFile {
 #[async_trait]
 impl ConfigFile for WatchedFile {
     async fn read(&self) -> Result<SecretBytes, String> {
-        // First: what changes while it is read is told.
+        // The watches are updated first, so that a change during the read is reported.
         self.watch();
+
         let read = || {
             let mut bytes = Vec::new();
             let file = File::open(&self.path)?;
-            // No name leads to it any more but the mount's.
+            // Without links, the file is gone from its source directory and only the mount keeps it alive.
             #[cfg(unix)]
-            if file.metadata()?.nlink() == 0 && is_mounted_alone(&self.path) {
+            if file.metadata()?.nlink() == 0 && is_bind_mount(&self.path) {
                 return Err(std::io::Error::other(REPLACED));
             }
-            file.take(MOST_BYTES + 1).read_to_end(&mut bytes)?;
+            file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
             Ok(SecretBytes::new(bytes))
         };
         let bytes = read().map_err(|error: std::io::Error| error.to_string())?;
-        if MOST_BYTES < bytes.len() as u64 {
-            return Err(format!("it is larger than {MOST_BYTES} bytes"));
+        if MAX_BYTES < bytes.len() as u64 {
+            return Err(format!("it is larger than {MAX_BYTES} bytes"));
         }
         Ok(bytes)
     }
@@ -145,7 +153,8 @@ impl ConfigFile for WatchedFile {
     }
 }
 
-/// Waits until one of `files` may have changed, at most a minute: not every file system has notifications.
+/// Waits until one of `files` may have changed. It returns after a minute at the latest, because not every file system
+/// has notifications.
 pub(crate) async fn any_changed(files: &[WatchedFile], clock: &dyn Clock) {
     tokio::select! {
         _ = futures::future::select_all(files.iter().map(|file| file.changed())) => clock.sleep(SETTLE).await,
@@ -153,43 +162,48 @@ pub(crate) async fn any_changed(files: &[WatchedFile], clock: &dyn Clock) {
     }
 }
 
-/// Whether an event may mean another content.
-fn concerns(event: &notify::Event, places: &[Place]) -> bool {
+/// Whether `event` may have changed the content of the file whose path resolves through `entries`.
+fn may_change_content(event: &notify::Event, entries: &[PathEntry]) -> bool {
     match event.kind {
-        // Our own reading.
+        // Reading the file, as this process does, changes nothing.
         EventKind::Access(kind) if kind != AccessKind::Close(AccessMode::Write) => return false,
         _ => {}
     }
     event.paths.iter().any(|path| {
-        places.iter().any(|place| {
-            path == &place.directory
-                || (path.parent() == Some(&place.directory) && path.file_name() == Some(&place.name))
+        entries.iter().any(|entry| {
+            path == &entry.directory
+                || (path.parent() == Some(&entry.directory) && path.file_name() == Some(&entry.name))
         })
     })
 }
 
-/// The directory entries that decide what an absolute path leads to: its own, and each symlink on the way.
-fn places(path: &Path) -> Vec<Place> {
-    let mut places = Vec::new();
+/// Resolves an absolute path as the kernel does, and returns the directory entries of its last component and of each
+/// symlink on the way.
+fn path_entries(path: &Path) -> Vec<PathEntry> {
+    let mut entries = Vec::new();
     let mut links = 0;
     let mut resolved = PathBuf::from("/");
     let mut rest: VecDeque<OsString> = names(path);
+
     while let Some(name) = rest.pop_front() {
         if name == ".." {
             resolved.pop();
             continue;
         }
+
         let entry = resolved.join(&name);
         let target = std::fs::read_link(&entry).ok();
         if target.is_some() || rest.is_empty() {
-            places.push(Place { directory: resolved.clone(), name });
+            entries.push(PathEntry { directory: resolved.clone(), name });
         }
         let Some(target) = target else {
             resolved = entry;
             continue;
         };
+
+        // The components of the symlink's target are resolved before the rest of the path.
         links += 1;
-        if MOST_LINKS < links {
+        if MAX_SYMLINKS < links {
             break;
         }
         if target.is_absolute() {
@@ -199,9 +213,10 @@ fn places(path: &Path) -> Vec<Place> {
             rest.push_front(name);
         }
     }
-    places
+    entries
 }
 
+/// Splits `path` into its names, keeping `..` and dropping the root and `.`.
 fn names(path: &Path) -> VecDeque<OsString> {
     let names = path.components().filter_map(|component| match component {
         Component::Normal(name) => Some(name.to_owned()),
@@ -211,7 +226,7 @@ fn names(path: &Path) -> VecDeque<OsString> {
     names.collect()
 }
 
-/// Tells a directory from an earlier one of the same name.
+/// Returns a number that distinguishes a directory from an earlier one of the same name.
 fn identity(directory: &std::fs::Metadata) -> u64 {
     #[cfg(unix)]
     return directory.ino();
@@ -219,15 +234,15 @@ fn identity(directory: &std::fs::Metadata) -> u64 {
     std::os::windows::fs::MetadataExt::creation_time(directory)
 }
 
-/// Only Linux mounts single files.
+/// Always false, because only Linux can mount a single file.
 #[cfg(not(target_os = "linux"))]
-fn is_mounted_alone(_: &Path) -> bool {
+fn is_bind_mount(_: &Path) -> bool {
     false
 }
 
-/// Whether exactly this file is mounted from elsewhere: the mount keeps the file that was there.
+/// Whether the file itself is a mount point. Such a mount keeps showing the original file after its source is replaced.
 #[cfg(target_os = "linux")]
-fn is_mounted_alone(path: &Path) -> bool {
+fn is_bind_mount(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
     statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
         .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
@@ -239,45 +254,47 @@ mod tests {
 
     use super::*;
 
-    async fn told(file: &WatchedFile) {
-        // A watch that does not tell would let the test hang; the limit only ends that.
-        tokio::time::timeout(Duration::from_secs(60), file.changed()).await.expect("the change is told");
+    async fn wait_for_change(file: &WatchedFile) {
+        // The timeout only keeps the test from hanging if no notification arrives.
+        tokio::time::timeout(Duration::from_secs(60), file.changed()).await.expect("the change is reported");
     }
 
-    async fn check(file: &WatchedFile, expected: &[u8]) {
-        told(file).await;
-        // A change in several steps is told in several parts.
+    async fn wait_for_content(file: &WatchedFile, expected: &[u8]) {
+        wait_for_change(file).await;
+        // A change that takes several steps causes several notifications.
         while file.read().await.map(|bytes| bytes.expose().to_vec()).as_deref() != Ok(expected) {
-            told(file).await;
+            wait_for_change(file).await;
         }
     }
 
-    /// Field case K13: another file in its place is another inode, and is seen.
+    /// A file that is replaced has another inode, which a watch of the file itself would miss.
     #[tokio::test]
-    async fn k13_every_way_to_change_a_file_is_told() {
+    async fn every_way_to_change_a_file_is_reported() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("encryption.yaml");
         std::fs::write(&path, "one").expect("written");
         let file = WatchedFile::new(&path);
         assert_eq!(file.read().await.expect("can be read").expose(), b"one");
 
-        // Truncated and written.
+        // The file is truncated and rewritten.
         std::fs::write(&path, "two").expect("written");
-        check(&file, b"two").await;
-        // Deleted and created.
+        wait_for_content(&file, b"two").await;
+
+        // The file is deleted and created again.
         std::fs::remove_file(&path).expect("removed");
         std::fs::write(&path, "three").expect("written");
-        check(&file, b"three").await;
-        // Moved into its place.
+        wait_for_content(&file, b"three").await;
+
+        // Another file is renamed over it.
         let new = directory.path().join("new");
         std::fs::write(&new, "four").expect("written");
         std::fs::rename(&new, &path).expect("moved");
-        check(&file, b"four").await;
+        wait_for_content(&file, b"four").await;
     }
 
-    /// A mounted ConfigMap: the file is a symlink through `..data`, which is replaced.
+    /// In a mounted ConfigMap, the file is a symlink through `..data`, and an update replaces `..data`.
     #[tokio::test]
-    async fn k13_a_flipped_symlink_is_told() {
+    async fn a_swapped_symlink_is_reported() {
         let directory = tempfile::tempdir().expect("a directory");
         let at = |name: &str| directory.path().join(name);
         for (version, content) in [("..1", "one"), ("..2", "two")] {
@@ -288,15 +305,18 @@ mod tests {
         symlink("..data/encryption.yaml", at("encryption.yaml")).expect("linked");
         let file = WatchedFile::new(&at("encryption.yaml"));
         assert_eq!(file.read().await.expect("can be read").expose(), b"one");
+
         symlink("..2", at("..data_tmp")).expect("linked");
         std::fs::rename(at("..data_tmp"), at("..data")).expect("flipped");
-        check(&file, b"two").await;
-        // What it leads to now is watched too.
+        wait_for_content(&file, b"two").await;
+
+        // The symlink's new target is watched too.
         std::fs::write(at("..2").join("encryption.yaml"), "three").expect("written");
-        check(&file, b"three").await;
+        wait_for_content(&file, b"three").await;
     }
 
-    /// A file that is mounted by itself. Only the whole run of tests may ask for the right to do so.
+    /// A bind mount of a single file. It needs the right to mount, which only the tests with the feature `peers` may
+    /// require.
     #[cfg(feature = "peers")]
     struct Mounted(PathBuf);
 
@@ -316,26 +336,29 @@ mod tests {
         }
     }
 
-    /// Field case K13 as it was met: the file alone is mounted. What is written into it is seen. What takes its
-    /// place is not, for the mount keeps what was there; that is told in the place of an old content.
+    /// A write to the source of a bind-mounted file is visible. A replacement of the source is not, so the read fails
+    /// instead of returning the old content.
     #[cfg(feature = "peers")]
     #[tokio::test]
-    async fn k13_a_file_replaced_behind_its_bind_mount_is_told() {
+    async fn a_file_replaced_behind_its_bind_mount_is_reported() {
         let directory = tempfile::tempdir().expect("a directory");
         let source = directory.path().join("encryption.yaml");
         std::fs::write(&source, "one").expect("written");
         let mounted = Mounted::new(&source, directory.path().join("mounted"));
-        assert!(is_mounted_alone(&mounted.0) && !is_mounted_alone(&source));
+        assert!(is_bind_mount(&mounted.0) && !is_bind_mount(&source));
         let file = WatchedFile::new(&mounted.0);
         let read = async || file.read().await.map(|bytes| bytes.expose().to_vec());
         assert_eq!(read().await, Ok(b"one".to_vec()));
+
         std::fs::write(&source, "two").expect("written");
         assert_eq!(read().await, Ok(b"two".to_vec()));
+
         let new = directory.path().join("new");
         std::fs::write(&new, "three").expect("written");
         std::fs::rename(&new, &source).expect("moved");
         assert_eq!(read().await, Err(REPLACED.to_owned()));
-        // Its directory is mounted: seen.
+
+        // Through its directory, the replacement is visible.
         let file = WatchedFile::new(&source);
         assert_eq!(file.read().await.expect("can be read").expose(), b"three");
     }
@@ -351,18 +374,19 @@ mod tests {
             std::fs::write(directory.path().join("other"), "x").expect("written");
         }
         std::fs::write(&path, "two").expect("written");
-        told(&file).await;
-        // All that is still to be told is of the last write: every event carries the file's name.
+        wait_for_change(&file).await;
+
+        // Only a write to the file itself counts as a change. The name in an event tells the files apart.
         let event = |kind, name: &str| {
             let paths = vec![directory.path().join(name)];
             notify::Event { kind, paths, attrs: notify::event::EventAttributes::default() }
         };
-        let places = places(&directory.path().canonicalize().expect("a path").join("encryption.yaml"));
+        let entries = path_entries(&directory.path().canonicalize().expect("a path").join("encryption.yaml"));
         let open = EventKind::Access(AccessKind::Open(AccessMode::Any));
         let written = EventKind::Access(AccessKind::Close(AccessMode::Write));
-        assert!(!concerns(&event(open, "encryption.yaml"), &places));
-        assert!(!concerns(&event(written, "other"), &places));
-        assert!(concerns(&event(written, "encryption.yaml"), &places));
+        assert!(!may_change_content(&event(open, "encryption.yaml"), &entries));
+        assert!(!may_change_content(&event(written, "other"), &entries));
+        assert!(may_change_content(&event(written, "encryption.yaml"), &entries));
     }
 
     #[test]
@@ -372,24 +396,25 @@ mod tests {
         std::fs::create_dir_all(root.join("real/deep")).expect("made");
         symlink("real/deep", root.join("link")).expect("linked");
         symlink(root.join("real/deep/../file"), root.join("real/deep/name")).expect("linked");
-        let place =
-            |directory: &str, name: &str| Place { directory: root.join(directory), name: name.into() };
-        let found = places(&root.join("link/name"));
-        let expected = [place("", "link"), place("real/deep", "name"), place("real", "file")];
+        let entry =
+            |directory: &str, name: &str| PathEntry { directory: root.join(directory), name: name.into() };
+        let found = path_entries(&root.join("link/name"));
+        let expected = [entry("", "link"), entry("real/deep", "name"), entry("real", "file")];
         assert_eq!(
-            found.iter().map(|place| (place.directory.join(""), &place.name)).collect::<Vec<_>>(),
-            expected.iter().map(|place| (place.directory.join(""), &place.name)).collect::<Vec<_>>()
+            found.iter().map(|entry| (entry.directory.join(""), &entry.name)).collect::<Vec<_>>(),
+            expected.iter().map(|entry| (entry.directory.join(""), &entry.name)).collect::<Vec<_>>()
         );
-        // Links in a circle lead nowhere, and end.
+
+        // A cycle of symlinks does not make the resolution loop forever.
         symlink("b", root.join("a")).expect("linked");
         symlink("a", root.join("b")).expect("linked");
-        assert!(places(&root.join("a")).len() <= MOST_LINKS + 1);
+        assert!(path_entries(&root.join("a")).len() <= MAX_SYMLINKS + 1);
     }
 
     #[tokio::test]
-    async fn what_is_no_configuration_by_its_size_is_not_read() {
+    async fn an_oversized_or_missing_file_is_an_error() {
         let file = WatchedFile::new(Path::new("/dev/zero"));
-        assert_eq!(file.read().await.map(drop), Err(format!("it is larger than {MOST_BYTES} bytes")));
+        assert_eq!(file.read().await.map(drop), Err(format!("it is larger than {MAX_BYTES} bytes")));
         let file = WatchedFile::new(Path::new("/nonexistent/encryption.yaml"));
         assert!(file.read().await.is_err());
     }

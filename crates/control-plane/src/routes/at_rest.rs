@@ -1,8 +1,7 @@
-//! `GET /coffer/v1/at-rest?resource=secrets&namespace=NS&name=NAME`: under which provider and
-//! key the stored copy of an object is, without any byte of it.
+//! `GET /coffer/v1/at-rest?resource=secrets&namespace=NS&name=NAME` reports the provider and key under which a Secret
+//! is stored. The response contains no byte of the Secret.
 //!
-//! It is no resource: the right to get the path is granted as for other paths, and
-//! `system:masters` has it.
+//! The path is authorized as a non-resource URL, which `system:masters` may get.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use serde::Serialize;
 use super::in_use::OnDisk;
 use crate::encryption::Watched;
 
-/// Where it is served.
+/// The path of the endpoint that reports how one Secret is encrypted in the store.
 pub const PATH: &str = "/coffer/v1/at-rest";
 
 #[derive(Serialize)]
@@ -25,28 +24,32 @@ pub const PATH: &str = "/coffer/v1/at-rest";
 struct Response {
     #[serde(flatten)]
     copy: StoredCopy,
-    /// The configuration file lacks its key, so a restart would make it unreadable.
+    /// Whether the configuration file lacks the Secret's key, so that a restart would make the Secret unreadable.
     only_in_memory: bool,
-    /// The server has loaded the current configuration file.
+    /// Whether the server has loaded the current configuration file.
     config_loaded: bool,
 }
 
-/// The route.
+/// Builds the route of [`PATH`]. `watched` is `None` for a server without an encryption configuration.
 pub(crate) fn route(
     kv: Arc<dyn Kv>,
     prefix: &str,
     encryption: Arc<Encryption>,
     watched: Option<&Watched>,
 ) -> Route {
-    let (prefix, file) = (prefix.to_owned(), watched.map(OnDisk::of));
-    let answer = move |query: Vec<(String, String)>| -> BoxFuture<'static, _> {
-        let (kv, prefix, encryption, file) = (kv.clone(), prefix.clone(), encryption.clone(), file.clone());
-        Box::pin(async move { answer(&*kv, &prefix, &encryption, file, &query).await })
+    let prefix = prefix.to_owned();
+    let file = watched.map(OnDisk::of);
+    let handler = move |query: Vec<(String, String)>| -> BoxFuture<'static, _> {
+        let kv = kv.clone();
+        let prefix = prefix.clone();
+        let encryption = encryption.clone();
+        let file = file.clone();
+        Box::pin(async move { respond(&*kv, &prefix, &encryption, file, &query).await })
     };
-    Route::new(PATH, "application/json", Box::new(answer))
+    Route::new(PATH, "application/json", Box::new(handler))
 }
 
-async fn answer(
+async fn respond(
     kv: &dyn Kv,
     prefix: &str,
     encryption: &Encryption,
@@ -56,11 +59,14 @@ async fn answer(
     let parameter = |wanted: &str| {
         query.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.clone()).unwrap_or_default()
     };
-    let (group, resource) = (parameter("group"), parameter("resource"));
-    let (namespace, name) = (parameter("namespace"), parameter("name"));
+    let group = parameter("group");
+    let resource = parameter("resource");
+    let namespace = parameter("namespace");
+    let name = parameter("name");
     if resource != "secrets" || !group.is_empty() {
         return Err(Status::bad_request("resource: only \"secrets\" is supported"));
     }
+
     let place = Place { prefix, resource: &resource, namespace: &namespace, name: &name };
     let transformers = encryption.current().transformers();
     let copy = stored_copy(kv, &transformers, place).await.map_err(|error| match error {
@@ -68,12 +74,14 @@ async fn answer(
         AtRestError::Store(error) => Status::internal(error),
     })?;
     let copy = copy.ok_or_else(|| Status::not_found("", "secrets", &name))?;
+
     let mut response = Response { copy, only_in_memory: false, config_loaded: true };
     if let Some(file) = file {
         let drift = file.compare(encryption).await;
         response.only_in_memory = drift.loses(&resource, &response.copy.provider, &response.copy.key);
         response.config_loaded = drift.loaded();
     }
+
     let mut text = serde_json::to_vec(&response).map_err(Status::internal)?;
     text.push(b'\n');
     Ok(text)

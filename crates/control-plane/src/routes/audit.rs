@@ -1,12 +1,11 @@
-//! `GET /coffer/v1/audit`: all that this server stores, judged with the keys that it uses, for `coffer
-//! audit` of a store that nobody else can open.
+//! `GET /coffer/v1/audit` evaluates every stored object with the server's encryption keys. It serves `coffer audit` for
+//! a store that only this server can open.
 //!
-//! The answer comes in lines of JSON: how far it is, as it goes on, and the report as the last one. So
-//! an audit may take as long as it needs; one whose store does not go on, or whose reader is gone, ends.
-//! There is one at a time: it reads and opens everything.
+//! The response consists of JSON lines: progress while the audit runs, and the report at the end. An audit may
+//! therefore take as long as it needs, but it ends if the store stalls or the client disconnects. Only one runs at a
+//! time, because it reads and decrypts everything.
 //!
-//! No line holds a byte of a value. It is no resource: the right to get the path is granted as for other
-//! paths, and `system:masters` has it.
+//! No line contains a byte of a value. The path is authorized as a non-resource URL, which `system:masters` may get.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,35 +26,35 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinHandle;
 
-/// Where all that is stored is judged.
+/// The path of the endpoint that audits all stored objects.
 pub const PATH: &str = "/coffer/v1/audit";
 
-/// An audit whose store answers nothing for so long is given up.
-const STALLED: Duration = Duration::from_secs(60);
-/// Between two lines that tell how far it is.
-const BETWEEN: Duration = Duration::from_millis(200);
-/// When who came while an audit runs is to come again, in seconds: most take less.
-const COME_AGAIN: i32 = 5;
+/// How long an audit may make no progress before it fails.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The least time between two progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// The `Retry-After` for a request that arrives while another audit runs. Most audits take less time.
+const RETRY_AFTER_SECONDS: i32 = 5;
 
-/// One line of the answer.
+/// One JSON line of an audit's response.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Line {
-    /// How far it is.
+    /// The audit is still running, and has come this far.
     Progress {
-        /// Copies that have been judged.
+        /// The number of stored objects that have been evaluated.
         done: u64,
-        /// Copies there are.
+        /// The number of stored objects in all.
         total: u64,
     },
-    /// What was found; the last line.
+    /// The audit's findings. This is the last line.
     Report(Report),
-    /// Why there is no report; the last line.
+    /// The audit failed with this message. This is the last line.
     Failed(String),
 }
 
-/// The route.
+/// Builds the route of [`PATH`].
 pub(crate) fn route(
     clusters: &Clusters,
     prefix: &str,
@@ -67,96 +66,105 @@ pub(crate) fn route(
         prefix: prefix.to_owned(),
         encryption: encryption.clone(),
         clock: clock.clone(),
-        place: Arc::new(Semaphore::new(1)),
+        slot: Arc::new(Semaphore::new(1)),
     });
-    let make = move |_| -> futures::future::BoxFuture<'static, _> {
+    let respond = move |_| -> futures::future::BoxFuture<'static, _> {
         let audits = audits.clone();
         Box::pin(async move { audits.start().await })
     };
-    Route::streamed(PATH, "application/x-ndjson", Box::new(make))
+    Route::streamed(PATH, "application/x-ndjson", Box::new(respond))
 }
 
+/// Starts the audits of one server, one at a time.
 struct Audits {
     clusters: Clusters,
     prefix: String,
     encryption: Arc<Encryption>,
     clock: Arc<dyn Clock>,
-    /// Taken while one reads, also when nobody listens any more.
-    place: Arc<Semaphore>,
+    /// The single permit, which an audit holds until it has stopped reading, even if its client has disconnected.
+    slot: Arc<Semaphore>,
 }
 
 impl Audits {
+    /// Starts an audit and returns the lines of its response, or a 429 if another audit is running.
     async fn start(&self) -> Result<BoxStream<'static, Bytes>, Status> {
-        let place = self.place.clone().try_acquire_owned().map_err(|_| busy())?;
+        let permit = self.slot.clone().try_acquire_owned().map_err(|_| busy())?;
+
         let keys = self.encryption.current().afresh().await.map_err(Status::internal)?;
         keys.check_plugins().await.map_err(|why| Status::new(503, "ServiceUnavailable", why))?;
         let transformers = Transformers::clone(&keys.transformers());
         let auditor = Auditor::new(&self.prefix, Some(transformers)).map_err(Status::internal)?;
-        let (tell, told) = watch::channel((0, 0));
+
+        let (progress_sender, progress) = watch::channel((0, 0));
         let audit = tokio::task::spawn_blocking({
-            let (clusters, runtime) = (self.clusters.clone(), Handle::current());
-            // Opening many values takes a while, and a plugin is waited for: not on the server's workers.
-            move || runtime.block_on(read(clusters, auditor, tell, place))
+            let clusters = self.clusters.clone();
+            let runtime = Handle::current();
+            // Decryption takes long and may block on a KMS plugin, so it must not run on the server's worker threads.
+            move || runtime.block_on(read(clusters, auditor, progress_sender, permit))
         });
-        let running = Running { audit, told, clock: self.clock.clone(), next_line: Duration::ZERO };
+
+        let running = Running { audit, progress, clock: self.clock.clone(), next_line: Duration::ZERO };
         let lines = stream::unfold(Some(running), |running| async { running?.next().await });
-        Ok(lines.map(|line| Bytes::from(written(&line))).boxed())
+        Ok(lines.map(|line| Bytes::from(json_line(&line))).boxed())
     }
 }
 
 fn busy() -> Status {
     Status::new(429, "TooManyRequests", "an audit is already running; only one can run at a time")
-        .retry_after(COME_AGAIN)
+        .retry_after(RETRY_AFTER_SECONDS)
 }
 
-/// `None` when the reader is gone.
+/// Audits all stores and publishes the counts of evaluated and total objects. Returns `None` if the client disconnects
+/// first.
 async fn read(
     clusters: Clusters,
     auditor: Auditor,
-    tell: watch::Sender<(u64, u64)>,
-    _place: OwnedSemaphorePermit,
+    progress_sender: watch::Sender<(u64, u64)>,
+    _permit: OwnedSemaphorePermit,
 ) -> Option<Result<Report, KvError>> {
     let mut progress = |done, total| {
-        tell.send_replace((done, total));
+        progress_sender.send_replace((done, total));
     };
     let stores: Vec<&dyn Kv> = clusters.all().iter().map(|kv| &**kv).collect();
     tokio::select! {
         biased;
-        () = tell.closed() => None,
+        () = progress_sender.closed() => None,
         report = live::audit(&stores, &auditor, &mut progress) => Some(report),
     }
 }
 
-/// An audit that somebody listens to.
+/// A running audit, from which the lines of its response are produced.
 struct Running {
     audit: JoinHandle<Option<Result<Report, KvError>>>,
-    told: watch::Receiver<(u64, u64)>,
+    progress: watch::Receiver<(u64, u64)>,
     clock: Arc<dyn Clock>,
-    /// When a line may tell how far it is.
+    /// The earliest monotonic time for the next progress line.
     next_line: Duration,
 }
 
 impl Running {
-    /// The next line, and what goes on after it.
+    /// Waits for the next line. It is returned together with the audit, or with `None` if it is the last one.
     async fn next(mut self) -> Option<(Line, Option<Self>)> {
         loop {
-            let goes_on = tokio::select! {
-                changed = self.told.changed() => changed.is_ok(),
-                () = self.clock.sleep(STALLED) => {
-                    let text = format!("the store has not responded for {} s", STALLED.as_secs());
+            let is_running = tokio::select! {
+                changed = self.progress.changed() => changed.is_ok(),
+                () = self.clock.sleep(STALL_TIMEOUT) => {
+                    let text = format!("the store has not responded for {} s", STALL_TIMEOUT.as_secs());
                     return Some((Line::Failed(text), None));
                 }
             };
-            if !goes_on {
+            if !is_running {
                 break;
             }
-            let (done, total) = *self.told.borrow_and_update();
+
+            let (done, total) = *self.progress.borrow_and_update();
             let now = self.clock.monotonic();
             if self.next_line <= now {
-                self.next_line = now + BETWEEN;
+                self.next_line = now + PROGRESS_INTERVAL;
                 return Some((Line::Progress { done, total }, Some(self)));
             }
         }
+
         let last = match self.audit.await {
             Ok(Some(Ok(report))) => Line::Report(report),
             Ok(Some(Err(error))) => Line::Failed(format!("the store did not respond: {error}")),
@@ -166,8 +174,8 @@ impl Running {
     }
 }
 
-fn written(line: &Line) -> Vec<u8> {
-    // Numbers and text always have a form.
+fn json_line(line: &Line) -> Vec<u8> {
+    // Serializing numbers and strings cannot fail.
     let mut text = serde_json::to_vec(line).unwrap_or_default();
     text.push(b'\n');
     text
@@ -183,47 +191,47 @@ mod tests {
     use super::*;
     use crate::slow_store::SlowStore;
 
-    /// Enough time for anything that happens at all.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    /// A limit that only keeps a failing test from hanging.
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     struct World {
-        pages: Arc<SlowStore>,
+        store: Arc<SlowStore>,
         clock: SimClock,
         route: Route,
     }
 
     impl World {
         fn new(pages: usize) -> Self {
-            let pages = Arc::new(SlowStore::new(pages));
+            let store = Arc::new(SlowStore::new(pages));
             let clock = SimClock::default();
-            let (kv, time): (Arc<dyn Kv>, Arc<dyn Clock>) = (pages.clone(), Arc::new(clock.clone()));
-            let route = route(&Clusters::one(kv), "/registry", &Encryption::none(), &time);
-            Self { pages, clock, route }
+            let time: Arc<dyn Clock> = Arc::new(clock.clone());
+            let route = route(&Clusters::one(store.clone()), "/registry", &Encryption::none(), &time);
+            Self { store, clock, route }
         }
 
-        async fn ask(&self) -> Result<BoxStream<'static, Bytes>, Status> {
+        async fn request(&self) -> Result<BoxStream<'static, Bytes>, Status> {
             let Answer::Pieces(make) = &self.route.answer else { panic!("an answer in lines") };
             make(Vec::new()).await
         }
     }
 
     async fn line(lines: &mut BoxStream<'static, Bytes>) -> Option<Line> {
-        let text = tokio::time::timeout(PATIENCE, lines.next()).await.expect("in time")?;
+        let text = tokio::time::timeout(TIMEOUT, lines.next()).await.expect("in time")?;
         assert!(text.ends_with(b"\n"));
         Some(serde_json::from_slice(&text).expect("a line"))
     }
 
-    /// However long it takes in all: the clock goes on for ten minutes while the store gives page by page.
+    /// The clock advances by almost ten minutes in all, while the store returns one page at a time.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn an_audit_tells_how_far_it_is_and_takes_as_long_as_it_needs() {
+    async fn an_audit_reports_its_progress_and_takes_as_long_as_it_needs() {
         let world = World::new(20);
-        let mut lines = world.ask().await.expect("a stream");
+        let mut lines = world.request().await.expect("a stream");
         for page in 1..=19 {
-            world.pages.leave.add_permits(1);
+            world.store.permits.add_permits(1);
             assert_eq!(line(&mut lines).await, Some(Line::Progress { done: page, total: 20 }));
-            world.clock.advance(STALLED / 2);
+            world.clock.advance(STALL_TIMEOUT / 2);
         }
-        world.pages.leave.add_permits(1);
+        world.store.permits.add_permits(1);
         let mut last = line(&mut lines).await;
         if last == Some(Line::Progress { done: 20, total: 20 }) {
             last = line(&mut lines).await;
@@ -236,54 +244,55 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_store_that_stops_answering_ends_the_audit() {
         let world = World::new(2);
-        let mut lines = world.ask().await.expect("a stream");
-        world.pages.leave.add_permits(1);
+        let mut lines = world.request().await.expect("a stream");
+        world.store.permits.add_permits(1);
         assert_eq!(line(&mut lines).await, Some(Line::Progress { done: 1, total: 2 }));
         let stalled = tokio::spawn(async move { line(&mut lines).await });
         while !stalled.is_finished() {
             tokio::time::sleep(Duration::from_millis(5)).await;
-            world.clock.advance(STALLED / 4);
+            world.clock.advance(STALL_TIMEOUT / 4);
         }
         let text = "the store has not responded for 60 s".to_owned();
         assert_eq!(stalled.await.expect("no panic"), Some(Line::Failed(text)));
-        free_again(&world).await;
+        wait_until_free(&world).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn there_is_one_audit_at_a_time() {
         let world = World::new(3);
-        let mut first = world.ask().await.expect("a stream");
+        let mut first = world.request().await.expect("a stream");
         for _ in 0..3 {
-            let busy = world.ask().await.err().expect("busy");
+            let busy = world.request().await.err().expect("busy");
             assert_eq!((busy.code, &*busy.reason), (429, "TooManyRequests"));
             assert_eq!(busy.message, "an audit is already running; only one can run at a time");
-            assert_eq!(busy.details.expect("details").retry_after_seconds, COME_AGAIN);
+            assert_eq!(busy.details.expect("details").retry_after_seconds, RETRY_AFTER_SECONDS);
         }
-        world.pages.leave.add_permits(3);
+        world.store.permits.add_permits(3);
         while let Some(line) = line(&mut first).await {
             assert!(!matches!(line, Line::Failed(_)), "{line:?}");
         }
-        free_again(&world).await;
+        wait_until_free(&world).await;
     }
 
-    /// Nobody hears what it would find: it stops reading, and the next one may begin.
+    /// The audit stops reading when its client disconnects, and the next one may begin.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_audit_whose_reader_is_gone_ends() {
         let world = World::new(1_000);
-        let mut lines = world.ask().await.expect("a stream");
-        world.pages.leave.add_permits(1);
+        let mut lines = world.request().await.expect("a stream");
+        world.store.permits.add_permits(1);
         assert_eq!(line(&mut lines).await, Some(Line::Progress { done: 1, total: 1_000 }));
         drop(lines);
-        free_again(&world).await;
-        assert_eq!(world.pages.asked.load(Ordering::SeqCst), 1);
+        wait_until_free(&world).await;
+        assert_eq!(world.store.served.load(Ordering::SeqCst), 1);
     }
 
-    async fn free_again(world: &World) {
+    /// Waits until another audit can start.
+    async fn wait_until_free(world: &World) {
         let free = async {
-            while world.ask().await.is_err() {
+            while world.request().await.is_err() {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, free).await.expect("the place is free");
+        tokio::time::timeout(TIMEOUT, free).await.expect("another audit can start");
     }
 }

@@ -16,39 +16,43 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
-/// POST streams a snapshot. It is not a GET because monitoring roles often may get every non-resource URL.
+/// The path at which a POST streams a snapshot of the embedded store. It is not a GET, because monitoring roles often
+/// may get every non-resource URL.
 pub const SNAPSHOT: &str = "/coffer/v1/actions/snapshot";
-/// POST defragments and returns a [`DefragResult`].
+/// The path at which a POST defragments the embedded store and returns a [`DefragResult`].
 pub const DEFRAG: &str = "/coffer/v1/actions/defrag";
 
-/// The body of the response. Its status is sent first, so that the request timeout does not apply.
+/// The body of the response to [`DEFRAG`]. The HTTP status is sent before the work starts, so that the request timeout
+/// does not apply.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum DefragResult {
     /// The store was rewritten.
     Done(Defragmented),
-    /// Why it was not.
+    /// The defragmentation failed with this message.
     Failed(String),
 }
 
 pub(crate) fn routes(clusters: &Clusters) -> [Route; 2] {
     let kv = clusters.of(StoredResource::SECRETS);
-    let (saved, defragmented) = (kv.clone(), kv.clone());
+    let snapshot_kv = kv.clone();
+    let defrag_kv = kv.clone();
     [
         Route::streamed(
             SNAPSHOT,
             "application/octet-stream",
-            Box::new(move |_| snapshot(saved.clone()).boxed()),
+            Box::new(move |_| snapshot(snapshot_kv.clone()).boxed()),
         ),
         Route::streamed(
             DEFRAG,
             "application/json",
-            Box::new(move |_| ready(defrag(defragmented.clone())).boxed()),
+            Box::new(move |_| ready(defrag(defrag_kv.clone())).boxed()),
         ),
     ]
 }
 
+/// Returns the embedded store, or a 400 if the server uses etcd.
 fn embedded(kv: &dyn Kv) -> Result<&Embedded, Status> {
     kv.embedded().ok_or_else(|| {
         Status::bad_request(
@@ -57,7 +61,7 @@ fn embedded(kv: &dyn Kv) -> Result<&Embedded, Status> {
     })
 }
 
-/// A failure ends the stream before its checksum, which the client requires.
+/// Streams a snapshot of the embedded store. A failure ends the stream before its checksum, so the client rejects it.
 async fn snapshot(kv: Arc<dyn Kv>) -> Result<BoxStream<'static, Bytes>, Status> {
     let chunks = embedded(&*kv)?.snapshot().await.map_err(Status::internal)?;
     let chunks = chunks.filter_map(|chunk| {

@@ -1,8 +1,7 @@
-//! `GET /coffer/v1/encryption`: the encryption configuration that is in use beside the one on disk,
-//! without any key: check values are equal where keys are.
+//! `GET /coffer/v1/encryption` compares the loaded encryption configuration with the file on disk. The response
+//! contains no key, only check values, which are equal for equal keys.
 //!
-//! It is no resource: the right to get the path is granted as for other paths, and
-//! `system:masters` has it.
+//! The path is authorized as a non-resource URL, which `system:masters` may get.
 
 use std::sync::Arc;
 
@@ -16,14 +15,15 @@ use futures::future::BoxFuture;
 
 use crate::encryption::Watched;
 
-/// Where it is served.
+/// The path of the endpoint that compares the loaded encryption configuration with its file.
 pub const PATH: &str = "/coffer/v1/encryption";
 
-/// The route of a server with a configuration.
+/// Builds the route of [`PATH`], which only a server with an encryption configuration has.
 pub(crate) fn route(encryption: Arc<Encryption>, watched: &Watched) -> Route {
     let file = OnDisk::of(watched);
-    let answer = move |_| -> BoxFuture<'static, _> {
-        let (encryption, file) = (encryption.clone(), file.clone());
+    let respond = move |_| -> BoxFuture<'static, _> {
+        let encryption = encryption.clone();
+        let file = file.clone();
         Box::pin(async move {
             let mut text =
                 serde_json::to_vec_pretty(&file.compare(&encryption).await).map_err(Status::internal)?;
@@ -31,7 +31,7 @@ pub(crate) fn route(encryption: Arc<Encryption>, watched: &Watched) -> Route {
             Ok(text)
         })
     };
-    Route::new(PATH, "application/json", Box::new(answer))
+    Route::new(PATH, "application/json", Box::new(respond))
 }
 
 /// The configuration file that a restart would load.

@@ -1,8 +1,8 @@
-//! `GET /coffer/v1/inspect?key=KEY`: one value that this server stores, explained with the keys that it
-//! uses, for `coffer inspect` of a store that nobody else can open.
+//! `GET /coffer/v1/inspect?key=KEY` explains one stored value with the server's encryption keys. It serves `coffer
+//! inspect` for a store that only this server can open.
 //!
-//! The answer holds no byte of the value. It is no resource: the right to get the path is granted as
-//! for other paths, and `system:masters` has it.
+//! The response contains no byte of the value. The path is authorized as a non-resource URL, which `system:masters` may
+//! get.
 
 use std::sync::Arc;
 
@@ -16,39 +16,42 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::runtime::Handle;
 
-/// Where one value is explained.
+/// The path of the endpoint that explains one stored value.
 pub const INSPECT: &str = "/coffer/v1/inspect";
 
-/// The route.
+/// Builds the route of [`INSPECT`].
 pub(crate) fn route(clusters: &Clusters, prefix: &str, encryption: &Arc<Encryption>) -> Route {
-    let reader = Arc::new(Reader {
+    let inspector = Arc::new(Inspector {
         clusters: clusters.clone(),
         prefix: prefix.to_owned(),
         encryption: encryption.clone(),
     });
     let inspect = move |query: Vec<(String, String)>| -> BoxFuture<'static, _> {
-        Box::pin(off_the_workers(reader.clone().inspect(query)))
+        Box::pin(on_blocking_thread(inspector.clone().inspect(query)))
     };
     Route::new(INSPECT, "application/json", Box::new(inspect))
 }
 
-struct Reader {
+struct Inspector {
     clusters: Clusters,
     prefix: String,
     encryption: Arc<Encryption>,
 }
 
-impl Reader {
-    /// `null` when there is no such key.
+impl Inspector {
+    /// Explains the value of the store key in the query parameter `key`, as JSON. The result is `null` if there is no
+    /// such key.
     async fn inspect(self: Arc<Self>, query: Vec<(String, String)>) -> Result<Vec<u8>, Status> {
         let key = query.into_iter().find(|(name, _)| name == "key").map(|(_, value)| value);
         let key = key.filter(|key| !key.is_empty());
         let key = key
             .ok_or_else(|| Status::bad_request("key: required, such as /registry/secrets/NAMESPACE/NAME"))?;
+
         let request = RangeRequest { start: key.clone().into(), ..RangeRequest::default() };
         let found =
             self.clusters.of_key(&self.prefix, &key).range(request).await.map_err(Status::internal)?;
-        let Some(item) = found.items.first() else { return document(&None::<()>) };
+        let Some(item) = found.items.first() else { return json_line(&None::<()>) };
+
         let transformers = self.encryption.current().afresh().await.map_err(Status::internal)?.transformers();
         let stored = Stored {
             etcd_key: &key,
@@ -56,23 +59,23 @@ impl Reader {
             prefix: &self.prefix,
             transformers: Some(&transformers),
         };
-        // The plaintext is wiped here.
+        // The second part of the result is the plaintext, which is wiped as it is dropped here.
         let (explained, _) = explain(&stored).map_err(Status::internal)?;
-        document(&explained)
+        json_line(&explained)
     }
 }
 
-/// A plugin may be waited for.
-async fn off_the_workers(
-    answer: impl Future<Output = Result<Vec<u8>, Status>> + Send + 'static,
+/// Runs `response` outside the runtime's worker threads, because decryption may block on a KMS plugin.
+async fn on_blocking_thread(
+    response: impl Future<Output = Result<Vec<u8>, Status>> + Send + 'static,
 ) -> Result<Vec<u8>, Status> {
     let runtime = Handle::current();
-    let answer = tokio::task::spawn_blocking(move || runtime.block_on(answer)).await;
-    answer.unwrap_or_else(|_| Err(Status::internal("reading the store stopped")))
+    let response = tokio::task::spawn_blocking(move || runtime.block_on(response)).await;
+    response.unwrap_or_else(|_| Err(Status::internal("reading the store stopped")))
 }
 
-fn document(answer: &impl Serialize) -> Result<Vec<u8>, Status> {
-    let mut text = serde_json::to_vec(answer).map_err(Status::internal)?;
+fn json_line(response: &impl Serialize) -> Result<Vec<u8>, Status> {
+    let mut text = serde_json::to_vec(response).map_err(Status::internal)?;
     text.push(b'\n');
     Ok(text)
 }

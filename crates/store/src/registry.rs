@@ -1,6 +1,6 @@
-//! The generic registry store: objects of one resource over [`crate::kv::Kv`].
+//! Stores the API objects of one resource in a [`crate::kv::Kv`].
 //!
-//! This file is the contract that the server codes against.
+//! This file defines the interface that the API server uses, above all [`Registry`].
 
 pub(crate) mod error;
 mod lease;
@@ -29,61 +29,63 @@ pub use self::prepared::PreparedJson;
 pub use self::range::MAX_PAGE;
 pub use self::store::{ResourceConfig, Store};
 
-/// Turns stored bytes (after decryption) into an object and back.
+/// Converts between an object and its stored bytes, as they are before encryption.
 ///
-/// One per resource: protobuf through the tables for built-in kinds, JSON for custom resources.
+/// Each resource has one codec: protobuf for built-in kinds, and JSON for custom resources.
 pub trait ObjectCodec: Send + Sync + 'static {
-    /// The object with `apiVersion` and `kind`; its `resourceVersion` is whatever was stored (empty).
+    /// Decodes an object, including its `apiVersion` and `kind`. Its `resourceVersion` is not stored, and so is empty.
     fn decode(&self, stored: &[u8]) -> Result<Value, String>;
 
-    /// The bytes to store. `resourceVersion` and `selfLink` have been cleared.
+    /// Encodes an object for storage. The caller has cleared its `resourceVersion` and `selfLink`.
     fn encode(&self, object: &Value) -> Result<Vec<u8>, String>;
 
-    /// Labels and selectable fields of a stored object, without building the object where that can be had.
+    /// Extracts the labels and selectable fields of a stored object, if possible without decoding all of it.
     fn attributes(&self, stored: &[u8]) -> Result<Attributes, String>;
 }
 
-/// What is known of an object without decoding it: above all, what selectors look at.
+/// The facts that are extracted from every stored object up front, mainly for evaluating selectors.
 #[derive(Clone, Default)]
 pub struct Attributes {
-    /// `metadata.labels`.
+    /// The object's `metadata.labels`.
     pub labels: Vec<(String, String)>,
-    /// Selectable fields, such as `type`; name and namespace are the object's own.
+    /// The values of the fields that a field selector can use, such as `type`. The name and namespace are in
+    /// [`Stored`].
     pub fields: Vec<(&'static str, String)>,
     /// Selectable fields of a custom resource, under the names that its codec gives them.
     #[deprecated(note = "the server leaves this empty, and uses `PreparedJson::selectable`")]
     pub custom: Box<[(Arc<str>, String)]>,
-    /// Whether the object is in an encoding or version that cannot be sent on as it is.
+    /// Whether the stored encoding or version differs from the served one, so that the bytes cannot be sent as they
+    /// are.
     pub needs_decoding: bool,
 }
 
-/// Which objects a list or watch wants.
+/// The label and field selectors of a list or watch.
 pub trait Predicate: Send + Sync + 'static {
     /// Whether every object matches.
     fn is_everything(&self) -> bool;
 
-    /// Whether one matches.
+    /// Whether the selectors match `stored`.
     fn matches(&self, stored: &Stored) -> bool;
 }
 
-/// One stored object: its bytes once, shared by everyone who reads it.
+/// One version of a stored object. All readers share one copy of its bytes.
 pub struct Stored {
-    /// Namespace; "" for cluster-scoped resources.
+    /// The object's namespace, or "" for a cluster-scoped resource.
     pub namespace: String,
-    /// Name.
+    /// The object's name.
     pub name: String,
-    /// Revision of the last change (or of the deletion): `metadata.resourceVersion`.
+    /// The revision of the object's last change or of its deletion, which is served as `metadata.resourceVersion`.
     pub revision: Revision,
-    /// As stored, after decryption: usually a protobuf envelope or JSON. Never holds a `resourceVersion`.
+    /// The decrypted value, usually a protobuf envelope or JSON. It never contains a `resourceVersion`.
     pub bytes: Bytes,
-    /// What selectors look at.
+    /// The labels and fields that selectors use.
     pub attributes: Attributes,
-    /// What has been found out about the bytes.
+    /// What the server has computed from `bytes` so far.
     pub findings: Findings,
 }
 
-/// What the server finds out about stored bytes when it has to know: the store has looked at no more
-/// than the attributes. Each is found out once.
+/// Caches what the server computes from an object's bytes in order to serve it. Each result is computed once, on first
+/// use.
 #[derive(Default)]
 pub struct Findings {
     sound: OnceLock<bool>,
@@ -99,17 +101,19 @@ struct PreparedVersion {
 }
 
 impl Findings {
-    /// Whether they hold no error anywhere.
-    pub fn sound(&self, find_out: impl FnOnce() -> bool) -> bool {
-        *self.sound.get_or_init(find_out)
+    /// Whether the whole object can be decoded without an error. `compute` runs only on the first call.
+    pub fn sound(&self, compute: impl FnOnce() -> bool) -> bool {
+        *self.sound.get_or_init(compute)
     }
 
-    /// How the whole object is written into a protobuf list; `None` when that cannot be.
-    pub fn plan(&self, find_out: impl FnOnce() -> Option<Planned>) -> Option<Planned> {
-        *self.plan.get_or_init(find_out)
+    /// Returns the plan for copying the whole object into a protobuf list, or `None` if it cannot be copied. `compute`
+    /// runs only on the first call.
+    pub fn plan(&self, compute: impl FnOnce() -> Option<Planned>) -> Option<Planned> {
+        *self.plan.get_or_init(compute)
     }
 
-    /// A custom object as it is served in the version that the server numbers `version`; `None` when it has no such form.
+    /// Returns a custom object's JSON in the API version that the server numbers `version`, or `None` if it has no such
+    /// form. `prepare` runs once per version.
     pub fn prepared(
         &self,
         version: usize,
@@ -129,7 +133,7 @@ impl Findings {
 }
 
 impl Stored {
-    /// The text of a field by which every object, or those of its kind, can be selected.
+    /// Returns the value of a field selector's `field`, or `None` if the object has no such selectable field.
     pub fn field(&self, field: &str) -> Option<&str> {
         match field {
             "metadata.name" => Some(&self.name),
@@ -141,7 +145,7 @@ impl Stored {
         }
     }
 
-    /// The same object as of another revision; shares its bytes.
+    /// Returns a copy of the object with another revision. The copy shares the bytes.
     pub fn at_revision(&self, revision: Revision) -> Arc<Self> {
         Arc::new(Self {
             namespace: self.namespace.clone(),
@@ -165,47 +169,48 @@ impl std::fmt::Debug for Stored {
     }
 }
 
-/// What happened to an object.
+/// The type of a watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventType {
-    /// It came into being, or into the selection.
+    /// The object was created, or has started to match the watch's selectors.
     Added,
-    /// It changed.
+    /// The object was changed.
     Modified,
-    /// It is gone, or left the selection.
+    /// The object was deleted, or has stopped matching the watch's selectors.
     Deleted,
-    /// Nothing; everything up to the revision has been sent.
+    /// No object has changed, but every change up to the event's revision has been sent.
     Bookmark,
 }
 
 /// One change as a watcher sees it.
 #[derive(Debug)]
 pub struct Event {
-    /// What happened.
+    /// Whether the object was added, modified or deleted, or this is a bookmark.
     pub event_type: EventType,
     /// The object: after the change, or its last state for [`EventType::Deleted`], with the change's
     /// revision. `None` for a bookmark.
     pub object: Option<Arc<Stored>>,
-    /// The object before the change, where that is known: what a watcher of everything sees modified.
+    /// The object before the change. It is set only for [`EventType::Modified`], and only if that state is known.
     pub previous: Option<Arc<Stored>>,
     /// The change's revision.
     pub revision: Revision,
-    /// Marks the end of the initial events (a bookmark).
+    /// Whether this is the bookmark that marks the end of the initial events.
     pub initial_events_end: bool,
     /// The event in each wire format, encoded by the first watcher that needs it.
     pub frames: Frames,
 }
 
-/// Encodings of one event, shared by all watchers. The index is the server's number of a format.
-/// There is room for them once somebody watches: most events of the history are never encoded.
+/// The encodings of one event, which all watchers share, indexed by the server's number for each wire format.
+///
+/// The array is allocated on first use, because most events in the history are never encoded.
 #[derive(Default)]
 pub struct Frames(OnceLock<Box<[OnceLock<Bytes>; Frames::FORMATS]>>);
 
 impl Frames {
-    /// How many formats there are at most.
+    /// The limit on the number of wire formats.
     pub const FORMATS: usize = 8;
 
-    /// The encoding in `format`, made at most once.
+    /// Returns the event's encoding in `format`. `encode` runs only on the first call for that format.
     ///
     /// # Panics
     /// When `format` is not below [`Frames::FORMATS`].
@@ -220,12 +225,12 @@ impl std::fmt::Debug for Frames {
     }
 }
 
-/// Which state a read wants (`resourceVersion` and `resourceVersionMatch`, already validated).
+/// The revision at which a read is served, from its validated `resourceVersion` and `resourceVersionMatch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadAt {
-    /// The most recent: `resourceVersion` unset.
+    /// The most recent state, for a request without `resourceVersion`.
     Latest,
-    /// Whatever the cache has: `0`.
+    /// Whatever state the cache has, for `resourceVersion=0`.
     Any,
     /// This revision or newer.
     NotOlderThan(Revision),
@@ -233,94 +238,96 @@ pub enum ReadAt {
     Exact(Revision),
 }
 
-/// What to list.
+/// The parameters of [`Registry::list`].
 pub struct ListRequest {
-    /// Namespace; "" for all (or for cluster-scoped resources).
+    /// The namespace to list, or "" for all namespaces and for a cluster-scoped resource.
     pub namespace: String,
-    /// One name only (`metadata.name=` field selector).
+    /// The only name to return, from a `metadata.name=` field selector.
     pub name: Option<String>,
-    /// Which state.
+    /// The revision at which to list.
     pub at: ReadAt,
-    /// At most so many items; 0 means all.
+    /// The most items to return, or 0 for no limit.
     pub limit: usize,
-    /// The `continue` token of the page before, or "".
+    /// The `continue` token from the previous page, or "" for the first page.
     pub continue_token: String,
-    /// Which objects.
+    /// The selectors that an object must match to be listed.
     pub predicate: Arc<dyn Predicate>,
 }
 
 /// A page of a list.
 #[derive(Debug)]
 pub struct List {
-    /// In key order.
+    /// The matching objects, in key order.
     pub items: Vec<Arc<Stored>>,
-    /// `metadata.resourceVersion` of the list.
+    /// The revision at which the list was read, which is served as its `metadata.resourceVersion`.
     pub revision: Revision,
-    /// `metadata.continue`, or "".
+    /// The token for the next page, or "" if this is the last one.
     pub continue_token: String,
-    /// `metadata.remainingItemCount`.
+    /// The number of objects after this page. It is `None` on the last page, and for a list with selectors.
     pub remaining: Option<i64>,
 }
 
-/// What to watch.
+/// The parameters of [`Registry::watch`].
 pub struct WatchOptions {
-    /// Namespace; "" for all.
+    /// The namespace to watch, or "" for all namespaces.
     pub namespace: String,
-    /// One name only.
+    /// The name of the only object to watch, if the watch is limited to one.
     pub name: Option<String>,
-    /// Watch from after this revision; `None` or 0 means from the present state.
+    /// The revision after which changes are sent. With `None` or 0, the watch starts from the current state.
     pub from: Option<Revision>,
-    /// `sendInitialEvents`, after defaulting.
+    /// The request's `sendInitialEvents` after defaulting: whether the current objects are sent first.
     pub send_initial_events: Option<bool>,
-    /// `allowWatchBookmarks`.
+    /// The request's `allowWatchBookmarks`: whether the client accepts bookmark events.
     pub bookmarks: bool,
-    /// How long the request will last, so that a last bookmark can be sent right before; `None` if unknown.
-    /// The stream does not end by itself: whoever serves it ends it.
+    /// How long the request will last, if that is known, so that a last bookmark can be sent just before its end. The
+    /// stream does not end by itself at that time; the caller drops it.
     pub timeout: Option<Duration>,
-    /// Which objects.
+    /// The selectors that an object must match to be reported.
     pub predicate: Arc<dyn Predicate>,
 }
 
-/// A watch. An error is sent to the client as one ERROR event, then the stream ends.
+/// The events of a watch. An error is its last item, which the client gets as an ERROR event.
 pub type EventStream = BoxStream<'static, Result<Arc<Event>, Status>>;
 
-/// UID and resourceVersion that the stored object must have.
+/// The UID and resourceVersion that the stored object must have for a write to proceed.
 #[derive(Debug, Clone, Default)]
 pub struct Preconditions {
-    /// `metadata.uid`.
+    /// The required `metadata.uid`, or `None` for any.
     pub uid: Option<String>,
-    /// `metadata.resourceVersion`.
+    /// The required `metadata.resourceVersion`, or `None` for any.
     pub resource_version: Option<String>,
 }
 
-/// The object as an update finds it.
+/// The stored state of an object, which an [`Updater`] gets as its input.
 pub struct Current {
     /// The decoded object with its `resourceVersion`, or `None` when it does not exist and
     /// the caller allows that.
     pub object: Option<Value>,
-    /// Its revision; 0 when it does not exist.
+    /// The object's revision, or 0 if it does not exist.
     pub revision: Revision,
 }
 
-/// What an update makes of the current object. Called again on a fresh object after each conflict.
+/// Computes the new state of an object from its current one. After each conflict, it is called again with the newer
+/// state.
 #[async_trait]
 pub trait Updater: Send {
-    /// The new object, or why there is none.
+    /// Returns the object to store, or the error with which the update fails.
     async fn update(&mut self, current: Current) -> Result<Value, Status>;
 }
 
-/// What must hold right before a deletion; called again after each conflict.
+/// A check that runs just before an object is deleted, and again after each conflict.
 #[async_trait]
 pub trait DeleteCheck: Send {
-    /// Refuses the deletion with an error.
+    /// Returns an error to prevent the deletion of `object`.
     async fn check(&mut self, object: &Value) -> Result<(), Status>;
 }
 
-/// The objects of one resource. Errors are final API errors with upstream's texts.
+/// Reads, writes and watches the objects of one resource. Its errors are complete API errors with upstream's messages.
 #[async_trait]
 pub trait Registry: Send + Sync + 'static {
-    /// Stores a new object. `resourceVersion` must be unset (upstream's 500 text otherwise).
-    /// `ttl_seconds` 0 means for ever.
+    /// Stores a new object. Its `resourceVersion` must be unset, or the call fails with a 500 as upstream.
+    ///
+    /// The object expires after `ttl_seconds`. With 0, the resource's own TTL applies, if it has one.
     async fn create(
         &self,
         namespace: &str,
@@ -329,14 +336,17 @@ pub trait Registry: Send + Sync + 'static {
         ttl_seconds: u64,
     ) -> Result<Arc<Stored>, Status>;
 
-    /// Reads one object.
+    /// Reads one object at the requested revision.
     async fn get(&self, namespace: &str, name: &str, at: ReadAt) -> Result<Arc<Stored>, Status>;
 
-    /// Lists.
+    /// Reads one page of the objects that match `request`.
     async fn list(&self, request: ListRequest) -> Result<List, Status>;
 
-    /// Changes an object until it wins. Equal bytes are not written unless the stored encryption is stale.
-    /// With `create_missing`, an absent object is shown as `None` and created; otherwise it is a 404.
+    /// Applies `updater` to an object, and retries after each conflict. An unchanged object is written only if its
+    /// stored encryption is stale.
+    ///
+    /// If the object does not exist, the result is a 404. With `create_missing`, `updater` gets `None` instead, and its
+    /// result is created.
     async fn update(
         &self,
         namespace: &str,
@@ -346,7 +356,7 @@ pub trait Registry: Send + Sync + 'static {
         updater: &mut dyn Updater,
     ) -> Result<Arc<Stored>, Status>;
 
-    /// Deletes and gives the last state with the revision of the deletion.
+    /// Deletes an object, and returns its last state with the revision of the deletion.
     async fn delete(
         &self,
         namespace: &str,
@@ -355,12 +365,13 @@ pub trait Registry: Send + Sync + 'static {
         check: &mut dyn DeleteCheck,
     ) -> Result<Arc<Stored>, Status>;
 
-    /// Deletes an object that cannot be read (`ignoreStoreReadErrorWithClusterBreakingPotential`): no
-    /// precondition, check or finalizer is looked at. 409 when it can be read after all, 404 when there is none.
-    /// With `dry_run` nothing is deleted.
+    /// Deletes an object that cannot be read, for `ignoreStoreReadErrorWithClusterBreakingPotential`. It ignores
+    /// preconditions, checks and finalizers. With `dry_run`, nothing is deleted.
+    ///
+    /// It fails with a 409 if the object is readable after all, and with a 404 if it does not exist.
     async fn delete_unreadable(&self, namespace: &str, name: &str, dry_run: bool) -> Result<(), Status>;
 
-    /// Watches. An error here is an HTTP error (429 while the cache is not filled); any other comes as the
+    /// Starts a watch. It fails only with a 429 while the cache is not filled. Any other error is returned as the
     /// stream's only item.
     async fn watch(&self, options: WatchOptions) -> Result<EventStream, Status>;
 

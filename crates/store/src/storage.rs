@@ -21,10 +21,11 @@ use crate::shared::Shared;
 use crate::statistics::{Histogram, LEASE_OBJECTS, Observed, Statistics};
 use crate::stored_resource::StoredResource;
 
-/// Opens each resource's store once and shares what they have in common.
+/// Opens the [`Store`] of each resource once, and holds what they share: the key-value stores, the transformers and the
+/// lease settings.
 pub struct Storage {
     clusters: Clusters,
-    /// One for each of the clusters.
+    /// The state that the resources of one etcd cluster share, in the order of `clusters`.
     shared: Vec<Arc<Shared>>,
     reuse: Arc<Reuse>,
     prefix: String,
@@ -32,22 +33,22 @@ pub struct Storage {
     stores: Mutex<HashMap<(String, String), Arc<Store>>>,
 }
 
-/// What a [`Storage`] is made of.
+/// The settings for [`Storage::with`].
 pub struct StorageConfig<'a> {
-    /// Where resources lie.
+    /// The key-value stores, and which resources each one holds.
     pub clusters: Clusters,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// `--etcd-prefix`.
+    /// The prefix of all keys, as in `--etcd-prefix`.
     pub prefix: &'a str,
-    /// What encrypts each resource.
+    /// Provides the transformer that encrypts each resource.
     pub transformers: Transformers,
-    /// `--lease-reuse-duration-seconds`.
+    /// For how long new expiring objects share a lease, as in `--lease-reuse-duration-seconds`.
     pub lease_reuse: Duration,
 }
 
 impl Storage {
-    /// Over one store, with kube-apiserver's defaults. `prefix` is `--etcd-prefix`.
+    /// Creates the storage on a single key-value store, with kube-apiserver's defaults. `prefix` is `--etcd-prefix`.
     pub fn new(
         kv: Arc<dyn Kv>,
         clock: Arc<dyn Clock>,
@@ -63,7 +64,7 @@ impl Storage {
         })
     }
 
-    /// As configured.
+    /// Creates the storage from `config`. It opens no resource yet.
     pub fn with(config: StorageConfig<'_>) -> Arc<Self> {
         let StorageConfig { clusters, clock, prefix, transformers, lease_reuse } = config;
         let shared =
@@ -78,21 +79,22 @@ impl Storage {
         })
     }
 
-    /// The store of a resource, opened with `config` at the first call. Needs a tokio runtime.
+    /// Returns the store of a resource. The first call opens it with `config`, which needs a tokio runtime.
     pub fn open(&self, config: ResourceConfig) -> Result<Arc<Store>, KeyError> {
         let id = (config.group.clone(), config.resource.clone());
         let mut stores = self.stores.lock();
         if let Some(store) = stores.get(&id) {
             return Ok(store.clone());
         }
-        let place = self.clusters.place(StoredResource::of(&config.group, &config.resource), config.origin);
-        let shared = self.shared[place].clone();
+
+        let cluster = self.clusters.place(StoredResource::of(&config.group, &config.resource), config.origin);
+        let shared = self.shared[cluster].clone();
         let store = Store::open(config, &self.prefix, self.in_use.clone(), shared, self.reuse.clone())?;
         stores.insert(id, store.clone());
         Ok(store)
     }
 
-    /// Closes a resource's store: its watches end, and the next [`Storage::open`] makes a new one.
+    /// Closes a resource's store. Its watches end, and the next [`Storage::open`] creates a new store.
     pub fn close(&self, group: &str, resource: &str) {
         let store = self.stores.lock().remove(&(group.to_owned(), resource.to_owned()));
         if let Some(store) = store {
@@ -114,11 +116,11 @@ impl Storage {
         }
     }
 
-    /// Uses other transformers from now on, for all resources at the same moment. Objects that could not
-    /// be read are tried again when they are next read.
+    /// Replaces the transformers of all resources atomically. An object that was unreadable is tried again at its next
+    /// read.
     pub fn set_transformers(&self, transformers: Transformers) {
         self.in_use.replace(transformers);
-        // A resource that nobody uses would keep the old keys in memory.
+        // An idle resource would otherwise keep the old keys in memory.
         for store in self.stores.lock().values() {
             store.look_at_transformers();
         }
@@ -139,7 +141,7 @@ impl Storage {
         names
     }
 
-    /// How many stored objects cannot be read, as `resource.group`; resources without any are left out.
+    /// Returns the number of unreadable objects for each `resource.group` that has any.
     pub fn unreadable(&self) -> Vec<(String, usize)> {
         let stores = self.stores.lock();
         let counts = stores.iter().map(|((group, resource), store)| {
@@ -150,7 +152,7 @@ impl Storage {
         counts
     }
 
-    /// What the caches of all open stores hold and have done, by group and resource.
+    /// Returns the size and counters of each open store's cache, sorted by group and resource.
     pub fn statistics(&self) -> Vec<Statistics> {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
         let mut all: Vec<_> = stores.iter().map(|store| store.statistics()).collect();
@@ -158,17 +160,17 @@ impl Storage {
         all
     }
 
-    /// How many objects shared a lease, each time that one was replaced.
+    /// Returns the histogram of how many objects have shared each lease, observed when the lease is replaced.
     pub fn lease_objects(&self) -> Observed {
         self.reuse.shared_by.observed()
     }
 
-    /// How many round trips to the store have answered reads that share them.
+    /// Counts the shared round trips with which consistent reads have queried the stores.
     pub fn round_trips(&self) -> u64 {
         self.shared.iter().map(|shared| shared.round_trips.made()).sum()
     }
 
-    /// Where resources lie.
+    /// The key-value stores, and which resources each one holds.
     pub fn clusters(&self) -> &Clusters {
         &self.clusters
     }
@@ -178,21 +180,23 @@ impl Storage {
         self.in_use.key_writes().all()
     }
 
-    /// Why the store takes no writes for now.
+    /// Returns the reason why one of the key-value stores currently rejects writes, if one does.
     pub async fn alarm(&self) -> Option<String> {
         join_all(self.clusters.all().iter().map(|kv| kv.alarm())).await.into_iter().flatten().next()
     }
 
-    /// The first cluster's history before `revision` is gone: lists as of then are refused, as the store refuses them.
+    /// Records that the main store was compacted up to `revision`, so that the caches reject older lists as the store
+    /// does.
     pub fn note_compacted(&self, revision: Revision) {
         self.shared[0].note_compacted(revision);
     }
 
-    /// Until `stop`: compacts each cluster once in `compaction_interval` (never if that is 0), and checks each cache
-    /// once in [`CHECK_PERIOD`].
+    /// Until `stop`, compacts each key-value store every `compaction_interval` (never if that is zero), and compares
+    /// each cache with its store every [`CHECK_PERIOD`].
     pub async fn maintain(self: Arc<Self>, compaction_interval: Duration, stop: CancellationToken) {
         let compactors = self.shared.iter().cloned().map(|shared| {
-            let (kv, clock) = (shared.kv.clone(), shared.clock.clone());
+            let kv = shared.kv.clone();
+            let clock = shared.clock.clone();
             let compacted = Box::new(move |revision| shared.note_compacted(revision));
             Compactor::new(kv, clock, compaction_interval, compacted).run(stop.clone())
         });
@@ -203,7 +207,7 @@ impl Storage {
         loop {
             self.shared[0].clock.sleep(CHECK_PERIOD).await;
             let stores: Vec<_> = self.stores.lock().values().cloned().collect();
-            // One after the other: nobody waits for them.
+            // The checks run one at a time, since no request waits for them.
             for store in stores {
                 store.check_cache().await;
             }

@@ -1,5 +1,5 @@
-//! The last changes of a resource, so that a watch can start in the past and a list can be
-//! answered as of a moment ago.
+//! The recent changes of a resource, from which a watch can start in the past and a list can be served at an earlier
+//! revision.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -12,57 +12,58 @@ use crate::kv::Revision;
 use crate::registry::objects::Unreadable;
 use crate::registry::{Event, EventType, Frames, Predicate, Stored};
 
-/// Changes that wait for one watcher at most before it has to read the history.
+/// The limit on changes in one watcher's queue. A watcher that falls further behind has to read the history.
 pub const MAX_QUEUED: usize = 128;
 
-/// Bytes of objects from which on nothing more waits for one watcher.
+/// The total size of objects at which one watcher's queue accepts no more changes.
 pub const MAX_QUEUED_BYTES: usize = 4 << 20;
 
-/// Bytes of former objects that the history keeps at most. Upstream counts changes only, whatever their size.
+/// The limit on the total size of replaced objects in the history. Upstream limits only the number of changes.
 pub const MAX_HISTORY_BYTES: usize = 64 << 20;
-/// Changes that are kept at least, unless they are too large.
+/// The smallest capacity of the history, in changes. [`MAX_HISTORY_BYTES`] can still make it keep fewer.
 pub const MIN_HISTORY: usize = 100;
-/// Changes that are kept at most.
+/// The largest capacity of the history, in changes.
 pub const MAX_HISTORY: usize = 100 * 1024;
 /// How far back the history should reach.
 pub const HISTORY_WINDOW: Duration = Duration::from_secs(75);
-/// How many changes are undone at most to answer a list as of a past revision; beyond it the store is asked.
+/// The most changes that are undone to serve a list at an earlier revision. An older list is read from the store.
 pub const MAX_UNDONE: usize = 10_000;
 
 /// One change of one object.
 ///
-/// What watchers see of it is made when the first of them comes by, and kept for the others.
+/// Its watch events are built when the first watcher needs them, and are then shared with the others.
 pub(crate) struct Change {
-    /// Counts the changes of this cache, without gaps.
+    /// The change's number in this cache. Consecutive changes have consecutive numbers.
     pub(crate) sequence: u64,
-    /// When it arrived (monotonic).
+    /// When the change reached the cache, in monotonic time.
     pub(crate) recorded: Duration,
-    /// Its revision; several changes of one transaction share one.
+    /// The store's revision of the change. All changes of one transaction have the same one.
     pub(crate) revision: Revision,
-    /// `<namespace>/<name>` or `<name>`.
+    /// The end of the object's key: `<namespace>/<name>` or `<name>`.
     pub(crate) tail: Box<[u8]>,
-    /// The object before.
+    /// The object before the change, or `None` if it was created.
     pub(crate) previous: Option<Slot>,
-    /// The object after; `None` when it was deleted.
+    /// The object after the change, or `None` if it was deleted.
     pub(crate) current: Option<Slot>,
-    seen: OnceLock<Box<Seen>>,
+    events: OnceLock<Box<Events>>,
 }
 
-/// One event for all watchers, encoded once.
-struct Seen {
-    /// What a watcher of everything sees.
-    natural: Result<Arc<Event>, Box<Status>>,
-    /// What a watcher sees whose selection the object has entered, or left.
+/// The watch events for one change. All watchers share them, so each is encoded only once.
+struct Events {
+    /// The event for a watcher without a selector, or the error that ends its watch.
+    unfiltered: Result<Arc<Event>, Box<Status>>,
+    /// The ADDED event for a watcher whose selector matches the object only after the change.
     entered: OnceLock<Arc<Event>>,
+    /// The DELETED event for a watcher whose selector matched the object only before the change.
     left: OnceLock<Arc<Event>>,
 }
 
-/// Whether a selector wants an object.
+/// Whether a watcher's selector matches one state of an object.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum Selected {
     Yes,
     No,
-    /// The object is there and cannot be read.
+    /// The object exists, but cannot be read.
     Unknown,
 }
 
@@ -75,27 +76,28 @@ impl Change {
         previous: Option<Slot>,
         current: Option<Slot>,
     ) -> Self {
-        Self { sequence, recorded, revision, tail, previous, current, seen: OnceLock::new() }
+        Self { sequence, recorded, revision, tail, previous, current, events: OnceLock::new() }
     }
 
-    /// Bytes of the objects that it keeps in memory.
+    /// The total size of the old and the new object, which this change keeps in memory.
     pub(crate) fn bytes(&self) -> usize {
         self.former_bytes() + self.current.as_ref().map_or(0, Slot::bytes)
     }
 
-    /// Those of them that neither the cache nor a later change holds.
+    /// The size of the old object. Unlike the new one, neither the cache nor a later change accounts for it.
     fn former_bytes(&self) -> usize {
         self.previous.as_ref().map_or(0, Slot::bytes)
     }
 
-    /// The same change without what watchers have seen of it.
-    fn unseen(&self) -> Self {
-        let (previous, current) = (self.previous.clone(), self.current.clone());
+    /// Returns a copy of this change without its events and their encodings.
+    fn without_events(&self) -> Self {
+        let previous = self.previous.clone();
+        let current = self.current.clone();
         Self::new(self.sequence, self.recorded, self.revision, self.tail.clone(), previous, current)
     }
 
-    /// The same change with the objects that were unreadable when it arrived and that `reopen` can read now, as after
-    /// a missing key has been added. `None` if there is no such object.
+    /// Returns a copy of this change in which the unreadable objects that `reopen` can read now are replaced, as after
+    /// a missing key has been added. Returns `None` if there is no such object.
     pub(crate) fn reopened(&self, reopen: impl Fn(&Unreadable) -> Option<Arc<Stored>>) -> Option<Self> {
         let reopened = |slot: &Option<Slot>| match slot {
             Some(Slot::Corrupt(unreadable)) => reopen(unreadable).map(Slot::Good),
@@ -112,9 +114,9 @@ impl Change {
         Some(Self::new(self.sequence, self.recorded, self.revision, self.tail.clone(), previous, current))
     }
 
-    fn seen(&self) -> &Seen {
-        self.seen.get_or_init(|| {
-            let natural = match (&self.previous, &self.current) {
+    fn events(&self) -> &Events {
+        self.events.get_or_init(|| {
+            let unfiltered = match (&self.previous, &self.current) {
                 (_, Some(Slot::Corrupt(unreadable))) => Err(Box::new(unreadable.error.on_watch())),
                 (None, Some(Slot::Good(stored))) => Ok(event(EventType::Added, stored.clone())),
                 (Some(previous), Some(Slot::Good(stored))) => {
@@ -132,68 +134,72 @@ impl Change {
                 }
                 (None, None) => Err(Box::new(Status::internal("a deletion of nothing was recorded"))),
             };
-            Box::new(Seen { natural, entered: OnceLock::new(), left: OnceLock::new() })
+            Box::new(Events { unfiltered, entered: OnceLock::new(), left: OnceLock::new() })
         })
     }
 
-    /// What a watcher with this selection sees of the change.
+    /// Returns the event or error that a watcher with this `predicate` gets, or `None` if the change does not concern
+    /// it.
     pub(crate) fn seen_by(&self, predicate: &dyn Predicate) -> Option<Result<Arc<Event>, Status>> {
         if predicate.is_everything() {
-            return Some(self.natural());
+            return Some(self.unfiltered());
         }
-        let new = wanted(self.current.as_ref(), predicate);
-        let old = wanted(self.previous.as_ref(), predicate);
+
+        let new = selected(self.current.as_ref(), predicate);
+        let old = selected(self.previous.as_ref(), predicate);
         match (old, new) {
-            (Wanted::No, Wanted::No) => None,
-            (_, Wanted::Unknown) | (Wanted::Yes, Wanted::Yes) => Some(self.natural()),
-            // Whether the watcher has the object cannot be known; ADDED is right in both cases.
-            (Wanted::No | Wanted::Unknown, Wanted::Yes) => Some(self.entered()),
-            (Wanted::Yes, Wanted::No) => Some(self.left()),
-            // It may have had the object, and what it had cannot be told: it has to list again.
-            (Wanted::Unknown, Wanted::No) => Some(match &self.previous {
+            (Selected::No, Selected::No) => None,
+            (_, Selected::Unknown) | (Selected::Yes, Selected::Yes) => Some(self.unfiltered()),
+            // After an unreadable state, the watcher may or may not have the object. ADDED is right in both cases.
+            (Selected::No | Selected::Unknown, Selected::Yes) => Some(self.entered()),
+            (Selected::Yes, Selected::No) => Some(self.left()),
+            // The watcher may have the object, but its last state is unreadable. An error makes it list again.
+            (Selected::Unknown, Selected::No) => Some(match &self.previous {
                 Some(Slot::Corrupt(unreadable)) if self.current.is_some() => Err(unreadable.error.on_watch()),
-                _ => self.natural(),
+                _ => self.unfiltered(),
             }),
         }
     }
 
-    /// What a watcher of everything sees of the change.
-    pub(crate) fn natural(&self) -> Result<Arc<Event>, Status> {
-        self.seen().natural.clone().map_err(|status| *status)
+    /// Returns the event or error that a watcher without a selector gets.
+    pub(crate) fn unfiltered(&self) -> Result<Arc<Event>, Status> {
+        self.events().unfiltered.clone().map_err(|status| *status)
     }
 
+    /// Returns the event for an object that has entered a watcher's selection.
     fn entered(&self) -> Result<Arc<Event>, Status> {
-        let seen = self.seen();
-        match (&seen.natural, &self.current) {
-            (Ok(natural), Some(Slot::Good(stored))) if natural.event_type != EventType::Added => {
-                Ok(seen.entered.get_or_init(|| event(EventType::Added, stored.clone())).clone())
+        let events = self.events();
+        match (&events.unfiltered, &self.current) {
+            (Ok(unfiltered), Some(Slot::Good(stored))) if unfiltered.event_type != EventType::Added => {
+                Ok(events.entered.get_or_init(|| event(EventType::Added, stored.clone())).clone())
             }
-            _ => self.natural(),
+            _ => self.unfiltered(),
         }
     }
 
+    /// Returns the event for an object that has left a watcher's selection.
     fn left(&self) -> Result<Arc<Event>, Status> {
-        let seen = self.seen();
-        match (&seen.natural, &self.previous) {
-            (Ok(natural), Some(Slot::Good(stored))) if natural.event_type != EventType::Deleted => Ok(seen
-                .left
-                .get_or_init(|| event(EventType::Deleted, stored.at_revision(self.revision)))
-                .clone()),
-            _ => self.natural(),
+        let events = self.events();
+        match (&events.unfiltered, &self.previous) {
+            (Ok(unfiltered), Some(Slot::Good(stored))) if unfiltered.event_type != EventType::Deleted => {
+                let deleted = || event(EventType::Deleted, stored.at_revision(self.revision));
+                Ok(events.left.get_or_init(deleted).clone())
+            }
+            _ => self.unfiltered(),
         }
     }
 }
 
-fn wanted(slot: Option<&Slot>, predicate: &dyn Predicate) -> Wanted {
+fn selected(slot: Option<&Slot>, predicate: &dyn Predicate) -> Selected {
     match slot {
-        None => Wanted::No,
-        Some(Slot::Corrupt(_)) => Wanted::Unknown,
-        Some(Slot::Good(stored)) if predicate.matches(stored) => Wanted::Yes,
-        Some(Slot::Good(_)) => Wanted::No,
+        None => Selected::No,
+        Some(Slot::Corrupt(_)) => Selected::Unknown,
+        Some(Slot::Good(stored)) if predicate.matches(stored) => Selected::Yes,
+        Some(Slot::Good(_)) => Selected::No,
     }
 }
 
-/// An event about an object at the object's revision.
+/// Builds a watch event for `object`, at the object's own revision.
 pub(crate) fn event(event_type: EventType, object: Arc<Stored>) -> Arc<Event> {
     event_after(event_type, None, object)
 }
@@ -209,7 +215,7 @@ fn event_after(event_type: EventType, previous: Option<Arc<Stored>>, object: Arc
     })
 }
 
-/// A bookmark.
+/// Builds a bookmark event at `revision`. With `initial_events_end`, it marks the end of the initial events.
 pub(crate) fn bookmark(revision: Revision, initial_events_end: bool) -> Arc<Event> {
     Arc::new(Event {
         event_type: EventType::Bookmark,
@@ -221,20 +227,22 @@ pub(crate) fn bookmark(revision: Revision, initial_events_end: bool) -> Arc<Even
     })
 }
 
-/// The changes that are kept.
+/// The recent changes of one resource, oldest first. Its capacity adapts so that it covers [`HISTORY_WINDOW`].
 pub(crate) struct History {
     changes: VecDeque<Arc<Change>>,
-    /// How many are kept at present: between [`MIN_HISTORY`] and [`MAX_HISTORY`].
+    /// The current limit on `changes`, between [`MIN_HISTORY`] and [`MAX_HISTORY`].
     capacity: usize,
-    /// Bytes of the former objects in `changes`.
+    /// The total size of the replaced objects in `changes`.
     bytes: usize,
-    /// Revision of the list that the cache was filled with.
+    /// The revision of the list that the cache was filled from.
     listed: Revision,
-    /// Revision of the last change that was forgotten.
-    forgotten: Option<Revision>,
+    /// The revision of the last change that was evicted since the cache was filled.
+    evicted: Option<Revision>,
     next_sequence: u64,
-    /// How often it was doubled and halved.
-    resized: (u64, u64),
+    /// How often the capacity has grown.
+    increases: u64,
+    /// How often the capacity has shrunk.
+    decreases: u64,
 }
 
 impl History {
@@ -244,96 +252,103 @@ impl History {
             capacity: MIN_HISTORY,
             bytes: 0,
             listed: 0,
-            forgotten: None,
+            evicted: None,
             next_sequence: 1,
-            resized: (0, 0),
+            increases: 0,
+            decreases: 0,
         }
     }
 
-    /// Forgets everything; the cache has been filled anew at `listed`.
+    /// Drops all changes, after the cache has been refilled from a list at the revision `listed`.
     pub(crate) fn reset(&mut self, listed: Revision) {
         self.changes.clear();
         self.bytes = 0;
         self.listed = listed;
-        self.forgotten = None;
+        self.evicted = None;
     }
 
-    /// The sequence of the next change.
+    /// The sequence number that the next change must have.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.next_sequence
     }
 
-    /// Keeps a change whose sequence is [`History::next_sequence`].
+    /// Appends a change whose sequence is [`History::next_sequence`], and evicts old ones to stay within the limits.
     pub(crate) fn push(&mut self, change: Arc<Change>) {
         self.resize(change.recorded);
         self.bytes += change.former_bytes();
         while self.capacity <= self.changes.len()
             || (MAX_HISTORY_BYTES < self.bytes && !self.changes.is_empty())
         {
-            self.forget_oldest();
+            self.evict_oldest();
         }
+
         self.next_sequence = change.sequence + 1;
         self.changes.push_back(change);
-        // Watchers that keep up have it in their queues; for others it is made once more.
+
+        // No watcher's queue reaches further back than this, so the older change's events are freed. A watcher that
+        // reads the history builds them again.
         if let Some(behind) = self.changes.len().checked_sub(MAX_QUEUED + 1)
-            && self.changes[behind].seen.get().is_some()
+            && self.changes[behind].events.get().is_some()
         {
-            self.changes[behind] = Arc::new(self.changes[behind].unseen());
+            self.changes[behind] = Arc::new(self.changes[behind].without_events());
         }
     }
 
-    /// Forgets what is older than the window, down to [`MIN_HISTORY`]: after a burst there may be no next change
-    /// that would push it out.
+    /// Evicts the changes that are older than [`HISTORY_WINDOW`], down to [`MIN_HISTORY`]. After a burst, there may be
+    /// no next change that would push them out.
     pub(crate) fn trim(&mut self, now: Duration) {
         while MIN_HISTORY < self.changes.len() && self.changes[0].recorded + HISTORY_WINDOW <= now {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some(oldest) = self.changes.pop_front() {
             self.bytes -= oldest.former_bytes();
-            self.forgotten = Some(oldest.revision);
+            self.evicted = Some(oldest.revision);
         }
     }
 
-    /// Doubles when a full history does not reach back far enough, halves when its newest quarter does.
+    /// Adapts the capacity of a full history. It doubles if even the oldest change is within [`HISTORY_WINDOW`], and
+    /// halves if the newest quarter alone covers that window.
     fn resize(&mut self, now: Duration) {
         if self.changes.len() < self.capacity {
             return;
         }
+
         let is_fresh = |index: usize| {
             self.changes.get(index).is_some_and(|change| now < change.recorded + HISTORY_WINDOW)
         };
         let before = self.capacity;
         if is_fresh(0) {
             self.capacity = (self.capacity * 2).min(MAX_HISTORY);
-            self.resized.0 += u64::from(before < self.capacity);
+            self.increases += u64::from(before < self.capacity);
         } else if !is_fresh(self.changes.len() - self.capacity / 4) {
             self.capacity = (self.capacity / 2).max(MIN_HISTORY);
-            self.resized.1 += u64::from(self.capacity < before);
+            self.decreases += u64::from(self.capacity < before);
         }
     }
 
-    /// The lowest revision after which every change is known.
+    /// Returns the lowest revision after which the history has every change.
     pub(crate) fn oldest(&self) -> Revision {
-        match (self.forgotten, self.changes.front()) {
-            // Another change of the same transaction is gone: that revision is not whole.
-            (Some(forgotten), Some(oldest)) if forgotten == oldest.revision => oldest.revision,
+        match (self.evicted, self.changes.front()) {
+            // A change of the same transaction was evicted, so that revision is incomplete.
+            (Some(evicted), Some(oldest)) if evicted == oldest.revision => oldest.revision,
             (Some(_), Some(oldest)) => oldest.revision - 1,
-            (Some(forgotten), None) => forgotten,
+            (Some(evicted), None) => evicted,
             (None, _) => self.listed,
         }
     }
 
-    /// The sequence of the last change that a watcher from after `revision` has seen.
+    /// Returns the sequence number of the last change at or before `revision`, after which a watch from that revision
+    /// starts.
     pub(crate) fn position(&self, revision: Revision) -> u64 {
         let index = self.changes.partition_point(|change| change.revision <= revision);
         self.changes.get(index).map_or(self.next_sequence, |change| change.sequence) - 1
     }
 
-    /// At most `limit` changes after the one with the sequence `position`; `None` when they are not
-    /// all known any more.
+    /// Returns up to `limit` changes after the sequence number `position`, or `None` if the first of them has been
+    /// evicted.
     pub(crate) fn after(&self, position: u64, limit: usize) -> Option<impl Iterator<Item = &Arc<Change>>> {
         let first = self.next_sequence - self.changes.len() as u64;
         let skip = (position + 1).checked_sub(first)?;
@@ -341,8 +356,11 @@ impl History {
         Some(self.changes.range(skip..).take(limit))
     }
 
-    /// What objects that have changed since were at `revision`, or `None` when that is not known or
-    /// takes too long to find out.
+    /// For each object that has changed since `revision`, returns its state at that revision, which is `None` if it did
+    /// not exist.
+    ///
+    /// Returns `None` if the history does not reach back that far, or if more than [`MAX_UNDONE`] changes have happened
+    /// since.
     pub(crate) fn undo(&self, revision: Revision) -> Option<BTreeMap<Box<[u8]>, Option<Slot>>> {
         if revision < self.oldest() {
             return None;
@@ -351,6 +369,7 @@ impl History {
         if MAX_UNDONE < self.changes.len() - index {
             return None;
         }
+
         let mut before = BTreeMap::new();
         for change in self.changes.range(index..) {
             before.entry(change.tail.clone()).or_insert_with(|| change.previous.clone());
@@ -358,9 +377,9 @@ impl History {
         Some(before)
     }
 
-    /// How many changes it may hold at present, and how often that was doubled and halved.
+    /// Returns the current capacity in changes, how often it has grown, and how often it has shrunk.
     pub(crate) fn capacity(&self) -> (usize, u64, u64) {
-        (self.capacity, self.resized.0, self.resized.1)
+        (self.capacity, self.increases, self.decreases)
     }
 }
 
@@ -411,7 +430,7 @@ mod tests {
         ))
     }
 
-    // TestParseEvent's selection table: §10 of the facts.
+    // This follows the selection table of upstream's TestParseEvent.
     #[test]
     fn a_selector_sees_objects_enter_and_leave() {
         use EventType::{Added, Deleted, Modified};
@@ -425,7 +444,7 @@ mod tests {
             (slot("web", 5), None, Some((Deleted, 9))),
             (slot("db", 5), None, None),
         ] {
-            let old_label = previous.is_some();
+            let existed = previous.is_some();
             let change = Change::new(1, Duration::ZERO, 9, b"ns/a".as_slice().into(), previous, current);
             let seen = change.seen_by(&Labelled("web")).map(|event| {
                 let event = event.expect("readable");
@@ -435,28 +454,31 @@ mod tests {
                 assert_eq!(object.attributes.labels[0].1, "web");
                 (event.event_type, event.revision)
             });
-            assert_eq!(seen, expected, "previous: {old_label}");
+            assert_eq!(seen, expected, "previous: {existed}");
         }
     }
 
     #[test]
-    fn what_watchers_have_seen_is_forgotten_before_the_change() {
+    fn events_are_freed_before_their_change_is_evicted() {
         let mut history = History::new();
         history.reset(1);
         let last = MAX_QUEUED as u64 + 2;
         for sequence in 1..=last {
             let change = change(sequence, 1, Revision::try_from(sequence).expect("small"));
-            change.natural().expect("readable").frames.get_or_encode(0, || Bytes::from_static(b"frame"));
+            change.unfiltered().expect("readable").frames.get_or_encode(0, || Bytes::from_static(b"frame"));
             history.push(change);
         }
-        let seen: Vec<bool> = history.changes.iter().map(|change| change.seen.get().is_some()).collect();
+        let seen: Vec<bool> = history.changes.iter().map(|change| change.events.get().is_some()).collect();
         assert_eq!(seen.iter().filter(|seen| **seen).count(), MAX_QUEUED);
         assert_eq!(seen[..3], [false, false, true]);
         let again = history.after(0, 1).and_then(|mut changes| changes.next()).expect("known");
-        assert_eq!((again.sequence, again.natural().expect("readable").event_type), (1, EventType::Modified));
+        assert_eq!(
+            (again.sequence, again.unfiltered().expect("readable").event_type),
+            (1, EventType::Modified)
+        );
     }
 
-    // TestDynamicCache, TestCapacityUpperBound
+    // This follows upstream's TestDynamicCache and TestCapacityUpperBound.
     #[test]
     fn the_history_grows_while_it_is_too_short_and_shrinks_again() {
         let mut history = History::new();
@@ -468,13 +490,15 @@ mod tests {
             let revision = 10 + Revision::try_from(sequence).expect("small");
             history.push(change(sequence, seconds, revision));
         };
+
         (0..100).for_each(|_| push(&mut history, 1));
         assert_eq!((history.capacity(), history.oldest()), ((100, 0, 0), 10));
         push(&mut history, 1);
         assert_eq!((history.capacity(), history.oldest()), ((200, 1, 0), 10));
         (0..200).for_each(|_| push(&mut history, 2));
         assert_eq!(history.capacity(), (400, 2, 0));
-        // The whole history is older than the window.
+
+        // After this pause, the whole history is older than the window.
         (0..99).for_each(|_| push(&mut history, 3));
         push(&mut history, 200);
         assert_eq!(history.capacity(), (200, 2, 1));
@@ -490,7 +514,7 @@ mod tests {
         let mut history = History::new();
         history.reset(1);
         for sequence in 1..=101 {
-            // The first two changes are of one transaction.
+            // The first two changes belong to one transaction.
             let revision = Revision::try_from(sequence.max(2)).expect("small");
             history.push(change(sequence, 100 * sequence, revision));
         }
@@ -504,23 +528,27 @@ mod tests {
         use super::super::watchers::{Mode, Scope, Watchers};
 
         let large = sized("x", 1, vec![0; 1 << 20].into());
-        let (mut history, mut watchers) = (History::new(), Watchers::default());
+        let mut history = History::new();
+        let mut watchers = Watchers::default();
         let (_, stalled) = watchers.add(Scope::All);
         stalled.queue.lock().mode = Mode::Live;
+
         for revision in 1..=200_i64 {
-            let (sequence, tail) = (revision.unsigned_abs(), b"ns/a".as_slice().into());
+            let sequence = revision.unsigned_abs();
+            let tail = b"ns/a".as_slice().into();
             let change =
                 Arc::new(Change::new(sequence, Duration::ZERO, revision, tail, large.clone(), large.clone()));
             history.push(change.clone());
             watchers.dispatch(&[change]);
         }
+
         assert_eq!((history.bytes, history.oldest()), (MAX_HISTORY_BYTES, 200 - 64));
         let queue = stalled.queue.lock();
         assert_eq!((queue.bytes, queue.changes.len(), queue.mode), (MAX_QUEUED_BYTES, 2, Mode::Behind));
     }
 
     #[test]
-    fn a_burst_is_forgotten_without_another_change() {
+    fn a_burst_is_evicted_without_another_change() {
         let mut history = History::new();
         (1..=1000_i64).for_each(|revision| history.push(change(revision.unsigned_abs(), 1, revision)));
         history.trim(HISTORY_WINDOW);

@@ -1,4 +1,5 @@
-//! One watch: the present state if wanted, then every change, and bookmarks between.
+//! The event stream of one watch: the current objects if they were requested, then every change, with bookmarks in
+//! between.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -22,56 +23,63 @@ use crate::registry::{Event, EventType, Predicate};
 pub const BOOKMARK_PERIOD: Duration = Duration::from_secs(60);
 /// How long before a watch's end it gets its last bookmark.
 pub const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
-/// Changes read from the history in one go.
-const CATCH_UP: usize = 512;
+/// The most changes that a watcher which is behind reads from the history at a time.
+const CATCH_UP_BATCH: usize = 512;
 
-/// What a watch is made from.
+/// The parameters of a new watch.
 pub(crate) struct Start {
     pub(crate) scope: Scope,
     pub(crate) predicate: Arc<dyn Predicate>,
-    /// Send the present state first.
+    /// Whether to send the current objects as ADDED events first.
     pub(crate) initial: bool,
-    /// Mark its end.
+    /// Whether to send a bookmark that marks the end of those initial events.
     pub(crate) initial_end: bool,
-    /// Changes up to this revision are known to the watcher. With `initial`: the least revision of the state.
+    /// The watch sends only changes after this revision. With `initial`, it starts at the cache's revision instead.
     pub(crate) after: Revision,
     pub(crate) bookmarks: bool,
     pub(crate) timeout: Option<Duration>,
 }
 
-/// A watch; dropping it ends it.
+/// A registered watch on the cache. Dropping it unregisters it.
 pub(crate) struct Watch {
     cache: Arc<Cache>,
     id: u64,
     handle: Arc<Handle>,
     scope: Scope,
     predicate: Arc<dyn Predicate>,
+    /// Whether `predicate` matches every object, so that it need not be evaluated.
     everything: bool,
+    /// The objects that remain to be sent as initial events.
     initial: Option<(Snapshot, Cursor)>,
+    /// Whether the bookmark at the end of the initial events has yet to be sent.
     initial_end: bool,
-    /// Revision of the present state, or where the watch began.
+    /// The revision of the initial objects, or else the one after which the watch began.
     start: Revision,
-    /// Sequence of the last change that was looked at.
+    /// The sequence number of the last change that was processed.
     position: u64,
-    /// Revision of the last change that was sent.
+    /// The revision of the last change that was sent.
     sent: Revision,
+    /// The changes that were taken from the queue or the history, and are not processed yet.
     batch: VecDeque<Arc<Change>>,
-    /// When the batch was taken.
+    /// When `batch` was filled, in monotonic time.
     taken: Duration,
     bookmarks: Option<Bookmarks>,
-    /// An error has been sent: nothing follows.
+    /// Whether the stream is over, because it has sent an error or the cache has ended it.
     ended: bool,
 }
 
+/// The timer of a watch's periodic bookmarks.
 struct Bookmarks {
     sleep: Sleep,
+    /// Whether the timer has fired, and the bookmark has not been sent yet.
     due: bool,
-    /// When the last one before the end is due (monotonic).
+    /// When the last bookmark before the request's timeout is due, in monotonic time.
     last: Option<Duration>,
 }
 
 impl Watch {
-    /// Registers the watch. An error becomes the stream's only item.
+    /// Registers a watch with the cache. It fails if the cache is not ready, if the history does not cover the
+    /// requested revision, or if an initial object is unreadable.
     pub(crate) fn open(cache: &Arc<Cache>, start: Start) -> Result<Self, Status> {
         // Lock order: watchers, then state.
         let mut watchers = cache.watchers.lock();
@@ -79,12 +87,15 @@ impl Watch {
         if !state.ready {
             return Err(state.not_ready(cache.clock().monotonic()));
         }
+
         let (initial, revision, position) = if start.initial {
             (Some(state.objects.clone()), state.revision, state.history.next_sequence() - 1)
         } else {
             let oldest = state.history.oldest();
-            // Who comes from a history that the store has lost must list again, not wait for that revision.
-            if start.after < oldest || (state.revision < start.after && start.after <= state.abandoned) {
+            // After a restore from a backup, a client may resume at a revision that the store has lost. It must list
+            // again instead of waiting for that revision.
+            let is_abandoned = state.revision < start.after && start.after <= state.abandoned;
+            if start.after < oldest || is_abandoned {
                 return Err(crate::registry::error::watch_too_old(start.after, oldest));
             }
             (None, start.after, state.history.position(start.after))
@@ -92,6 +103,7 @@ impl Watch {
         drop(state);
         let (id, handle) = watchers.add(start.scope.clone());
         drop(watchers);
+
         let initial = initial.map(|objects| {
             let cursor = match &start.scope {
                 Scope::All => objects.seek(b""),
@@ -117,6 +129,7 @@ impl Watch {
             ended: false,
         };
         watch.check_readable()?;
+
         if start.bookmarks {
             let now = cache.clock().monotonic();
             let last = start.timeout.map(|timeout| now + timeout.saturating_sub(BOOKMARK_BEFORE_END));
@@ -127,12 +140,14 @@ impl Watch {
         Ok(watch)
     }
 
-    /// An unreadable object in the present state fails the watch, naming it: it is never left out silently.
+    /// Fails, naming the objects, if any initial object in the watch's scope is unreadable. None is ever left out
+    /// silently.
     fn check_readable(&mut self) -> Result<(), Status> {
         let Some((objects, cursor)) = &mut self.initial else { return Ok(()) };
         if self.cache.unreadable() == 0 {
             return Ok(());
         }
+
         let mut unreadable = UnreadableList::default();
         let mut ahead = *cursor;
         while let Some(slot) = objects.next(&mut ahead) {
@@ -147,12 +162,13 @@ impl Watch {
         unreadable.finish(&self.cache.objects.resource)
     }
 
+    /// Returns the next initial event, including the bookmark that ends them, or `None` once all have been sent.
     fn next_initial(&mut self) -> Option<Arc<Event>> {
         if let Some((objects, cursor)) = &mut self.initial {
             while let Some(slot) = objects.next(cursor) {
                 let stored = match slot {
                     Slot::Good(stored) => stored.clone(),
-                    // Readable by now: it was checked when the watch began.
+                    // `check_readable` has verified that the unreadable objects in scope can be read by now.
                     Slot::Corrupt(found) => match self.cache.reopen(found) {
                         Some(stored) => stored,
                         None => continue,
@@ -161,7 +177,7 @@ impl Watch {
                 match &self.scope {
                     Scope::All => {}
                     scope if scope.contains(&slot.tail()) => {}
-                    // Objects of a scope lie side by side.
+                    // The objects of a scope are adjacent in the snapshot, so no later one is in it.
                     _ => break,
                 }
                 if self.everything || self.predicate.matches(&stored) {
@@ -171,13 +187,15 @@ impl Watch {
             }
             self.initial = None;
         }
+
         if std::mem::take(&mut self.initial_end) {
             return Some(bookmark(self.start, true));
         }
         None
     }
 
-    fn look_at(&mut self, change: &Change) -> Option<Result<Arc<Event>, Status>> {
+    /// Advances past `change`, and returns its event or error unless it is a duplicate or does not concern this watch.
+    fn process(&mut self, change: &Change) -> Option<Result<Arc<Event>, Status>> {
         if change.sequence <= self.position {
             return None;
         }
@@ -189,35 +207,42 @@ impl Watch {
 
         let reopened = change.reopened(|unreadable| self.cache.reopen(unreadable));
         let change = reopened.as_ref().unwrap_or(change);
-        if self.everything { Some(change.natural()) } else { change.seen_by(&*self.predicate) }
+        if self.everything { Some(change.unfiltered()) } else { change.seen_by(&*self.predicate) }
     }
 
-    /// Takes what is queued, or else what the history has. When there is nothing, the watcher will be woken.
+    /// Fills the batch from the watcher's queue, or from the history if the watcher is behind. If there is no change,
+    /// it registers `waker` for the next one.
     fn refill(&mut self, waker: &Waker) -> Refill {
         {
             let mut queue = self.handle.queue.lock();
             if !queue.changes.is_empty() {
                 std::mem::swap(&mut queue.changes, &mut self.batch);
                 queue.bytes = 0;
-                return Refill::Some;
+                return Refill::Progress;
             }
             match queue.mode {
                 Mode::Live => {
                     queue.fall_asleep(waker);
-                    return Refill::Nothing;
+                    return Refill::Idle;
                 }
                 Mode::Ended => return Refill::Ended,
                 Mode::Behind => {}
             }
         }
-        // While the watchers are locked nothing is handed over, so that no change is missed between
-        // the history's end and the queue. Changes that come twice are recognised by their sequence.
+        self.catch_up()
+    }
+
+    /// Fills the batch from the history. On reaching its end, the watcher switches back to its queue.
+    fn catch_up(&mut self) -> Refill {
+        // No change is dispatched while the watchers are locked, so none is lost between the end of the history and
+        // the queue. A change that arrives through both is recognised by its sequence number.
         let watchers = self.cache.watchers.lock();
         let state = self.cache.state.read();
-        let Some(changes) = state.history.after(self.position, CATCH_UP) else {
+        let Some(changes) = state.history.after(self.position, CATCH_UP_BATCH) else {
             self.cache.objects.counts.terminated_watchers.add(1);
             return Refill::Ended;
         };
+
         let mut bytes = 0;
         let mut last = self.position;
         for change in changes {
@@ -233,6 +258,7 @@ impl Watch {
         if self.batch.is_empty() {
             self.position = last;
         }
+
         if last + 1 == state.history.next_sequence() {
             let mut queue = self.handle.queue.lock();
             if queue.mode == Mode::Ended {
@@ -242,11 +268,12 @@ impl Watch {
         }
         drop(state);
         drop(watchers);
-        // Either there is something, or the next look finds the rest, or nothing in the queue.
-        Refill::Some
+        // The batch may be empty. The next refill then continues in the history, or finds the queue empty.
+        Refill::Progress
     }
 
-    /// A bookmark when one is due, and everything before it has been sent.
+    /// Returns a bookmark once one is due and every earlier change has been sent. `Ready(None)` means that there is no
+    /// bookmark now, and the caller should poll again.
     fn poll_bookmark(&mut self, context: &mut Context<'_>) -> Poll<Option<Arc<Event>>> {
         let Some(bookmarks) = &mut self.bookmarks else { return Poll::Pending };
         if !bookmarks.due {
@@ -255,21 +282,24 @@ impl Watch {
         if !bookmarks.due {
             return Poll::Pending;
         }
+
         let revision = {
             let watchers = self.cache.watchers.lock();
             let queue = self.handle.queue.lock();
             if queue.mode != Mode::Live || !queue.changes.is_empty() {
-                // Not everything up to `dispatched` has been sent: the bookmark stays due.
+                // Some changes up to `dispatched` have not been sent, so the bookmark stays due.
                 return Poll::Ready(None);
             }
-            // The history has whole transactions before they are dispatched, and the watch may have read them.
+            // A transaction enters the history before it is dispatched, so the watch may already have sent it.
             watchers.dispatched.max(self.sent)
         };
+
         self.set_bookmark_timer();
-        // Never below where the client already is; then there is only the next one to wait for.
+        // A bookmark must not take the client back before the revision at which it started.
         Poll::Ready((self.start <= revision).then(|| bookmark(revision, false)))
     }
 
+    /// Schedules the next bookmark after one period, or earlier if the request is about to end.
     fn set_bookmark_timer(&mut self) {
         let now = self.cache.clock().monotonic();
         if let Some(bookmarks) = &mut self.bookmarks {
@@ -287,7 +317,7 @@ impl Watch {
 impl Stream for Watch {
     type Item = Result<Arc<Event>, Status>;
 
-    /// The next event; `None` when the watch has ended without one.
+    /// Returns the next initial event, change or bookmark, in this order of priority. An error is the last item.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let watch = &mut *self;
         loop {
@@ -297,18 +327,21 @@ impl Stream for Watch {
             if let Some(found) = watch.next_initial() {
                 return Poll::Ready(Some(Ok(found)));
             }
+
             while let Some(change) = watch.batch.pop_front() {
-                if let Some(seen) = watch.look_at(&change) {
+                if let Some(seen) = watch.process(&change) {
                     let took = watch.taken.saturating_sub(change.recorded);
                     watch.cache.objects.counts.dispatch.observe_time(took);
-                    (watch.sent, watch.ended) = (change.revision, seen.is_err());
+                    watch.sent = change.revision;
+                    watch.ended = seen.is_err();
                     return Poll::Ready(Some(seen));
                 }
             }
+
             match watch.refill(context.waker()) {
-                Refill::Some => watch.taken = watch.cache.clock().monotonic(),
+                Refill::Progress => watch.taken = watch.cache.clock().monotonic(),
                 Refill::Ended => watch.ended = true,
-                Refill::Nothing => match watch.poll_bookmark(context) {
+                Refill::Idle => match watch.poll_bookmark(context) {
                     Poll::Pending => return Poll::Pending,
                     Poll::Ready(Some(found)) => return Poll::Ready(Some(Ok(found))),
                     Poll::Ready(None) => {}
@@ -324,8 +357,12 @@ impl Drop for Watch {
     }
 }
 
+/// The result of an attempt to fetch more changes for a watch.
 enum Refill {
-    Some,
-    Nothing,
+    /// The batch has new changes, or the watch has advanced in the history.
+    Progress,
+    /// The watch is up to date, and is woken by the next change.
+    Idle,
+    /// The cache has ended the watch, or the history no longer has the changes that it needs.
     Ended,
 }

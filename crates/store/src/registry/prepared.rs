@@ -15,23 +15,24 @@ pub struct PreparedJson {
 }
 
 impl PreparedJson {
-    /// Takes compact JSON with sorted keys. Returns `None` if its metadata has no name.
+    /// Wraps compact JSON with sorted keys. Returns `None` if its metadata has no name.
     pub fn new(json: Bytes) -> Option<Self> {
         let revision_offset = transcode::revision_offset(&json)?;
         Some(Self { json, revision_offset, selectable: OnceLock::new() })
     }
 
-    /// The object without its `resourceVersion`.
+    /// Returns the object's JSON without its `resourceVersion`.
     pub fn json(&self) -> &[u8] {
         &self.json
     }
 
-    /// The values of the version's selectable fields. Few clients select by them, so they are found on demand.
-    pub fn selectable(&self, find_out: impl FnOnce() -> Box<[String]>) -> &[String] {
-        self.selectable.get_or_init(find_out)
+    /// Returns the values of the version's selectable fields. Few clients select by them, so `compute` runs on first
+    /// use.
+    pub fn selectable(&self, compute: impl FnOnce() -> Box<[String]>) -> &[String] {
+        self.selectable.get_or_init(compute)
     }
 
-    /// Appends the object with its `resourceVersion`.
+    /// Appends the object's JSON to `out`, with `revision` inserted as its `resourceVersion`.
     pub fn append(&self, revision: Revision, out: &mut Vec<u8>) {
         transcode::insert_revision(self.json.split_at(self.revision_offset), revision, out);
     }

@@ -1,4 +1,4 @@
-//! Reads that go to the store itself: what the cache cannot answer.
+//! Reads that bypass the watch cache and go to the key-value store.
 
 use std::sync::Arc;
 
@@ -14,25 +14,26 @@ use crate::kv::{KeyValue, KvError, RangeRequest, Revision, key_after};
 use crate::shared::Shared;
 use crate::statistics::{Listed, Operation};
 
-/// Keys of a page at most, however large pages have grown. A larger limit of the client's is kept.
+/// The limit on keys in one request to the store, unless the client's own limit is larger.
 pub const MAX_PAGE: usize = 10_000;
 
-/// What to list from the store.
+/// The parameters of a list that is read from the store.
 pub(crate) struct RangeList<'a> {
     pub(crate) range: &'a KeyRange,
-    /// First tail relative to `range`; empty for the beginning.
+    /// The first key to read, relative to the start of `range`. It is empty for the first page.
     pub(crate) start: &'a [u8],
-    /// 0 means the latest.
+    /// The exact revision to read, or 0 for the latest.
     pub(crate) revision: Revision,
-    /// The answer must not be older.
+    /// When reading the latest revision, the lowest one that is acceptable.
     pub(crate) not_older_than: Revision,
+    /// The most objects to return, or 0 for no limit.
     pub(crate) limit: usize,
-    /// Whether this is a further page.
-    pub(crate) paging: bool,
+    /// Whether the request has a `continue` token.
+    pub(crate) is_continued: bool,
     pub(crate) predicate: &'a dyn Predicate,
 }
 
-/// One key as of `revision` (0: the latest), with the revision of the store when it answered.
+/// Reads one key at `revision`, or at the latest one if that is 0. Also returns the store's current revision.
 pub(crate) async fn read_key(
     shared: &Shared,
     objects: &Objects,
@@ -40,12 +41,13 @@ pub(crate) async fn read_key(
     revision: Revision,
 ) -> Result<(Option<KeyValue>, Revision), KvError> {
     let request = RangeRequest { start: key, revision, limit: 1, ..RangeRequest::default() };
-    let answer = shared.kv.range(request);
-    let response = objects.counts.request(&*shared.clock, Operation::Get, answer).await?;
+    let pending = shared.kv.range(request);
+    let response = objects.counts.request(&*shared.clock, Operation::Get, pending).await?;
     Ok((response.items.into_iter().next(), response.revision))
 }
 
-/// Reads one object. `known` is what the cache has: an equal revision saves decrypting it again.
+/// Reads one object from the store. If `known`, the cache's copy, has the same revision, it is returned without
+/// decrypting the value again.
 pub(crate) async fn get(
     shared: &Shared,
     objects: &Objects,
@@ -58,6 +60,7 @@ pub(crate) async fn get(
     if current < not_older_than {
         return Err(too_large_resource_version(not_older_than, current, 0));
     }
+
     let kv = kv.ok_or_else(|| objects.resource.not_found(name))?;
     match known {
         Some(known) if known.revision == kv.mod_revision => Ok(known),
@@ -68,19 +71,20 @@ pub(crate) async fn get(
     }
 }
 
-/// Lists a range, page by page, until the limit is reached or nothing is left.
+/// Lists a key range from the store, and records the cost of that in the statistics.
 pub(crate) async fn list(shared: &Shared, objects: &Objects, request: RangeList<'_>) -> Result<List, Status> {
     let began = shared.clock.monotonic();
     let mut listed = Listed::default();
-    let list = pages(shared, objects, request, &mut listed).await;
+    let list = read_pages(shared, objects, request, &mut listed).await;
     listed.returned = list.as_ref().map_or(0, |list| list.items.len());
-    // Failed ones too: they have cost as much.
+    // A failed list is counted too, because it has cost just as much.
     objects.counts.store_lists.add(listed);
     objects.counts.store_list_seconds.observe_time(shared.clock.monotonic().saturating_sub(began));
     list
 }
 
-async fn pages(
+/// Requests pages from the store until the client's limit is reached or the range ends, and counts them in `listed`.
+async fn read_pages(
     shared: &Shared,
     objects: &Objects,
     request: RangeList<'_>,
@@ -92,8 +96,10 @@ async fn pages(
     let mut page_size = if request.limit == 0 { MAX_PAGE } else { request.limit };
     let mut items = Vec::new();
     let mut unreadable = UnreadableList::default();
-    // The last key that was looked at, when the limit was reached with keys left.
+    // If the limit is reached while keys remain, this is the last key that was examined.
     let mut stopped_at: Option<Bytes> = None;
+    let is_full = |items: &[Arc<Stored>]| request.limit != 0 && request.limit <= items.len();
+
     let remaining = 'pages: loop {
         let range = RangeRequest {
             start: start.clone(),
@@ -107,6 +113,8 @@ async fn pages(
             Ok(page) => page,
             Err(error) => return Err(list_error(shared, error, &request, revision, &start).await),
         };
+
+        // The first page fixes the revision of all later ones.
         if revision == 0 {
             revision = page.revision;
             if revision < request.not_older_than {
@@ -118,10 +126,12 @@ async fn pages(
                 "no results were found, but etcd indicated there were more values remaining",
             ));
         }
+
+        // Decrypt the page's objects, and keep those that match.
         listed.fetched += page.items.len();
         let remaining = page.count - i64::try_from(request.limit).unwrap_or(i64::MAX);
         for kv in &page.items {
-            if request.limit != 0 && request.limit <= items.len() {
+            if is_full(&items) {
                 stopped_at = Some(start);
                 break 'pages remaining;
             }
@@ -140,17 +150,19 @@ async fn pages(
                 }
             }
         }
+
         if !page.more {
             break remaining;
         }
-        if request.limit != 0 && request.limit <= items.len() {
+        if is_full(&items) {
             stopped_at = Some(start);
             break remaining;
         }
         start = key_after(&start);
-        // A selector has left out objects of the page: fewer, larger pages from here on.
+        // The list needs another page, as when a selector has dropped objects. Larger pages mean fewer requests.
         page_size = page_size.max((page_size * 2).min(MAX_PAGE));
     };
+
     unreadable.finish(&objects.resource)?;
     let mut list = List { items, revision, continue_token: String::new(), remaining: None };
     if let Some(last) = stopped_at {
@@ -162,6 +174,8 @@ async fn pages(
     Ok(list)
 }
 
+/// Converts the store's error for a page that begins at `start`. If the revision of a continued list was compacted, the
+/// error has a token that resumes at the latest revision.
 async fn list_error(
     shared: &Shared,
     error: KvError,
@@ -170,7 +184,7 @@ async fn list_error(
     start: &[u8],
 ) -> Status {
     match error {
-        KvError::Compacted(_) if request.paging => {
+        KvError::Compacted(_) if request.is_continued => {
             let rest = start[request.range.start.len()..].to_vec();
             continue_expired(ContinueToken { revision: LATEST, start: rest }.encode())
         }
@@ -178,7 +192,7 @@ async fn list_error(
     }
 }
 
-/// The error of a read as of `revision`.
+/// Converts the store's error for a read at `revision` to the API's error.
 pub(crate) async fn revision_error(shared: &Shared, error: KvError, revision: Revision) -> Status {
     match error {
         KvError::Compacted(_) => list_expired(),

@@ -1,4 +1,4 @@
-//! The store of one resource.
+//! The [`Registry`] of one resource. It decides whether the watch cache or the key-value store serves each read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,23 +28,23 @@ use crate::kv::{KvError, Revision};
 use crate::shared::Shared;
 use crate::statistics::{Consistency, Listed, Operation, Statistics};
 
-/// What a store is made for.
+/// Describes the resource for which a [`Store`] is opened.
 pub struct ResourceConfig {
-    /// API group; "" is the core group.
+    /// The API group, or "" for the core group.
     pub group: String,
-    /// Resource (plural).
+    /// The resource's plural name, such as `secrets`.
     pub resource: String,
-    /// Who defines the resource.
+    /// Who defines the resource, which decides whether its group is part of its keys.
     pub origin: Origin,
     /// Whether the objects live in namespaces.
     pub namespaced: bool,
     /// Encodes and decodes the objects.
     pub codec: Arc<dyn ObjectCodec>,
-    /// Seconds that every written object lasts (events); 0 means for ever.
+    /// The seconds after which each written object expires, as Events do, or 0 for never.
     pub ttl_seconds: u64,
 }
 
-/// The objects of one resource.
+/// The objects of one resource in the key-value store, with their watch cache.
 pub struct Store {
     pub(super) objects: Arc<Objects>,
     pub(super) shared: Arc<Shared>,
@@ -53,11 +53,11 @@ pub struct Store {
     pub(super) ttl_seconds: u64,
 }
 
-/// What a list is answered from.
+/// The revision at which a list is served, once its `continue` token has been taken into account.
 enum ListAt {
     /// The most recent state.
     Latest,
-    /// This revision or newer; 0 for any.
+    /// This revision or a newer one. With 0, any revision will do.
     NotOlderThan(Revision),
     /// Exactly this revision.
     Exact(Revision),
@@ -84,7 +84,7 @@ impl Store {
         }))
     }
 
-    /// Lets go of transformers that are in use no more.
+    /// Switches to the current transformer now, which releases the keys of a replaced one.
     pub(crate) fn look_at_transformers(&self) {
         self.objects.look_at_transformers();
     }
@@ -94,13 +94,13 @@ impl Store {
         self.cache.close();
     }
 
-    /// Trims the cache's history and holds the cache against the store; one that differs is filled anew.
+    /// Trims the cache's history and compares the cache with the store. A cache that differs is refilled.
     pub async fn check_cache(&self) -> Consistency {
         self.cache.trim();
         self.cache.check().await
     }
 
-    /// Where the resource's objects lie.
+    /// The layout of this resource's keys in the store.
     pub fn keys(&self) -> &KeySpace {
         &self.objects.keys
     }
@@ -110,7 +110,7 @@ impl Store {
         self.cache.unreadable()
     }
 
-    /// What the cache holds and has done.
+    /// Returns the cache's current size and its counters.
     pub fn statistics(&self) -> Statistics {
         self.cache.statistics()
     }
@@ -124,22 +124,22 @@ impl Store {
         Ok(self.objects.keys.object(namespace, name)?)
     }
 
-    /// Waits for an answer of the engine, and counts it.
+    /// Awaits a request to the key-value store, and records it in the statistics as `operation`.
     pub(super) async fn request<T>(
         &self,
         operation: Operation,
-        answer: impl Future<Output = Result<T, KvError>>,
+        response: impl Future<Output = Result<T, KvError>>,
     ) -> Result<T, KvError> {
-        self.objects.counts.request(&*self.shared.clock, operation, answer).await
+        self.objects.counts.request(&*self.shared.clock, operation, response).await
     }
 
-    /// The current revision; requests that come together share one round trip.
+    /// Returns the store's current revision. Concurrent calls share one round trip.
     ///
-    /// A cache that is ahead of it has followed a store that was put back to a backup since, and is filled anew first.
+    /// If the cache is ahead of that revision, the store was restored from a backup, and the cache is refilled first.
     async fn current_revision(&self) -> Result<Revision, Status> {
         let before = self.cache.position();
-        let answer = self.shared.round_trips.current();
-        let current = self.request(Operation::CurrentRevision, answer).await.map_err(from_kv)?;
+        let response = self.shared.round_trips.current();
+        let current = self.request(Operation::CurrentRevision, response).await.map_err(from_kv)?;
         if current < before.revision {
             self.cache.discard(before);
             self.cache.wait_ready().await?;
@@ -147,11 +147,13 @@ impl Store {
         Ok(current)
     }
 
-    /// An object as it is now. The store tells when its key was last changed, in one round trip with
-    /// all that is asked of it at the moment, and the cache gives the object if it has that very state.
+    /// Reads the most recent state of an object.
+    ///
+    /// It requests only the revision of the key's last change, in a round trip that concurrent reads share, and returns
+    /// the cached object if that has the same revision.
     async fn get_latest(&self, key: &ObjectKey, name: &str) -> Result<Arc<Stored>, Status> {
-        let answer = self.shared.round_trips.last_change(key.bytes());
-        match self.request(Operation::Get, answer).await {
+        let response = self.shared.round_trips.last_change(key.bytes());
+        match self.request(Operation::Get, response).await {
             Ok(0) => return Err(self.objects.resource.not_found(name)),
             Ok(changed) => {
                 if let Some(known) = self.cache.peek(key.tail())
@@ -160,14 +162,16 @@ impl Store {
                     return Ok(known);
                 }
             }
-            // A store that takes no such question may still answer for one key.
+            // A store that does not support this request may still serve a plain read of the key.
             Err(KvError::Other(_)) => {}
             Err(error) => return Err(from_kv(error)),
         }
-        // The cache is behind, or cannot read the object: the store has it.
+
+        // The cache is behind or cannot read the object, so the value comes from the store.
         range::get(&self.shared, &self.objects, key, name, 0, self.cache.peek(key.tail())).await
     }
 
+    /// Reads an object from the cache, once that has reached the revision `least`.
     async fn get_cached(&self, key: &ObjectKey, name: &str, least: Revision) -> Result<Arc<Stored>, Status> {
         self.cache.wait_fresh(least).await?;
         let view = self.cache.view()?;
@@ -181,6 +185,7 @@ impl Store {
         }
     }
 
+    /// Reads one page of a list from the store.
     async fn list_range(
         &self,
         request: &ListRequest,
@@ -202,14 +207,15 @@ impl Store {
                 revision,
                 not_older_than,
                 limit: request.limit,
-                paging: token.is_some(),
+                is_continued: token.is_some(),
                 predicate: &*request.predicate,
             },
         )
         .await
     }
 
-    /// A list of one key at most: a get in the guise of a list.
+    /// Serves a list of a single name by reading its key from the store, and records the cost of that in the
+    /// statistics.
     async fn list_one(&self, request: &ListRequest, name: &str, at: &ListAt) -> Result<List, Status> {
         let began = self.shared.clock.monotonic();
         let mut listed = Listed::default();
@@ -221,6 +227,7 @@ impl Store {
         list
     }
 
+    /// Reads the key of `name` from the store as a list of at most one object, and counts it in `listed`.
     async fn read_one(
         &self,
         request: &ListRequest,
@@ -251,6 +258,7 @@ impl Store {
                 (kv, current)
             }
         };
+
         let mut items = Vec::new();
         if let Some(kv) = found {
             let mut unreadable = super::error::UnreadableList::default();
@@ -271,7 +279,7 @@ impl Store {
         Ok(List { items, revision, continue_token: String::new(), remaining: None })
     }
 
-    /// A page of a view; `range` and `token` say which.
+    /// Serves one page of a list from a view of the cache. `range` and `token` select the page.
     fn list_view(
         &self,
         request: &ListRequest,
@@ -281,10 +289,11 @@ impl Store {
     ) -> Result<List, Status> {
         let prefix = range.tail();
         let start = [prefix, token.map_or(&[][..], |token| &token.start)].concat();
-        // Without a revision the limit is ignored: the whole answer costs nothing.
+        // With `resourceVersion=0`, the limit is ignored, because the whole list is already in memory.
         let limit = if token.is_none() && request.at == ReadAt::Any { 0 } else { request.limit };
         let part = Part { prefix, start: &start, limit, predicate: &*request.predicate };
         let Page { items, rest } = self.cache.page(view, &part)?;
+
         let mut list =
             List { items, revision: view.revision, continue_token: String::new(), remaining: None };
         if let Some((last, remaining)) = rest {
@@ -297,7 +306,7 @@ impl Store {
         Ok(list)
     }
 
-    /// One key from a view, as a list.
+    /// Serves a list of a single name from a view of the cache.
     fn list_one_of_view(&self, request: &ListRequest, name: &str, view: &View) -> Result<List, Status> {
         let key = self.key(&request.namespace, name)?;
         let mut items = Vec::new();
@@ -314,6 +323,7 @@ impl Store {
                 }
             },
         };
+
         let fetched = usize::from(stored.is_some());
         if let Some(stored) = stored
             && request.predicate.matches(&stored)
@@ -324,6 +334,8 @@ impl Store {
         Ok(List { items, revision: view.revision, continue_token: String::new(), remaining: None })
     }
 
+    /// Decides from `resourceVersion` and `sendInitialEvents` where a watch starts, and whether it begins with the
+    /// current objects. For requested initial events, it waits until the cache is recent enough.
     async fn start_of_watch(&self, options: &WatchOptions) -> Result<Start, Status> {
         let initial = options.send_initial_events;
         let from = options.from.unwrap_or(0);
@@ -333,7 +345,9 @@ impl Store {
                  RequestWatchProgress is disabled",
             ));
         }
-        // Unset means the most recent, unless nothing was said about initial events: then any will do.
+
+        // An unset `resourceVersion` means the most recent one. If `sendInitialEvents` is unset too, any revision will
+        // do.
         let least = match (options.from, initial) {
             (None, Some(_)) => self.current_revision().await?,
             _ => from,
@@ -345,6 +359,7 @@ impl Store {
             (0, Some(false)) if least == 0 => self.cache.view()?.revision,
             _ => least,
         };
+
         Ok(Start {
             scope: self.scope(&options.namespace, options.name.as_deref())?,
             predicate: options.predicate.clone(),
@@ -356,13 +371,14 @@ impl Store {
         })
     }
 
+    /// Returns the narrowest set of keys that covers a watch of `namespace` and `name`.
     fn scope(&self, namespace: &str, name: Option<&str>) -> Result<Scope, Status> {
         let keys = &self.objects.keys;
         Ok(match name {
             Some(name) if !(namespace.is_empty() && keys.namespaced()) => {
                 Scope::Object(keys.object(namespace, name)?.tail().into())
             }
-            // A name in all namespaces is the predicate's business.
+            // One name across all namespaces is not a key range, so the predicate filters it.
             _ => {
                 let range = keys.range(namespace)?;
                 if range.tail().is_empty() { Scope::All } else { Scope::Namespace(range.tail().into()) }
@@ -370,7 +386,8 @@ impl Store {
         })
     }
 
-    /// How long an object that is written now lasts.
+    /// Returns the lease for an object that is written now, or 0 if the object never expires. A `ttl_seconds` of 0
+    /// stands for the resource's TTL.
     pub(super) async fn lease_for(&self, ttl_seconds: u64) -> Result<crate::kv::LeaseId, Status> {
         let seconds = if ttl_seconds == 0 { self.ttl_seconds } else { ttl_seconds };
         if seconds == 0 {
@@ -416,14 +433,13 @@ impl Registry for Store {
 
     async fn list(&self, request: ListRequest) -> Result<List, Status> {
         let range = self.objects.keys.range(&request.namespace)?;
-        // One key: a name, and a namespace where there are any.
-        let one = request
-            .name
-            .as_deref()
-            .filter(|_| !(self.objects.keys.namespaced() && request.namespace.is_empty()));
+
+        // A name identifies a single key, unless the list spans all namespaces.
+        let spans_namespaces = self.objects.keys.namespaced() && request.namespace.is_empty();
+        let single_name = request.name.as_deref().filter(|_| !spans_namespaces);
         let token = match request.continue_token.as_str() {
             "" => None,
-            _ if one.is_some() => None,
+            _ if single_name.is_some() => None,
             token => Some(
                 ContinueToken::decode(token)
                     .map_err(|error| Status::bad_request(format!("invalid continue token: {error}")))?,
@@ -435,6 +451,7 @@ impl Registry for Store {
                 "specifying resource version is not allowed when using continue",
             ));
         }
+
         let at = match (token, request.at) {
             (Some(token), _) if token.revision <= LATEST => ListAt::Latest,
             (Some(token), _) => ListAt::Exact(token.revision),
@@ -443,9 +460,10 @@ impl Registry for Store {
             (None, ReadAt::NotOlderThan(revision)) => ListAt::NotOlderThan(revision),
             (None, ReadAt::Exact(revision)) => ListAt::Exact(revision),
         };
+
         match at {
             ListAt::Exact(revision) => {
-                if let Some(name) = one {
+                if let Some(name) = single_name {
                     return self.list_one(&request, name, &at).await;
                 }
                 match self.cache.view_at(revision) {
@@ -454,7 +472,7 @@ impl Registry for Store {
                 }
             }
             ListAt::Latest | ListAt::NotOlderThan(_) => {
-                self.list_fresh(&request, &range, token, &at, one).await
+                self.list_fresh(&request, &range, token, &at, single_name).await
             }
         }
     }
@@ -492,7 +510,7 @@ impl Registry for Store {
         };
         match watch {
             Ok(watch) => Ok(watch.boxed()),
-            // Once the request as such is right, errors are events, as if the watch had failed later.
+            // From here on, an error is sent as an event, as if the watch had failed later.
             Err(error) => Ok(stream::once(async move { Err(error) }).boxed()),
         }
     }
@@ -507,22 +525,24 @@ impl Registry for Store {
 }
 
 impl Store {
-    /// A list of the most recent state, or of one that is new enough.
+    /// Serves a list of the most recent state, or of one that is recent enough, from the cache if possible.
     async fn list_fresh(
         &self,
         request: &ListRequest,
         range: &KeyRange,
         token: Option<&ContinueToken>,
         at: &ListAt,
-        one: Option<&str>,
+        single_name: Option<&str>,
     ) -> Result<List, Status> {
-        let consistent = matches!(at, ListAt::Latest);
-        let bounded = request.limit != 0 && request.predicate.is_everything();
-        // The cache was ready, and not fresh in time.
-        let mut behind = false;
-        let ask_store =
-            (consistent && !self.shared.kv.supports_progress()) || (bounded && !self.cache.ready());
-        if !ask_store {
+        let is_consistent = matches!(at, ListAt::Latest);
+        let is_bounded = request.limit != 0 && request.predicate.is_everything();
+        // Without progress notifications, the cache cannot prove that it is current. A bounded list is cheap enough for
+        // the store that it need not wait for the cache to be filled.
+        let bypasses_cache =
+            (is_consistent && !self.shared.kv.supports_progress()) || (is_bounded && !self.cache.ready());
+
+        let mut is_cache_behind = false;
+        if !bypasses_cache {
             self.cache.wait_ready().await?;
             let least = match at {
                 ListAt::NotOlderThan(least) => *least,
@@ -530,30 +550,33 @@ impl Store {
             };
             match self.cache.wait_fresh(least).await {
                 Ok(()) => {
-                    let list = self.cache.view().and_then(|view| match one {
+                    let list = self.cache.view().and_then(|view| match single_name {
                         Some(name) => self.list_one_of_view(request, name, &view),
                         None => self.list_view(request, range, token, &view),
                     });
-                    if consistent {
+                    if is_consistent {
                         self.objects.counts.consistent_read(list.is_ok(), false);
                     }
                     return list;
                 }
-                // The cache does not keep up; the store knows.
-                Err(error) if consistent && is_too_large_resource_version(&error) => behind = true,
+                // The cache has not caught up in time, so the store serves the list.
+                Err(error) if is_consistent && is_too_large_resource_version(&error) => {
+                    is_cache_behind = true
+                }
                 Err(error) => {
-                    if consistent {
+                    if is_consistent {
                         self.objects.counts.consistent_read(false, false);
                     }
                     return Err(error);
                 }
             }
         }
-        let list = match one {
+
+        let list = match single_name {
             Some(name) => self.list_one(request, name, at).await,
             None => self.list_range(request, range, token, at).await,
         };
-        if behind {
+        if is_cache_behind {
             self.objects.counts.consistent_read(list.is_ok(), true);
         }
         list

@@ -1,4 +1,4 @@
-//! Values that cannot be decrypted or decoded: named, isolated, removable.
+//! A value that cannot be decrypted or decoded is named in errors, affects no other object, and can be removed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,15 +8,16 @@ use coffer_types::Status;
 
 use super::world::*;
 
-const REFUSED: &str = "data from the storage is not transformable revision=0: the value cannot be decrypted";
+const UNDECRYPTABLE: &str =
+    "data from the storage is not transformable revision=0: the value cannot be decrypted";
 
-/// What follows where something can be done about it.
-const WAY_OUT: &str = "; give the server the key that it was written under, or delete it unread with the \
+/// The advice at the end of the error for a request about one unreadable object.
+const REMEDY: &str = "; give the server the key that it was written under, or delete it unread with the \
                        delete option ignoreStoreReadErrorWithClusterBreakingPotential=true, for which the \
                        verb unsafe-delete-ignore-read-errors is needed";
 
-/// Upstream decrypts for each GET, and answers 500 from the moment when the key is gone. Here the cache holds what
-/// was decrypted: a GET asks the engine only whether that is still the newest.
+/// Upstream decrypts on each GET, and so returns a 500 as soon as the key is gone. Here the cache holds the decrypted
+/// object, and a GET only checks with the store that it is still the newest.
 pub(crate) async fn a_value_whose_key_is_gone_is_answered_while_it_is_cached(world: World) {
     let object = pod("ns", "a");
     let created = world.create(&object).await;
@@ -28,29 +29,32 @@ pub(crate) async fn a_value_whose_key_is_gone_is_answered_while_it_is_cached(wor
         let got = world.get(&object, at).await.expect("held");
         assert_eq!((got.revision, world.decode(&got)), (created.revision, world.decode(&created)));
     }
-    // The same bytes once more, under a revision that the cache has not decrypted.
+
+    // The same bytes are written again, under a revision that the cache has not decrypted.
     let revision = world.write_raw(key, &stored).await;
     world.cached(revision).await;
     for at in [ReadAt::Latest, ReadAt::Any] {
         let error = world.get(&object, at).await.expect_err("no key");
         assert_eq!((error.code, &*error.reason), (500, "InternalError"));
     }
-    // With the key it is back.
+
+    // Once the key is back, the object is readable again.
     world.transformer.other_key.store(false, Ordering::SeqCst);
     assert_eq!(world.get(&object, ReadAt::Latest).await.expect("readable").revision, revision);
 }
 
-/// RunTestTransformationFailure, K21 and K23.
-pub(crate) async fn k21_k23_transformation_failure(world: World) {
+/// This follows upstream's RunTestTransformationFailure.
+pub(crate) async fn an_undecryptable_object_fails_only_its_own_requests(world: World) {
     let good = world.create(&pod("first", "bar")).await;
     let bad = pod("second", "baz");
     let revision = world.write_raw("/registry/pods/second/baz", b"otherprefix!{}").await;
     world.cached(revision).await;
     assert_eq!(world.store.unreadable(), 1);
-    // The list fails naming it: nothing is left out silently, from the cache and from the engine.
+
+    // A list fails and names the object instead of leaving it out, whether the cache or the store serves it.
     let expected = format!(
         "failed to read one or more pods from the storage: StorageError: corrupt object, Code: 7, Key: \
-         /registry/pods/second/baz, ResourceVersion: 0, AdditionalErrorMsg: {REFUSED}"
+         /registry/pods/second/baz, ResourceVersion: 0, AdditionalErrorMsg: {UNDECRYPTABLE}"
     );
     for at in [ReadAt::Latest, ReadAt::Any, ReadAt::Exact(revision)] {
         let error = world.store.list(ListRequest { at, ..list("") }).await.expect_err("unreadable");
@@ -61,7 +65,8 @@ pub(crate) async fn k21_k23_transformation_failure(world: World) {
         assert_eq!(details.causes[0].field, "/registry/pods/second/baz");
         assert_eq!(details.causes[0].reason, "UnexpectedServerResponse");
     }
-    // The resource is up all the same.
+
+    // Reads that do not include the object still work.
     assert!(world.store.ready());
     assert_eq!(show_list(&world.list("first").await), [show_stored(&good)]);
     let page = world.store.list(ListRequest { limit: 1, ..list("") }).await.expect("a page without it");
@@ -72,18 +77,21 @@ pub(crate) async fn k21_k23_transformation_failure(world: World) {
         assert_eq!((error.code, &*error.reason), (500, "InternalError"));
         let expected = format!(
             "Internal error occurred: StorageError: corrupt object, Code: 7, Key: /pods/second/baz, \
-             ResourceVersion: 0, AdditionalErrorMsg: {REFUSED}{WAY_OUT}"
+             ResourceVersion: 0, AdditionalErrorMsg: {UNDECRYPTABLE}{REMEDY}"
         );
         assert_eq!(error.message, expected);
-        // Upstream's text is for the log.
+        // Upstream's message goes only to the log.
         assert_eq!(error.internal.as_deref(), Some("value does not have the expected prefix"));
     }
-    let on_write = format!("Internal error occurred: {REFUSED}{WAY_OUT}");
+
+    // An ordinary update or deletion fails.
+    let on_write = format!("Internal error occurred: {UNDECRYPTABLE}{REMEDY}");
     let error = world.update_with(&bad, false, |_| Ok(pod("second", "baz"))).await.expect_err("update");
     assert_eq!((error.code, &*error.reason, error.message), (500, "InternalError", on_write.clone()));
     let error = world.delete(&bad).await.expect_err("delete");
     assert_eq!((error.code, error.message), (500, on_write));
-    // Only the deletion that asks for it removes it, and not when it is tried only.
+
+    // Only the unsafe deletion removes the object, and not in a dry run.
     world.store.delete_unreadable("second", "baz", true).await.expect("could be removed");
     assert_eq!(world.get(&bad, ReadAt::Latest).await.expect_err("still there").code, 500);
     world.store.delete_unreadable("second", "baz", false).await.expect("removed");
@@ -91,7 +99,7 @@ pub(crate) async fn k21_k23_transformation_failure(world: World) {
     assert_eq!(world.store.unreadable(), 0);
 }
 
-/// DeleteExpectedTransformOrDecodeError and its variants.
+/// This follows upstream's DeleteExpectedTransformOrDecodeError and its variants.
 pub(crate) async fn delete_expected_transform_or_decode_error(world: World) {
     world.create(&pod("ns", "good")).await;
     let error = world.store.delete_unreadable("ns", "good", false).await.expect_err("readable");
@@ -103,7 +111,8 @@ pub(crate) async fn delete_expected_transform_or_decode_error(world: World) {
         "{error}"
     );
     assert_eq!(world.store.delete_unreadable("ns", "missing", false).await.expect_err("missing").code, 404);
-    // Decrypted, and no object.
+
+    // This value can be decrypted, but not decoded.
     let revision = world.write_raw("/registry/pods/ns/bad", b"test:not json").await;
     world.cached(revision).await;
     let bad = pod("ns", "bad");
@@ -117,7 +126,7 @@ pub(crate) async fn delete_expected_transform_or_decode_error(world: World) {
     assert_eq!(world.read_raw("/registry/pods/ns/bad").await, None);
 }
 
-/// GetListWithErrorAggregation: a hundred are named, then the list gives up.
+/// As in upstream's GetListWithErrorAggregation, a list names a hundred unreadable objects and then gives up.
 pub(crate) async fn a_hundred_unreadable_objects_are_named(world: World) {
     let mut revision = 0;
     for index in 0..MAX_UNREADABLE_NAMED + 5 {
@@ -136,8 +145,8 @@ pub(crate) async fn a_hundred_unreadable_objects_are_named(world: World) {
     }
 }
 
-/// RunTestWatchError, WatchErrorIsBlockingFurtherEvents: who would see the object is told, once; the
-/// others go on.
+/// As in upstream's RunTestWatchError and WatchErrorIsBlockingFurtherEvents, a watch that would see the object ends
+/// with one error. The other watches continue.
 pub(crate) async fn an_unreadable_change_ends_only_the_watches_that_would_see_it(world: World) {
     let from = world.create(&pod("ns", "a")).await.revision;
     let mut all = world.watch(watch("", Some(from))).await;
@@ -148,18 +157,21 @@ pub(crate) async fn an_unreadable_change_ends_only_the_watches_that_would_see_it
     let mut other = world.watch(watch("other", Some(from))).await;
     let one = WatchOptions { name: Some("a".to_owned()), ..watch("ns", Some(from)) };
     let mut one = world.watch(one).await;
+
     world.write_raw("/registry/pods/ns/bad", b"x").await;
     let updated = world.put(&with(pod("ns", "a"), &["spec", "nodeName"], "n")).await;
     let elsewhere = world.create(&pod("other", "o")).await;
+
     for watching in [&mut all, &mut namespace, &mut selecting] {
         let error = watching.next().await.expect_err("unreadable");
         assert_eq!((error.code, &*error.reason), (500, "InternalError"));
-        assert_eq!(error.message, format!("Internal error occurred: {REFUSED}"));
+        assert_eq!(error.message, format!("Internal error occurred: {UNDECRYPTABLE}"));
         watching.ended().await;
     }
     assert_eq!(other.shown(1).await, [format!("ADDED {}", show_stored(&elsewhere))]);
     assert_eq!(one.shown(1).await, [format!("MODIFIED {}", show_stored(&updated))]);
-    // A new watch of the present state is told as well.
+
+    // A new watch with initial events fails too, if its scope includes the object.
     let mut state = world.watch(watch("ns", None)).await;
     assert_eq!(state.next().await.expect_err("unreadable").reason, "StorageReadError");
     state.ended().await;
@@ -167,7 +179,7 @@ pub(crate) async fn an_unreadable_change_ends_only_the_watches_that_would_see_it
     assert_eq!(state.shown(1).await, [format!("ADDED {}", show_stored(&elsewhere))]);
 }
 
-/// RunTestWatchWithUnsafeDelete.
+/// This follows upstream's RunTestWatchWithUnsafeDelete.
 pub(crate) async fn watch_with_unsafe_delete(world: World) {
     let revision = world.write_raw("/registry/pods/ns/bad", b"x").await;
     world.cached(revision).await;
@@ -175,11 +187,10 @@ pub(crate) async fn watch_with_unsafe_delete(world: World) {
     world.store.delete_unreadable("ns", "bad", false).await.expect("removed");
     let error: Status = watching.next().await.expect_err("unknown content");
     assert_eq!((error.code, &*error.reason), (500, "StorageReadError"));
-    assert_eq!(error.message, format!("saw a DELETED event, but object data is corrupt - {REFUSED}"));
+    assert_eq!(error.message, format!("saw a DELETED event, but object data is corrupt - {UNDECRYPTABLE}"));
     watching.ended().await;
 }
 
-/// When the key comes back, so do the objects.
 pub(crate) async fn unreadable_objects_are_served_once_their_key_is_there(world: World) {
     let before = world.list("").await.revision;
     let raw = br#"other:{"apiVersion":"v1","kind":"Pod","metadata":{"name":"bad","namespace":"ns"}}"#;

@@ -52,7 +52,7 @@ macro_rules! suite {
                 bookmarks_come_each_minute_and_before_the_end, bookmarks_are_never_ahead_of_events,
                 watchers_share_events, a_broken_watch_of_the_engine_loses_nothing,
                 closing_a_resource_ends_its_watches;
-            corrupt: k21_k23_transformation_failure, delete_expected_transform_or_decode_error,
+            corrupt: an_undecryptable_object_fails_only_its_own_requests, delete_expected_transform_or_decode_error,
                 a_hundred_unreadable_objects_are_named,
                 a_value_whose_key_is_gone_is_answered_while_it_is_cached,
                 an_unreadable_change_ends_only_the_watches_that_would_see_it, watch_with_unsafe_delete,

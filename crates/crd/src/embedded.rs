@@ -1,4 +1,5 @@
-//! Objects within an object: each has a type, and metadata that holds by itself.
+//! Validates the resources that a custom resource embeds with `x-kubernetes-embedded-resource`. Each needs its own
+//! `apiVersion` and `kind`, and its `metadata` must be valid.
 
 use coffer_types::meta::Meta as _;
 use coffer_types::names::{is_dns1035_label, path_segment};
@@ -8,29 +9,26 @@ use coffer_types::{Map, Value};
 
 use super::schema::Schema;
 
-/// What is wrong with the types and the metadata of objects within `object`.
+/// Returns the errors in the `apiVersion`, `kind` and `metadata` of every resource that is embedded in `object`.
 pub fn validate(object: &Value, schema: &Schema) -> FieldErrors {
     let mut errors = FieldErrors::new();
     walk(object, schema, None, &mut errors);
     errors
 }
 
+/// Checks the embedded resources at and below `value`. `path` is `None` for the root, which is not checked itself.
 fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldErrors) {
     match value {
         Value::Object(members) => {
             if let (true, Some(path)) = (schema.embedded_resource, path) {
-                check(value, path, errors);
+                check_type_meta(value, path, errors);
+                check_metadata(value, path, errors);
             }
             for (name, member) in containers(members) {
-                let below = |structured: bool| match (path, structured) {
-                    (Some(path), true) => path.child(name),
-                    (Some(path), false) => path.key(name),
-                    (None, _) => Path::new(name),
-                };
                 if let Some(property) = schema.property(name) {
-                    walk(member, property, Some(&below(true)), errors);
+                    walk(member, property, Some(&property_path(path, name)), errors);
                 } else if let Some(Some(additional)) = schema.additional_schema() {
-                    walk(member, additional, Some(&below(false)), errors);
+                    walk(member, additional, Some(&key_path(path, name)), errors);
                 }
             }
         }
@@ -44,12 +42,23 @@ fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldE
     }
 }
 
-/// The members that hold further values. A walk that skips the others builds no path for them.
+/// The path of the declared property `name` of the object at `parent`, which is `None` for the root.
+pub(crate) fn property_path(parent: Option<&Path>, name: &str) -> Path {
+    parent.map_or_else(|| Path::new(name), |parent| parent.child(name))
+}
+
+/// The path of the entry `name` of the map at `parent`, which is `None` for the root.
+pub(crate) fn key_path(parent: Option<&Path>, name: &str) -> Path {
+    parent.map_or_else(|| Path::new(name), |parent| parent.key(name))
+}
+
+/// Returns the members that are objects or arrays. A walk that skips the scalars need not build paths for them.
 pub(crate) fn containers(members: &Map) -> impl Iterator<Item = (&String, &Value)> {
     members.iter().filter(|(_, member)| matches!(member, Value::Object(_) | Value::Array(_)))
 }
 
-fn check(object: &Value, path: &Path, errors: &mut FieldErrors) {
+/// Checks the `apiVersion` and `kind` of an embedded resource.
+fn check_type_meta(object: &Value, path: &Path, errors: &mut FieldErrors) {
     for name in ["apiVersion", "kind"] {
         let at = path.child(name);
         let text = match object.get(name) {
@@ -63,31 +72,39 @@ fn check(object: &Value, path: &Path, errors: &mut FieldErrors) {
                 continue;
             }
         };
+
         if text.is_empty() {
             errors.push(FieldError::invalid(&at, text, "must not be empty"));
         } else if name == "apiVersion" && text.matches('/').count() > 1 {
             errors.push(FieldError::invalid(&at, text, format!("unexpected GroupVersion string: {text}")));
         } else if name == "kind" {
-            let broken = is_dns1035_label(&text.to_lowercase());
-            if !broken.is_empty() {
-                let detail = format!("may have mixed case, but should otherwise match: {}", broken.join(","));
+            let problems = is_dns1035_label(&text.to_lowercase());
+            if !problems.is_empty() {
+                let detail =
+                    format!("may have mixed case, but should otherwise match: {}", problems.join(","));
                 errors.push(FieldError::invalid(&at, text, detail));
             }
         }
     }
-    if object.get("metadata").is_some_and(|metadata| metadata.as_object().is_some()) {
-        let mut named = Value::object();
-        named.set(&["metadata"], object.get("metadata").cloned().unwrap_or_default());
-        if named.name().is_empty() {
-            // The name of an object within another may be left out.
-            named.set_meta_str("name", "fakename");
-        }
-        let namespaced = !named.namespace().is_empty();
-        let rules = MetaRules { namespaced, name: path_segment, qualified_finalizers: false };
-        for mut error in meta::validate(&named, rules) {
-            error.field = format!("{}.{}", path.as_str(), error.field);
-            errors.push(error);
-        }
+}
+
+/// Checks the `metadata` of an embedded resource, if it has any.
+fn check_metadata(object: &Value, path: &Path, errors: &mut FieldErrors) {
+    let Some(metadata) = object.get("metadata").filter(|metadata| metadata.as_object().is_some()) else {
+        return;
+    };
+    let mut named = Value::object();
+    named.set(&["metadata"], metadata.clone());
+    if named.name().is_empty() {
+        // An embedded resource may omit its name.
+        named.set_meta_str("name", "fakename");
+    }
+
+    let namespaced = !named.namespace().is_empty();
+    let rules = MetaRules { namespaced, name: path_segment, qualified_finalizers: false };
+    for mut error in meta::validate(&named, rules) {
+        error.field = format!("{}.{}", path.as_str(), error.field);
+        errors.push(error);
     }
 }
 
@@ -96,7 +113,7 @@ mod tests {
     use super::*;
     use crate::testing::{texts, yaml};
 
-    /// Cases of upstream's TestValidate for embedded objects.
+    /// The cases are from upstream's TestValidate for embedded objects.
     #[test]
     fn objects_within_objects_are_checked() {
         let schema = Schema::parse(&yaml(

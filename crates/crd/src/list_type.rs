@@ -1,14 +1,14 @@
-//! Lists that are sets or maps hold nothing twice.
+//! Rejects duplicates in lists whose `x-kubernetes-list-type` is `set` or `map`.
 
 use std::collections::BTreeSet;
 
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown, go_json};
 use coffer_types::{Map, Value};
 
-use super::embedded::containers;
+use super::embedded::{containers, key_path, property_path};
 use super::schema::Schema;
 
-/// Every item that is there twice in a list of type `set` or `map`.
+/// Returns an error for each repeated item of a `set` list, and for each repeated key of a `map` list.
 pub fn validate(object: &Value, schema: &Schema) -> FieldErrors {
     let mut errors = FieldErrors::new();
     walk(object, schema, None, &mut errors);
@@ -19,15 +19,10 @@ fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldE
     match value {
         Value::Object(members) => {
             for (name, member) in containers(members) {
-                let here = |structured: bool| match (path, structured) {
-                    (Some(path), true) => path.child(name),
-                    (Some(path), false) => path.key(name),
-                    (None, _) => Path::new(name),
-                };
                 if let Some(property) = schema.property(name) {
-                    walk(member, property, Some(&here(true)), errors);
+                    walk(member, property, Some(&property_path(path, name)), errors);
                 } else if let Some(Some(additional)) = schema.additional_schema() {
-                    walk(member, additional, Some(&here(false)), errors);
+                    walk(member, additional, Some(&key_path(path, name)), errors);
                 }
             }
         }
@@ -36,14 +31,15 @@ fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldE
             let path = path.unwrap_or(&root);
             match schema.list_type.as_deref() {
                 Some("set") => {
-                    repeated(items.iter().map(go_json), |index| Shown::from(&items[index]), path, errors)
+                    check_unique(items.iter().map(go_json), |index| Shown::from(&items[index]), path, errors)
                 }
                 Some("map") => {
                     let keys: Vec<_> = items.iter().map(|item| key_of(item, schema)).collect();
-                    repeated(keys.iter().map(go_json), |index| Shown::from(&keys[index]), path, errors);
+                    check_unique(keys.iter().map(go_json), |index| Shown::from(&keys[index]), path, errors);
                 }
                 _ => {}
             }
+
             if let Some(schema) = schema.items.as_deref() {
                 for (index, item) in items.iter().enumerate() {
                     walk(item, schema, Some(&path.index(index)), errors);
@@ -54,7 +50,9 @@ fn walk(value: &Value, schema: &Schema, path: Option<&Path>, errors: &mut FieldE
     }
 }
 
-fn repeated(
+/// Adds an error for each of the serialized `items` that equals an earlier one. `shown` gives the value to show for an
+/// index.
+fn check_unique(
     items: impl Iterator<Item = String>,
     shown: impl Fn(usize) -> Shown,
     path: &Path,
@@ -68,7 +66,7 @@ fn repeated(
     }
 }
 
-/// The fields that make an item of a map what it is.
+/// Extracts the fields that identify an item of a `map` list, which are the schema's `x-kubernetes-list-map-keys`.
 fn key_of(item: &Value, schema: &Schema) -> Value {
     let keys = schema.list_map_keys.iter().filter_map(|key| Some((key.clone(), item.get(key)?.clone())));
     Value::Object(keys.collect::<Map>())

@@ -1,7 +1,6 @@
-//! Holds a value against a schema, in upstream's words.
+//! Validates a value against an OpenAPI schema, with upstream's error messages.
 //!
-//! Texts name types and limits. Values are shown where upstream shows them, which is
-//! never for a wrong type.
+//! The messages name types and limits. They show a value only where upstream does, which is never for a wrong type.
 
 use coffer_types::Value;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown, go_quote};
@@ -9,16 +8,18 @@ use coffer_types::validation::field::{FieldError, FieldErrors, Path, Shown, go_q
 use super::formats;
 use super::schema::{Additional, Rules, Schema};
 
-/// Every way in which `object` breaks `schema`, but for parts that were the same in `old`: what was
-/// stored before a rule came does not stand in the way of other changes.
+/// Returns every violation of `schema` in `object`, except in parts that are unchanged from `old`.
+///
+/// This is upstream's validation ratcheting: a value that was stored before a rule existed does not block other
+/// changes.
 pub fn validate(object: &Value, old: Option<&Value>, schema: &Schema) -> FieldErrors {
     let mut errors = FieldErrors::new();
     check(object, old, schema, "", true, &mut errors);
     errors
 }
 
-/// Every way in which the `status` of an object breaks the schema of its status, as an
-/// update of the status alone words it.
+/// Like [`validate`] for an update of the status subresource. `schema` is that of `status`, and each error's field
+/// starts with `status`.
 pub fn validate_status(status: &Value, old: Option<&Value>, schema: &Schema) -> FieldErrors {
     let mut errors = FieldErrors::new();
     check(status, old, schema, "", false, &mut errors);
@@ -31,11 +32,11 @@ pub fn validate_status(status: &Value, old: Option<&Value>, schema: &Schema) -> 
     errors
 }
 
-/// How upstream prints the path of nothing.
+/// How upstream prints an empty field path.
 const NO_FIELD: &str = "<nil>";
 
-/// What a value below `path` is called in texts.
-fn below(path: &str, name: &str) -> String {
+/// Returns the path of the member `name` of the object at `path`, as it appears in messages.
+fn child_path(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { [path, ".", name].concat() }
 }
 
@@ -47,7 +48,7 @@ fn invalid(path: &str, shown: impl Into<Shown>, rule: &str) -> FieldError {
     FieldError::invalid(&field(path), shown, format!("{path} in body {rule}"))
 }
 
-/// Checks a value, and forgives it when it is what it was.
+/// Validates `value`, and drops its errors if it equals `old`.
 fn check(
     value: &Value,
     old: Option<&Value>,
@@ -57,13 +58,14 @@ fn check(
     errors: &mut FieldErrors,
 ) {
     let before = errors.len();
-    check_here(value, old, schema, path, is_root, errors);
+    check_keywords(value, old, schema, path, is_root, errors);
     if before < errors.len() && old == Some(value) {
         errors.truncate(before);
     }
 }
 
-fn check_here(
+/// Validates `value` against every keyword of `schema`. Only its children are exempt if they are unchanged.
+fn check_keywords(
     value: &Value,
     old: Option<&Value>,
     schema: &Schema,
@@ -80,6 +82,7 @@ fn check_here(
     if value.is_null() {
         return;
     }
+
     if let Some(rules) = &schema.rules {
         check_composed(value, old, rules, path, errors);
         check_scalar(value, rules, path, errors);
@@ -108,11 +111,11 @@ fn type_of(value: &Value) -> &'static str {
 
 fn check_type(value: &Value, types: &[&str], nullable: bool, path: &str, errors: &mut FieldErrors) {
     let found = type_of(value);
-    let whole = matches!(value, Value::Float(number) if number.fract() == 0.0 && number.is_finite());
+    let is_whole = matches!(value, Value::Float(number) if number.fract() == 0.0 && number.is_finite());
     let fits = types.is_empty()
         || types.contains(&found)
         || (found == "integer" && types.contains(&"number"))
-        || (whole && types.contains(&"integer"))
+        || (is_whole && types.contains(&"integer"))
         || (found == "null" && nullable);
     if !fits {
         let detail = format!("{path} in body must be of type {}: {}", types.join(","), go_quote(found));
@@ -121,7 +124,7 @@ fn check_type(value: &Value, types: &[&str], nullable: bool, path: &str, errors:
 }
 
 fn check_enum(value: &Value, values: &[Value], path: &str, errors: &mut FieldErrors) {
-    if values.iter().any(|allowed| same(allowed, value)) {
+    if values.iter().any(|allowed| json_equal(allowed, value)) {
         return;
     }
     let values: Vec<_> = values
@@ -134,8 +137,8 @@ fn check_enum(value: &Value, values: &[Value], path: &str, errors: &mut FieldErr
     errors.push(FieldError::not_supported(&field(path), value, &values));
 }
 
-/// Equal as JSON: `1` and `1.0` are.
-fn same(one: &Value, other: &Value) -> bool {
+/// Whether two values are equal as JSON, in which `1` equals `1.0`.
+fn json_equal(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Int(whole), Value::Float(number)) | (Value::Float(number), Value::Int(whole)) => {
             *whole as f64 == *number
@@ -155,7 +158,7 @@ fn check_scalar(value: &Value, rules: &Rules, path: &str, errors: &mut FieldErro
 
 fn check_text(value: &Value, text: &str, rules: &Rules, path: &str, errors: &mut FieldErrors) {
     let length = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
-    // Of length and pattern the first that does not hold is told.
+    // Of the length limits and the pattern, only the first violation is reported.
     if let Some(limit) = rules.max_length.filter(|limit| *limit < length) {
         errors.push(FieldError::too_long(&field(path), usize::try_from(limit).unwrap_or(0)));
     } else if let Some(limit) = rules.min_length.filter(|limit| length < *limit) {
@@ -170,6 +173,7 @@ fn check_text(value: &Value, text: &str, rules: &Rules, path: &str, errors: &mut
             }
         }
     }
+
     if !formats::holds(&rules.format, text) {
         let detail = format!("{path} in body must be of type {}: {}", rules.format, go_quote(text));
         errors.push(FieldError::type_invalid(&field(path), value, detail));
@@ -181,6 +185,7 @@ fn check_number(value: &Value, number: f64, rules: &Rules, path: &str, errors: &
     {
         errors.push(invalid(path, value, &format!("should be a multiple of {factor}")));
     }
+
     if let Some(limit) = rules.maximum {
         match rules.exclusive_maximum {
             false if limit < number => {
@@ -192,6 +197,7 @@ fn check_number(value: &Value, number: f64, rules: &Rules, path: &str, errors: &
             _ => {}
         }
     }
+
     if let Some(limit) = rules.minimum {
         match rules.exclusive_minimum {
             false if number < limit => {
@@ -205,13 +211,15 @@ fn check_number(value: &Value, number: f64, rules: &Rules, path: &str, errors: &
     }
 }
 
-/// The old item that an item of a list stands for: only the items of a map are known again.
+/// Finds the item of the `old` list that corresponds to `item`. Only the items of a `map` list can be matched, by their
+/// keys.
 fn old_item<'v>(item: &Value, old: Option<&'v Value>, schema: &Schema) -> Option<&'v Value> {
     if schema.list_type.as_deref() != Some("map") {
         return None;
     }
-    let same = |one: &&Value| schema.list_map_keys.iter().all(|key| one.get(key) == item.get(key));
-    old.and_then(Value::as_array)?.iter().find(same)
+    let has_same_keys =
+        |candidate: &&Value| schema.list_map_keys.iter().all(|key| candidate.get(key) == item.get(key));
+    old.and_then(Value::as_array)?.iter().find(has_same_keys)
 }
 
 fn check_list(items: &[Value], old: Option<&Value>, schema: &Schema, path: &str, errors: &mut FieldErrors) {
@@ -221,6 +229,7 @@ fn check_list(items: &[Value], old: Option<&Value>, schema: &Schema, path: &str,
             check(item, old, item_schema, &format!("{path}[{index}]"), false, errors);
         }
     }
+
     let Some(rules) = &schema.rules else { return };
     let count = i64::try_from(items.len()).unwrap_or(i64::MAX);
     if let Some(limit) = rules.max_items.filter(|limit| *limit < count) {
@@ -231,6 +240,7 @@ fn check_list(items: &[Value], old: Option<&Value>, schema: &Schema, path: &str,
     }
 }
 
+/// Validates the number of an object's members, its required members, and then each member against its own schema.
 fn check_object(
     value: &Value,
     old: Option<&Value>,
@@ -240,11 +250,12 @@ fn check_object(
     errors: &mut FieldErrors,
 ) {
     let Some(members) = value.as_object() else { return };
-    // The type of the object itself is the request's, whatever it was.
+    // The root's `kind` and `apiVersion` come from the request, so they are never exempt as unchanged.
     let old = |name: &str| {
         old.filter(|_| !(path.is_empty() && matches!(name, "kind" | "apiVersion")))
             .and_then(|old| old.get(name))
     };
+
     if let Some(rules) = &schema.rules {
         let count = i64::try_from(members.len()).unwrap_or(i64::MAX);
         if let Some(limit) = rules.min_properties.filter(|limit| count < *limit) {
@@ -259,14 +270,14 @@ fn check_object(
         }
     }
     for name in schema.required.iter().filter(|name| !members.contains_key(*name)) {
-        errors.push(FieldError::required(&field(&below(path, name)), ""));
+        errors.push(FieldError::required(&field(&child_path(path, name)), ""));
     }
+
     for (name, member) in members {
-        let here = below(path, name);
+        let here = child_path(path, name);
         match (schema.property(name), &schema.additional) {
             (Some(_), _) if is_root && name == "metadata" => {
-                // The metadata of the object itself is checked by the rules of all objects; the
-                // schema may only narrow its name.
+                // The root's metadata is validated by the rules for all objects. A schema may restrict only its names.
                 check_names(member, old(name), schema, &here, errors);
             }
             (Some(property), _) => check(member, old(name), property, &here, false, errors),
@@ -283,25 +294,29 @@ fn check_object(
     }
 }
 
+/// Validates the root's `metadata.name` and `metadata.generateName` against the root's `schema`.
 fn check_names(metadata: &Value, old: Option<&Value>, schema: &Schema, path: &str, errors: &mut FieldErrors) {
     let Some(schema) = schema.property("metadata") else { return };
     for name in ["name", "generateName"] {
         if let (Some(value), Some(schema)) = (metadata.get(name), schema.property(name)) {
             let old = old.and_then(|old| old.get(name));
-            check(value, old, schema, &below(path, name), false, errors);
+            check(value, old, schema, &child_path(path, name), false, errors);
         }
     }
 }
 
+/// Validates `value` against the keywords `anyOf`, `oneOf`, `allOf` and `not`.
 fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str, errors: &mut FieldErrors) {
-    // The parts may be forgiven; the whole is not, within an alternative.
+    // Within an alternative, only unchanged children are exempt. If the value itself were, every alternative would
+    // match.
     let attempt = |schema: &Schema| {
         let mut errors = FieldErrors::new();
-        check_here(value, old, schema, path, false, &mut errors);
+        check_keywords(value, old, schema, path, false, &mut errors);
         errors
     };
-    // Upstream loses the field of these, and says `<nil>` instead.
+    // Upstream reports these errors without their field, as `<nil>`.
     let composed = |rule: String| FieldError::invalid(&Path::new(NO_FIELD), "", format!("\"{path}\" {rule}"));
+
     if !rules.any_of.is_empty() {
         let attempts: Vec<_> = rules.any_of.iter().map(attempt).collect();
         if attempts.iter().all(|errors| !errors.is_empty()) {
@@ -309,6 +324,7 @@ fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str,
             errors.extend(closest(attempts));
         }
     }
+
     if !rules.one_of.is_empty() {
         let attempts: Vec<_> = rules.one_of.iter().map(attempt).collect();
         match attempts.iter().filter(|errors| errors.is_empty()).count() {
@@ -324,22 +340,24 @@ fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str,
             ))),
         }
     }
+
     if !rules.all_of.is_empty() {
         let attempts: Vec<_> = rules.all_of.iter().map(attempt).collect();
         let failed = attempts.iter().filter(|errors| !errors.is_empty()).count();
-        let none = failed == attempts.len();
+        let all_failed = failed == attempts.len();
         errors.extend(attempts.into_iter().flatten());
-        if failed > 0 {
-            let more = if none { ". None validated" } else { "" };
+        if 0 < failed {
+            let more = if all_failed { ". None validated" } else { "" };
             errors.push(composed(format!("must validate all the schemas (allOf){more}")));
         }
     }
+
     if rules.not.as_deref().is_some_and(|not| attempt(not).is_empty()) {
         errors.push(composed("must not validate the schema (not)".to_owned()));
     }
 }
 
-/// The errors of the alternative that came nearest.
+/// Returns the errors of the alternative that has the fewest.
 fn closest(attempts: Vec<FieldErrors>) -> FieldErrors {
     attempts.into_iter().min_by_key(Vec::len).unwrap_or_default()
 }

@@ -8,27 +8,27 @@ use std::sync::{Arc, OnceLock};
 
 use crate::limits;
 
-/// The bytes that one step copies.
+/// The number of copied bytes that costs one step.
 const COPIED_PER_STEP: usize = 64;
 /// A bound on the bytes that a decoder's tree needs for one byte of input.
 const TREE_GROWTH: usize = 32;
-/// The most that the YAML decoder holds for anchors and aliases together.
+/// The most bytes that the YAML decoder holds for anchors and aliases together.
 const ALIASES: usize = 2 * coffer_types::codec::limits::MAX_ALIAS_COST;
 
 /// A limit that was exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Limit {
-    /// [`limits::STEPS`].
+    /// The computation took more than [`limits::STEPS`] steps.
     #[error("exceeded the limit of {} steps", limits::STEPS)]
     Steps,
-    /// [`limits::MEMORY`].
+    /// The intermediate values exceeded [`limits::MEMORY`].
     #[error("exceeded the memory limit of {} MiB", limits::MEMORY >> 20)]
     Memory,
-    /// [`limits::DATA`].
+    /// The fetched and rendered values exceeded [`limits::DATA`].
     #[error("exceeded the limit of {} MiB of fetched and rendered data", limits::DATA >> 20)]
     Data,
-    /// [`limits::TARGET`].
+    /// The target's values exceeded [`limits::TARGET`].
     #[error("exceeded the limit of {} MiB for the target", limits::TARGET >> 20)]
     Target,
     /// Other computations held the memory that this one needs for too long. A later attempt can succeed.
@@ -36,7 +36,7 @@ pub enum Limit {
         "timed out waiting for memory that other large objects hold; look for one whose store does not respond"
     )]
     Wait,
-    /// [`limits::TRAFFIC`].
+    /// The requests to stores and their responses exceeded [`limits::TRAFFIC`].
     #[error("exceeded the limit of {} MiB of requests and responses", limits::TRAFFIC >> 20)]
     Traffic,
 }
@@ -47,12 +47,14 @@ impl From<Limit> for String {
     }
 }
 
-/// What a computation may still use. Clones share the counts. One thread computes, and any other may cancel.
+/// The remaining budget of steps and bytes for one computation.
+///
+/// Clones share the budget. Only one thread may compute with it, but any other may cancel it.
 #[derive(Clone)]
 pub struct Meter(Arc<Counts>);
 
 struct Counts {
-    /// Negative once it is exceeded or cancelled.
+    /// The steps that remain. It is negative once the limit is exceeded or the computation is cancelled.
     steps: AtomicI64,
     memory: AtomicUsize,
     data: AtomicUsize,
@@ -60,48 +62,50 @@ struct Counts {
 }
 
 impl Default for Meter {
-    /// The full [`limits`].
+    /// Creates a meter with the full [`limits`].
     fn default() -> Self {
         Self::new(limits::STEPS, limits::MEMORY, limits::DATA)
     }
 }
 
 impl Meter {
-    /// Allows `steps`, `memory` bytes of intermediate values at a time, and `data` bytes of results.
+    /// Creates a meter that allows `steps` steps, `memory` bytes of intermediate values at a time, and `data` bytes of
+    /// results.
     pub fn new(steps: usize, memory: usize, data: usize) -> Self {
         let steps = AtomicI64::new(steps.min(limits::STEPS) as i64);
         Self(Arc::new(Counts { steps, memory: memory.into(), data: data.into(), exceeded: OnceLock::new() }))
     }
 
-    /// Pays for work that is about to start.
+    /// Deducts `steps` for work that is about to start, and fails if fewer remain.
     pub fn spend(&self, steps: usize) -> Result<(), Limit> {
         let steps = if limits::STEPS < steps { limits::STEPS + 1 } else { steps } as i64;
         if self.0.steps.fetch_sub(steps, Relaxed) < steps { Err(self.exceed(Limit::Steps)) } else { Ok(()) }
     }
 
-    /// Pays for copying `bytes`.
+    /// Deducts the steps for copying `bytes` bytes.
     pub fn copy(&self, bytes: usize) -> Result<(), Limit> {
         self.spend(bytes / COPIED_PER_STEP)
     }
 
-    /// Checks the size of an intermediate value before it is allocated.
+    /// Fails if an intermediate value of `bytes` bytes would exceed the remaining memory. It deducts nothing.
     pub fn fits(&self, bytes: usize) -> Result<(), Limit> {
         if self.memory_left() < bytes { Err(self.exceed(Limit::Memory)) } else { Ok(()) }
     }
 
-    /// Counts a result that outlives the computation.
+    /// Deducts a result of `bytes` bytes, which outlives the computation, from the data budget.
     pub fn keep(&self, bytes: usize) -> Result<(), Limit> {
         let left = self.data_left().checked_sub(bytes).ok_or_else(|| self.exceed(Limit::Data))?;
         self.0.data.store(left, Relaxed);
         Ok(())
     }
 
-    /// Pays for decoding a JSON document.
+    /// Checks the memory and deducts the steps for decoding a JSON document, before it is decoded.
     pub fn decode_json(&self, document: &[u8]) -> Result<(), Limit> {
         self.decode(document.len().saturating_mul(TREE_GROWTH))
     }
 
-    /// Pays for decoding a YAML document. Each anchor can copy it once, and each alias can double it.
+    /// Like [`Self::decode_json`] for YAML, in which each anchor can copy the document once, and each alias can double
+    /// it.
     pub fn decode_yaml(&self, document: &[u8]) -> Result<(), Limit> {
         let starts_node =
             |at: &usize| document[..*at].last().is_none_or(|byte| !byte.is_ascii_alphanumeric());
@@ -111,12 +115,13 @@ impl Meter {
         self.decode(tree.saturating_add(tree.saturating_mul(copies).min(ALIASES)))
     }
 
+    /// Checks the memory and deducts the steps for building a tree of `tree` bytes.
     fn decode(&self, tree: usize) -> Result<(), Limit> {
         self.fits(tree)?;
         self.spend(tree / (8 * TREE_GROWTH))
     }
 
-    /// Records that `limit` was exceeded, and returns it.
+    /// Records that `limit` was exceeded. Returns the first limit that was, which may be an earlier one.
     #[cold]
     pub fn exceed(&self, limit: Limit) -> Limit {
         *self.0.exceeded.get_or_init(|| limit)
@@ -127,7 +132,7 @@ impl Meter {
         self.0.exceeded.get().copied()
     }
 
-    /// Makes the next step fail.
+    /// Cancels the computation by making its next step fail.
     pub fn cancel(&self) {
         self.0.steps.store(-1, Relaxed);
     }
@@ -146,13 +151,14 @@ impl Meter {
         self.0.memory.load(Relaxed)
     }
 
+    /// Deducts the memory for an intermediate value, and the steps for filling it.
     pub(crate) fn allocate(&self, bytes: usize) -> Result<(), Limit> {
         self.fits(bytes)?;
         self.0.memory.store(self.memory_left() - bytes, Relaxed);
         self.copy(bytes)
     }
 
-    /// Runs `render`, which frees all that it allocates.
+    /// Runs `render`, and then returns the memory that it has allocated to the budget.
     pub(crate) fn freeing<T>(&self, render: impl FnOnce() -> T) -> T {
         let before = self.memory_left();
         let result = render();

@@ -20,7 +20,7 @@ pub(crate) fn cpus() -> i64 {
     std::thread::available_parallelism().map_or(1, |count| count.get() as i64)
 }
 
-/// In bytes.
+/// The machine's total memory, in bytes.
 pub(crate) fn memory() -> i64 {
     let system = rustix::system::sysinfo();
     system.totalram as i64 * i64::from(system.mem_unit)
@@ -31,7 +31,7 @@ pub(crate) fn storage() -> i64 {
     rustix::fs::statvfs("/").map_or(0, |system| (system.f_blocks * system.f_frsize) as i64)
 }
 
-/// As Go names it.
+/// The CPU architecture under its Go name, such as `amd64`.
 pub(crate) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -51,7 +51,7 @@ pub(crate) fn os_image() -> String {
     name.unwrap_or_default().trim_matches('"').to_owned()
 }
 
-/// The source address of the default route. No packet is sent.
+/// Returns the source address of the default route, preferring IPv4. It sends no packet.
 pub fn default_address() -> Option<IpAddr> {
     [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")].into_iter().find_map(|(local, remote)| {
         let socket = UdpSocket::bind(local).ok()?;
@@ -69,11 +69,11 @@ pub(crate) struct Modules {
 
 impl Modules {
     pub(crate) fn detect() -> Self {
-        let says =
+        let file_is =
             |path: &str, value: &str| std::fs::read_to_string(path).is_ok_and(|text| text.trim() == value);
         Self {
-            apparmor: says("/sys/module/apparmor/parameters/enabled", "Y"),
-            selinux: says("/sys/fs/selinux/enforce", "1"),
+            apparmor: file_is("/sys/module/apparmor/parameters/enabled", "Y"),
+            selinux: file_is("/sys/fs/selinux/enforce", "1"),
         }
     }
 }

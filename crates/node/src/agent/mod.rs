@@ -1,16 +1,16 @@
-//! The node: watches its pods and keeps for each what it was promised.
+//! The node agent, which watches the pods of its node and keeps their volumes and status up to date.
 //!
-//! One task per pod, so that a slow request or image pull delays no other pod. A change of a Secret reaches
-//! its files by the watch event; a periodic pass repairs lost events and modified files.
+//! Each pod has its own task, so that a slow request or image pull delays no other pod. A watch event carries a change
+//! of a Secret to its files, and a periodic pass repairs lost events and modified files.
 
 mod checkpoint;
 mod gauges;
 pub(crate) mod handle;
 pub(crate) mod lost_mounts;
 pub(crate) mod materialised;
-mod patience;
 mod pod;
 mod registration;
+mod slow_responses;
 mod state;
 mod status;
 mod tokens;
@@ -47,57 +47,57 @@ use crate::settings::Settings;
 use crate::volume::mounter::Mounter;
 use crate::volume::tmpfs::{self, Place};
 
-/// How often the node says that it is alive, as the kubelet.
+/// How often the node renews its Lease, as the kubelet does.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// How long after a failed step the pod is tried again.
+/// How long a pod waits after a failed step before it is tried again.
 const RETRY: Duration = Duration::from_secs(10);
-/// How often every pod is gone over, at most half as long again, as the kubelet's `syncFrequency`.
-const PASS: Duration = Duration::from_secs(60);
-/// How long after a failure a node that has volumes to keep tries to register again.
-const REGISTER_AGAIN: Duration = Duration::from_secs(5);
+/// The default of the kubelet's `syncFrequency`: the least time between two periodic passes over a pod.
+const DEFAULT_SYNC_FREQUENCY: Duration = Duration::from_secs(60);
+/// How long a node that has volumes from an earlier run waits between attempts to register.
+const REGISTER_RETRY: Duration = Duration::from_secs(5);
 
-/// What a node needs. Everything outside comes in here.
+/// The node's identity and directories, and everything through which it reaches the outside world.
 pub struct NodeConfig {
-    /// Client to the API server.
+    /// The client for the API server.
     pub client: kube::Client,
-    /// Name of the node.
+    /// The name of the Node object.
     pub node_name: String,
-    /// Below it are the volumes; a tmpfs is mounted on it where that is allowed.
+    /// The directory that holds the pods' volumes. A tmpfs is mounted for them if the node may mount.
     pub root: PathBuf,
-    /// Directories on a tmpfs to use when it is not: the user's runtime directory, /dev/shm.
+    /// Directories on an existing tmpfs to use if the node may not mount one, such as `/dev/shm`.
     pub memory_candidates: Vec<PathBuf>,
-    /// Tells instances on one machine apart, in directory names.
+    /// Distinguishes the nodes on one machine, in directory names and in the container runtime's labels.
     pub instance: String,
-    /// Time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of randomness.
     pub random: Arc<dyn Random>,
-    /// Mounting.
+    /// Mounts, unmounts and recognizes tmpfs file systems.
     pub mounter: Arc<dyn Mounter>,
-    /// The file system.
+    /// The file operations with which volumes are written.
     pub files: Arc<dyn Files>,
-    /// Where it counts.
+    /// The registry for the node's metrics.
     pub metrics: Arc<Registry>,
-    /// Told once the node is registered and knows where its volumes are.
+    /// Receives the location of the volumes once the node has registered.
     pub started: Option<oneshot::Sender<Place>>,
 }
 
-/// Why a node ended.
+/// Why a node could not start, or has stopped by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// Secret bytes have nowhere to go.
+    /// No tmpfs is available for the volumes.
     #[error(transparent)]
     NoMemory(#[from] tmpfs::NoMemory),
-    /// The API server refused the node.
+    /// The node could not register with the API server.
     #[error("cannot register node {node}")]
     Register {
-        /// Name of the node.
+        /// The name of the node.
         node: String,
-        /// Why.
+        /// The error of the failed request.
         #[source]
         error: Box<kube::Error>,
     },
-    /// The watch of pods ended for good.
+    /// The watch of the node's pods has ended permanently.
     #[error("the watch of pods ended")]
     WatchEnded,
 }
@@ -117,6 +117,7 @@ pub fn run_with(
     serve(config, settings, stop.child_token()).boxed()
 }
 
+/// Registers the node and runs its tasks until `stop`, or until one of them ends. It then waits for the pods' tasks.
 async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationToken) -> Result<(), NodeError> {
     let _stop_on_drop = stop.clone().drop_guard();
     let place = match settings.runtime {
@@ -124,6 +125,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         Some(_) => Place::Mounted(config.root.clone()),
         None => tmpfs::choose(&*config.mounter, &config.root, &config.memory_candidates, &config.instance)?,
     };
+
     let started = config.started.take();
     let strategy = settings.file.config_map_and_secret_change_detection_strategy;
     let (manager, changed) = ObjectManager::with_strategy(
@@ -138,17 +140,28 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
     let (events, writer) = events::channel(registration::MANAGER, api, config.clock.clone());
     tokio::spawn(writer.run(stop.clone()));
     let reports = Outages::grouped("heartbeat", config.clock.clone()).exported(&config.metrics);
-    let (pods, workers) = Default::default();
-    let agent =
-        Arc::new(Agent { manager, place, metrics, config, settings, events, reports, pods, workers, stop });
+    let agent = Arc::new(Agent {
+        manager,
+        place,
+        metrics,
+        config,
+        settings,
+        events,
+        reports,
+        pods: Mutex::default(),
+        workers: TaskTracker::new(),
+        stop,
+    });
+
     tokio::select! {
         () = agent.stop.cancelled() => return Ok(()),
         registered = agent.register() => registered?,
     }
     if let Some(started) = started {
-        // Nobody listens any more: nobody wants to know.
+        // The caller may have dropped the receiver, which is not an error.
         let _ = started.send(agent.place.clone());
     }
+
     let background = async {
         tokio::join!(
             agent.heartbeats(),
@@ -162,6 +175,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         () = agent.dispatch(changed) => Err(NodeError::WatchEnded),
         _ = background => Err(NodeError::WatchEnded),
     };
+
     agent.stop.cancel();
     agent.workers.close();
     agent.workers.wait().await;
@@ -174,40 +188,43 @@ pub(crate) struct Agent {
     pub(crate) config: NodeConfig,
     pub(crate) settings: Settings,
     pub(crate) manager: ObjectManager,
-    /// By UID.
+    /// The pods that have a task, by UID.
     pub(crate) pods: Mutex<HashMap<String, Arc<PodHandle>>>,
     pub(crate) stop: CancellationToken,
     place: Place,
     metrics: Metrics,
     events: Recorder,
-    /// The failures to write the Node and its Lease.
+    /// Tracks the failures to write the Node and its Lease.
     reports: Outages,
     workers: TaskTracker,
 }
 
 impl Agent {
-    /// Registers the node. While volumes of an earlier life are there the server is tried again for as long
-    /// as it does not answer: pods may still use them, and nothing is known of those (field case N25).
+    /// Registers the node.
+    ///
+    /// If volumes from an earlier run exist, it retries for as long as the server does not respond, because pods may
+    /// still be using them. Otherwise the first failure is final.
     async fn register(&self) -> Result<(), NodeError> {
         let Self { config, .. } = self;
         loop {
-            let Err(failed) = registration::register(self).await else { return Ok(()) };
+            let Err(error) = registration::register(self).await else { return Ok(()) };
             if self.directories_of_pods().is_empty() {
-                // Nothing was written yet; a mount would only be in the way.
+                // No volume has been written, so the tmpfs is released instead of being left behind.
                 let NodeConfig { mounter, clock, root, memory_candidates, instance, .. } = config;
                 if self.settings.runtime.is_none() {
                     let _ = tmpfs::clear(&**mounter, &**clock, root, memory_candidates, instance).await;
                 }
-                return Err(failed);
+                return Err(error);
             }
-            if matches!(&failed, NodeError::Register { error, .. } if is_refusal(error)) {
-                return Err(failed);
+
+            if matches!(&error, NodeError::Register { error, .. } if is_rejection(error)) {
+                return Err(error);
             }
             tracing::warn!(
                 node = config.node_name,
                 "the API server is not responding: volumes are kept as they are"
             );
-            config.clock.sleep(REGISTER_AGAIN).await;
+            config.clock.sleep(REGISTER_RETRY).await;
         }
     }
 
@@ -215,7 +232,7 @@ impl Agent {
         loop {
             self.config.clock.sleep(HEARTBEAT).await;
             registration::heartbeat(self).await;
-            registration::still_ready(self).await;
+            registration::correct_status(self).await;
         }
     }
 
@@ -230,7 +247,7 @@ impl Agent {
         }
     }
 
-    /// The list and watch of `resource` in all namespaces.
+    /// Lists and watches `resource` in all namespaces. Failures are retried, and reported as outages.
     pub(crate) fn watch<K: Watchable>(&self, resource: &Resource, config: Config) -> BoxStream<'_, Event<K>> {
         let source = ListWatch::new(self.config.client.clone(), resource, "", config).without_streaming();
         let updates = source.reported(self.manager.outages(), resource.plural).updates(&*self.config.clock);
@@ -238,11 +255,12 @@ impl Agent {
         updates.map(event).filter_map(std::future::ready).boxed()
     }
 
-    /// Passes changes of pods and of their objects to the pods' tasks.
+    /// Passes changes of pods, and of the objects that they use, to the pods' tasks. It returns only if the watch of
+    /// pods ends.
     async fn dispatch(self: &Arc<Self>, mut changed: mpsc::UnboundedReceiver<Key>) {
-        let only_mine = Config::default().fields(&registration::mine(&self.config));
-        let mut pods = self.watch(&PODS, only_mine);
-        let mut seen: BTreeMap<String, Pod> = BTreeMap::new();
+        let own_pods = Config::default().fields(&registration::own_pods_selector(&self.config));
+        let mut pods = self.watch(&PODS, own_pods);
+        let mut listed: BTreeMap<String, Pod> = BTreeMap::new();
         loop {
             tokio::select! {
                 Some(key) = changed.recv() => {
@@ -252,11 +270,11 @@ impl Agent {
                 }
                 event = pods.next() => match event {
                     None => return,
-                    Some(Event::Init) => seen.clear(),
+                    Some(Event::Init) => listed.clear(),
                     Some(Event::InitApply(pod)) => {
-                        seen.insert(uid(&pod), pod);
+                        listed.insert(uid(&pod), pod);
                     }
-                    Some(Event::InitDone) => self.all_pods(std::mem::take(&mut seen)),
+                    Some(Event::InitDone) => self.replace_pods(std::mem::take(&mut listed)),
                     Some(Event::Apply(pod)) => self.observe(pod, false),
                     Some(Event::Delete(pod)) => self.observe(pod, true),
                 },
@@ -268,8 +286,9 @@ impl Agent {
         self.pods.lock().get(uid).cloned()
     }
 
-    /// The complete set of pods: only now may volumes of unknown pods be removed (field case N25).
-    fn all_pods(self: &Arc<Self>, pods: BTreeMap<String, Pod>) {
+    /// Applies a complete list of the node's pods. Only such a list proves that a pod is gone, so this is where the
+    /// volumes of unknown pods are marked for removal.
+    fn replace_pods(self: &Arc<Self>, pods: BTreeMap<String, Pod>) {
         let mut known = self.directories_of_pods();
         known.extend(self.pods.lock().keys().cloned());
         for uid in known.into_iter().filter(|uid| !pods.contains_key(uid)) {
@@ -277,17 +296,20 @@ impl Agent {
             gone.metadata.uid = Some(uid);
             self.observe(gone, true);
         }
+
         for pod in pods.into_values() {
             self.observe(pod, false);
         }
     }
 
+    /// Passes a pod's new state, or its removal, to its task, and starts the task if there is none.
     fn observe(self: &Arc<Self>, mut pod: Pod, removed: bool) {
         let uid = uid(&pod);
-        // It names a directory.
+        // The UID becomes a directory name, so it must be a valid path segment.
         if uid.is_empty() || !coffer_types::names::is_path_segment(&uid).is_empty() {
             return;
         }
+
         pod.metadata.managed_fields = None;
         if let Some(handle) = self.handle(&uid) {
             return handle.update(pod, removed);
@@ -298,18 +320,19 @@ impl Agent {
         self.workers.spawn(self.clone().work(handle));
     }
 
-    /// When a pod is gone over next: pods that came together are spread.
+    /// Returns the monotonic time of the next periodic pass: one period from now, plus up to half a period of jitter,
+    /// which spreads out pods that started together.
     fn next_pass(&self) -> Duration {
-        let mut part = [0_u8; 1];
-        // Without randomness all are gone over at the earliest time.
-        let _ = self.config.random.fill(&mut part);
-        let period = self.settings.file.sync_frequency.unwrap_or(PASS);
-        self.config.clock.monotonic() + period + period * u32::from(part[0]) / (2 * u32::from(u8::MAX))
+        let mut jitter = [0_u8; 1];
+        // If no randomness is available, the jitter is zero.
+        let _ = self.config.random.fill(&mut jitter);
+        let period = self.settings.file.sync_frequency.unwrap_or(DEFAULT_SYNC_FREQUENCY);
+        self.config.clock.monotonic() + period + period * u32::from(jitter[0]) / (2 * u32::from(u8::MAX))
     }
 }
 
-/// Whether the server has understood and said no: asking again makes no difference.
-fn is_refusal(error: &kube::Error) -> bool {
+/// Whether the server has rejected the request with a client error, so that a retry would not help.
+fn is_rejection(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 429)
 }
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::handle::PodHandle;
 use super::handle::TokenTimes;
 use super::materialised::Materialised;
-use super::patience::{self, Stage};
+use super::slow_responses::{self, Stage};
 use super::state::PodState;
 use super::uses::{self, FixedUses};
 use super::{Agent, RETRY, lost_mounts, status};
@@ -201,7 +201,7 @@ fn waiting_stage(objects: &Objects, now: Duration, state: &mut PodState) -> Stag
     }
 
     let since = *state.waiting_since.get_or_insert(now);
-    let (stage, pause) = patience::stage(now.saturating_sub(since));
+    let (stage, pause) = slow_responses::stage(now.saturating_sub(since));
     // The timer only advances the stage, since a response starts another round by itself.
     state.schedule_round(now + pause);
     stage

@@ -1,4 +1,4 @@
-//! The node's own object and its lease.
+//! Creates the Node object, and keeps its status and its Lease up to date.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::machine;
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 const LEASE_SECONDS: i32 = 40;
-/// How the node's writes are named in managed fields.
+/// The field manager of the node's writes.
 pub(super) const MANAGER: &str = "coffer-node";
 /// The conditions besides `Ready` that become Unknown while a node is silent, with the kubelet's reasons.
 /// Like a kubelet without eviction thresholds, the node reports them as False.
@@ -26,12 +26,13 @@ const PRESSURES: [(&str, &str); 3] = [
     ("PIDPressure", "KubeletHasSufficientPID"),
 ];
 
-/// Creates the Node unless it is there, and says that it is ready.
+/// Creates the Node unless it exists, reports its status, renews its Lease, and checks that it may list its pods.
 pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
     let config = &agent.config;
-    let refused =
+    let failed =
         |error: Error| NodeError::Register { node: config.node_name.clone(), error: Box::new(error) };
     let nodes: Api<Node> = Api::all(config.client.clone());
+
     let labels = BTreeMap::from([
         ("kubernetes.io/hostname".to_owned(), config.node_name.clone()),
         ("kubernetes.io/os".to_owned(), "linux".to_owned()),
@@ -49,28 +50,29 @@ pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
         }),
         ..Node::default()
     };
-    match nodes
-        .create(&PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() }, &node)
-        .await
-    {
+    match nodes.create(&post_params(), &node).await {
         Ok(_) => {}
         Err(Error::Api(status)) if status.code == 409 => {}
-        Err(error) => return Err(refused(error)),
+        Err(error) => return Err(failed(error)),
     }
-    report(agent, &nodes, status(agent).await, &[]).await.map_err(refused)?;
+
+    report(agent, &nodes, status(agent).await, &[]).await.map_err(failed)?;
     heartbeat(agent).await;
-    // A node without this right would wait for pods for ever.
+
+    // Without the permission to list pods, the node would wait for them forever.
     let pods: Api<Pod> = Api::all(config.client.clone());
-    pods.list_metadata(&ListParams::default().fields(&mine(config)).limit(1)).await.map_err(refused)?;
+    pods.list_metadata(&ListParams::default().fields(&own_pods_selector(config)).limit(1))
+        .await
+        .map_err(failed)?;
     Ok(())
 }
 
-/// Selects the pods of this node.
-pub(super) fn mine(config: &NodeConfig) -> String {
+/// The field selector for the pods that are bound to this node.
+pub(super) fn own_pods_selector(config: &NodeConfig) -> String {
     format!("spec.nodeName={}", config.node_name)
 }
 
-/// The Node's status, without times.
+/// Builds the Node's status, without the timestamps of its conditions.
 async fn status(agent: &Agent) -> serde_json::Value {
     let mut status = match &agent.settings.runtime {
         Some(runtime) => runtime.node_status(agent).await,
@@ -103,11 +105,12 @@ fn status_without_runtime(agent: &Agent) -> serde_json::Value {
     })
 }
 
-/// The stored condition that has the type and the status of `wanted`.
+/// Finds the stored condition that has the same type and status as `wanted`.
 fn unchanged<'a>(stored: &'a [NodeCondition], wanted: &serde_json::Value) -> Option<&'a NodeCondition> {
     stored.iter().find(|condition| wanted["type"] == condition.type_ && wanted["status"] == condition.status)
 }
 
+/// Patches the Node with `status`. A condition that has the same status in `stored` keeps its transition time.
 async fn report(
     agent: &Agent,
     nodes: &Api<Node>,
@@ -120,7 +123,8 @@ async fn report(
         condition["lastTransitionTime"] = json!(rfc3339(since.map_or(now, |time| time.0)));
         condition["lastHeartbeatTime"] = json!(rfc3339(now));
     }
-    let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+
+    let parameters = patch_params();
     let patch = Patch::Strategic(json!({"status": status}));
     let node = nodes.patch_status(&agent.config.node_name, &parameters, &patch).await?;
     agent.manager.set_ttl(node.annotations());
@@ -128,7 +132,7 @@ async fn report(
 }
 
 /// Corrects the Node if it is absent or one of its conditions is wrong. A failure is only logged.
-pub(super) async fn still_ready(agent: &Agent) {
+pub(super) async fn correct_status(agent: &Agent) {
     let config = &agent.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let status = status(agent).await;
@@ -136,11 +140,11 @@ pub(super) async fn still_ready(agent: &Agent) {
         Ok(Some(node)) => {
             agent.manager.set_ttl(node.annotations());
             let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
-            let same = status["conditions"].as_array().into_iter().flatten().all(|wanted| {
+            let is_current = status["conditions"].as_array().into_iter().flatten().all(|wanted| {
                 unchanged(&conditions, wanted)
                     .is_some_and(|stored| wanted["message"].as_str() == stored.message.as_deref())
             });
-            if same {
+            if is_current {
                 Ok(())
             } else {
                 report(agent, &nodes, status, &conditions).await.map_err(ApiError::from)
@@ -152,16 +156,18 @@ pub(super) async fn still_ready(agent: &Agent) {
     agent.reports.record("status", &corrected);
 }
 
-/// Renews the node's lease. A failure is only logged: the next one comes soon.
+/// Renews the node's Lease, or creates it if it is missing. A failure is only logged, because the next heartbeat
+/// follows soon.
 pub(super) async fn heartbeat(agent: &Agent) {
     let config = &agent.config;
     let leases: Api<Lease> = Api::namespaced(config.client.clone(), LEASE_NAMESPACE);
     let now = MicroTime(config.clock.now());
-    let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+    let parameters = patch_params();
     let renewed = leases
         .patch(&config.node_name, &parameters, &Patch::Merge(json!({"spec": {"renewTime": now}})))
         .await;
-    let done = match renewed {
+
+    let result = match renewed {
         Err(Error::Api(status)) if status.code == 404 => {
             let lease = Lease {
                 metadata: ObjectMeta { name: Some(config.node_name.clone()), ..ObjectMeta::default() },
@@ -172,14 +178,17 @@ pub(super) async fn heartbeat(agent: &Agent) {
                     ..LeaseSpec::default()
                 }),
             };
-            leases
-                .create(
-                    &PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() },
-                    &lease,
-                )
-                .await
+            leases.create(&post_params(), &lease).await
         }
         other => other,
     };
-    agent.reports.record("lease", &done.map_err(ApiError::from));
+    agent.reports.record("lease", &result.map_err(ApiError::from));
+}
+
+fn post_params() -> PostParams {
+    PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() }
+}
+
+fn patch_params() -> PatchParams {
+    PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() }
 }

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, VolumeMount
 use super::Agent;
 use super::checkpoint::Checkpoint;
 use super::materialised::{Materialised, Update};
-use super::patience::Stage;
+use super::slow_responses::Stage;
 use super::state::{PodState, RetiredVersion};
 use super::tokens::TokenSpec;
 use crate::data_object::DataObject;

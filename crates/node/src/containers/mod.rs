@@ -1,4 +1,4 @@
-//! Pods on a container runtime.
+//! Runs pods on a CRI container runtime.
 //!
 //! The runtime is the only record of which containers exist, so a restarted node continues where it stopped.
 
@@ -38,11 +38,11 @@ pub use visibility::HiddenMounts;
 use visibility::Visibility;
 
 const UID_LABEL: &str = "io.kubernetes.pod.uid";
-/// Marks this node's sandboxes and containers. It touches no others.
+/// The label that marks this node's sandboxes and containers. The node never changes any others.
 const NODE_LABEL: &str = "node.coffer.dev/instance";
 /// How often the runtime is polled for changes, as in the kubelet.
 const POLL: Duration = Duration::from_secs(1);
-/// The time limit of health checks, well below a heartbeat.
+/// The timeout of the runtime's health checks. It is shorter than the interval of the node's heartbeats.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A container runtime, with everything else that a node needs to run pods on it.
@@ -73,6 +73,7 @@ impl Runtime {
         if path.contains("://") {
             return Err(format!("the container runtime endpoint {endpoint} is not of the form unix:///PATH"));
         }
+
         let cri = cri::Client::new(format!("unix://{path}"), config.clock.clone())?;
         let version = cri.call("/runtime.v1.RuntimeService/Version", Empty {}, 4 * HEALTH_TIMEOUT).await;
         let version =
@@ -139,7 +140,7 @@ impl Runtime {
         format!("{}://{}", self.version.runtime_name, self.version.runtime_version)
     }
 
-    /// Checks one of the runtime's conditions.
+    /// Checks the runtime's condition `kind`, such as `NetworkReady`. The error is the condition's message.
     async fn check(&self, kind: &str) -> Result<(), String> {
         let response: StatusResponse =
             self.cri.call("/runtime.v1.RuntimeService/Status", Empty {}, HEALTH_TIMEOUT).await?;
@@ -148,7 +149,7 @@ impl Runtime {
         if condition.status { Ok(()) } else { Err(condition.message) }
     }
 
-    /// The patch of the Node's status.
+    /// Builds the Node's status from the runtime's health and the machine's capacity.
     pub(crate) async fn node_status(&self, agent: &Agent) -> Json {
         let (status, reason, message) = match self.check("RuntimeReady").await {
             Err(error) => ("False", "KubeletNotReady", format!("container runtime is down: {error}")),
@@ -157,6 +158,7 @@ impl Runtime {
                 Ok(()) => ("True", "KubeletReady", format!("runs containers on {}", self.version())),
             },
         };
+
         let capacity = machine::capacity(agent.settings.file.max_pods);
         json!({
             "conditions": [{"type": "Ready", "status": status, "reason": reason, "message": message}],
@@ -184,21 +186,22 @@ impl Runtime {
         Ok(())
     }
 
-    /// Wakes the supervisors whose sandboxes or containers have changed state.
+    /// Polls the runtime forever, and wakes the supervisor of each pod whose sandboxes or containers have changed
+    /// state.
     async fn poll(&self, agent: &Agent) {
-        let mine = BTreeMap::from([(NODE_LABEL.to_owned(), agent.config.instance.clone())]);
+        let own_labels = BTreeMap::from([(NODE_LABEL.to_owned(), agent.config.instance.clone())]);
         let mut before = BTreeSet::new();
         loop {
             agent.config.clock.sleep(POLL).await;
-            let (sandboxes, containers) = self.cri.list(mine.clone()).await.unwrap_or_default();
+            let (sandboxes, containers) = self.cri.list(own_labels.clone()).await.unwrap_or_default();
             let sandboxes =
-                sandboxes.into_iter().map(|mut one| (one.labels.remove(UID_LABEL), one.id, one.state));
+                sandboxes.into_iter().map(|mut item| (item.labels.remove(UID_LABEL), item.id, item.state));
             let containers =
-                containers.into_iter().map(|mut one| (one.labels.remove(UID_LABEL), one.id, one.state));
+                containers.into_iter().map(|mut item| (item.labels.remove(UID_LABEL), item.id, item.state));
             let now: BTreeSet<_> = sandboxes.chain(containers).collect();
-            for handle in
-                now.symmetric_difference(&before).filter_map(|(uid, ..)| agent.handle(uid.as_ref()?))
-            {
+
+            let changed = now.symmetric_difference(&before);
+            for handle in changed.filter_map(|(uid, ..)| agent.handle(uid.as_ref()?)) {
                 handle.supervise.notify_one();
             }
             before = now;

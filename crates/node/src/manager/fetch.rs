@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
 
 use super::table::{Event, Key, Kind};
-use super::{GetError, ObjectManager, Typed, VERSION_PATIENCE, Waiting, typed};
+use super::{GetError, ObjectManager, REQUEST_TIMEOUT, Typed, Waiting, typed};
 use crate::data_object::DataObject;
 use crate::env::Sources;
 
@@ -85,7 +85,7 @@ impl ObjectManager {
                 if needs_server || matches!(found, Err(GetError::NotSynced(_))) {
                     objects.needs_retry = true;
                     let since =
-                        self.0.state.lock().objects.get(key).map(|entry| entry.asked).unwrap_or_default();
+                        self.0.state.lock().objects.get(key).map(|entry| entry.since).unwrap_or_default();
                     found = Err(GetError::NotSynced(Waiting {
                         key: key.clone(),
                         since,
@@ -134,7 +134,7 @@ impl ObjectManager {
         };
         tokio::select! {
             done = attempts => done,
-            () = self.0.clock.sleep(VERSION_PATIENCE) => Err(ApiError::unreachable("the request timed out")),
+            () = self.0.clock.sleep(REQUEST_TIMEOUT) => Err(ApiError::unreachable("the request timed out")),
         }
     }
 
@@ -147,7 +147,7 @@ impl ObjectManager {
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(key) else { return true };
         entry.fetched = Some(self.0.clock.monotonic());
-        entry.asked = self.0.clock.now();
+        entry.since = self.0.clock.now();
 
         let known = version(entry.value.as_deref());
         if entry.object.synced && known == version(found.as_ref().map(|(object, _)| object)) {

@@ -1,7 +1,7 @@
-//! The Secret manager. By default it has one watch per Secret that some pod refers to; see [`Strategy`].
+//! Caches the Secrets and ConfigMaps that pods refer to. By default it has one watch per object; see [`Strategy`].
 //!
-//! What happens when is decided by [`table`]; this file performs it over the API.
-//! A value is served for as long as a pod refers to it, also while the watch is broken.
+//! The state machine in [`table`] decides when a watch starts and stops, and this file carries that out. A value is
+//! served for as long as a pod refers to it, even while its watch is broken.
 
 mod fetch;
 pub mod table;
@@ -27,38 +27,38 @@ pub(crate) use fetch::Objects;
 pub use fetch::Strategy;
 use table::{Action, Event, Key, Kind, Object};
 
-/// How long the answer to a question for a version is waited for.
-const VERSION_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a GET of an object, or of its version, may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many versions a periodic check requests at once.
 const CONCURRENT_CHECKS: usize = 8;
 
-/// Why an object cannot be given. Texts begin as the kubelet's.
+/// Why the manager cannot provide an object. The messages begin like the kubelet's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GetError {
-    /// No pod refers to it.
+    /// No registered pod refers to the object.
     #[error("object \"{namespace}\"/\"{name}\" not registered")]
     NotRegistered {
-        /// Namespace.
+        /// The object's namespace.
         namespace: String,
-        /// Name.
+        /// The object's name.
         name: String,
     },
-    /// The first answer of the server is not there yet.
+    /// The server's first response about the object has not arrived yet.
     #[error("failed to sync {} cache: timed out waiting for the condition: {}", .0.key.kind.name(), .0)]
     NotSynced(Waiting),
-    /// The server says that it does not exist.
+    /// The server has reported that the object does not exist.
     #[error("{} \"{}\" not found", .0.name(), .1)]
     NotFound(Kind, String),
 }
 
-/// A request whose first answer is waited for (field case N7).
+/// A request for an object that has had no successful response yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiting {
-    /// What was asked for.
+    /// The requested object.
     pub key: Key,
-    /// Since when.
+    /// When the wait began.
     pub since: Timestamp,
-    /// Why the last attempt failed, when one did.
+    /// The error of the last attempt, if one has failed.
     pub failure: Option<String>,
 }
 
@@ -78,16 +78,16 @@ impl fmt::Display for Waiting {
     }
 }
 
-/// The manager. Cheap to clone.
+/// The cache of the Secrets and ConfigMaps that the node's pods refer to. Clones share it.
 #[derive(Clone)]
 pub struct ObjectManager(Arc<Inner>);
 
 /// What happens to the watch of an immutable object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Immutable {
-    /// It ends, as in the kubelet, which spares the API server a watch from each node.
+    /// The watch ends, as in the kubelet, which spares the API server a watch from each node.
     StopWatching,
-    /// It continues, so that an object that is deleted and created again arrives at once.
+    /// The watch continues, so that an object that is deleted and created again arrives at once.
     KeepWatching,
 }
 
@@ -97,9 +97,9 @@ struct Inner {
     client: kube::Client,
     clock: Arc<dyn Clock>,
     outages: Outages,
-    /// Who is told that an object changed.
+    /// Receives the key of each object that has changed.
     changed: mpsc::UnboundedSender<Key>,
-    /// Guards the objects and the pods that refer to them; never held across an await.
+    /// The objects and the pods that refer to them. The lock is never held across an await.
     state: Mutex<State>,
 }
 
@@ -108,31 +108,32 @@ struct State {
     /// The node's override of the cache's TTL.
     ttl: Option<Duration>,
     objects: HashMap<Key, Entry>,
-    /// What each pod (by UID) refers to, as it was registered last.
+    /// The objects that each pod refers to, by the pod's UID.
     pods: HashMap<String, BTreeSet<Key>>,
 }
 
+/// The cached value of one object, and the state of the requests for it.
 struct Entry {
     object: Object,
     value: Option<Arc<DataObject>>,
-    /// A Secret's `type`.
+    /// The `type` of a Secret, or "" for a ConfigMap.
     secret_type: String,
-    /// Since when the first answer is waited for.
-    asked: Timestamp,
-    /// Why the last attempt to get it failed.
+    /// When the object was first registered or last fetched, which is reported as the start of a wait.
+    since: Timestamp,
+    /// The error of the last attempt to get the object, until one succeeds.
     failure: Option<String>,
-    /// Ends the watch.
+    /// The token that ends the object's watch, while it has one.
     stop: Option<CancellationToken>,
-    /// Whether the server is being asked for its version.
+    /// Whether a request for the object's version is in flight.
     checking: bool,
-    /// When it was last read with a GET, in monotonic time.
+    /// When the object was last read with a GET, in monotonic time.
     fetched: Option<Duration>,
     /// Held during a GET, so that responses are applied in order.
     fetching: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ObjectManager {
-    /// A manager, and the stream of objects that changed.
+    /// Creates a manager that watches its objects, and a channel that receives the key of each one that changes.
     pub fn new(client: kube::Client, clock: Arc<dyn Clock>) -> (Self, mpsc::UnboundedReceiver<Key>) {
         Self::with_strategy(client, clock, Strategy::Watch, Immutable::StopWatching)
     }
@@ -149,8 +150,7 @@ impl ObjectManager {
         (Self(Arc::new(inner)), receiver)
     }
 
-    /// Notes what a pod refers to. New references are added before dropped ones are taken away, so that
-    /// a shared object never loses its watch in between. No network.
+    /// Sets the objects that a pod refers to, and starts or stops their watches. It does not wait for the server.
     pub fn register(&self, pod_uid: &str, references: BTreeSet<Key>) {
         let mut state = self.0.state.lock();
         let before = state.pods.insert(pod_uid.to_owned(), references.clone()).unwrap_or_default();
@@ -162,7 +162,7 @@ impl ObjectManager {
         }
     }
 
-    /// Forgets a pod. Idempotent.
+    /// Drops all references of a pod. It does nothing for an unknown pod.
     pub fn unregister(&self, pod_uid: &str) {
         let mut state = self.0.state.lock();
         for key in state.pods.remove(pod_uid).unwrap_or_default() {
@@ -179,7 +179,7 @@ impl ObjectManager {
         pods
     }
 
-    /// The object as the watch knows it.
+    /// Returns the cached object, without a request to the server.
     pub fn get(&self, key: &Key) -> Result<Arc<DataObject>, GetError> {
         let state = self.0.state.lock();
         let Some(entry) = state.objects.get(key) else {
@@ -190,15 +190,17 @@ impl ObjectManager {
             (None, true) => Err(GetError::NotFound(key.kind, key.name.clone())),
             (None, false) => Err(GetError::NotSynced(Waiting {
                 key: key.clone(),
-                since: entry.asked,
+                since: entry.since,
                 failure: entry.failure.clone(),
             })),
         }
     }
 
-    /// Asks the server for the versions of all that a pod refers to; whatever its watch has not told is
-    /// watched anew (field case N1). Only metadata is asked for, nothing is waited for, and what
-    /// still waits for its first answer is left alone.
+    /// Looks for lost watch events: compares the version of each object of a pod with the server's, and restarts the
+    /// watch of one that differs.
+    ///
+    /// It requests only metadata, and does not wait for the responses. It skips objects that still await their first
+    /// response.
     pub fn check(&self, pod_uid: &str) {
         let keys = self.0.state.lock().pods.get(pod_uid).cloned().unwrap_or_default();
         for key in keys {
@@ -230,23 +232,25 @@ impl ObjectManager {
         Some(entry.stop.clone().unwrap_or_default())
     }
 
+    /// Requests an object's version from the server, and restarts its watch if the cached version differs.
     async fn compare(self, key: Key, stop: CancellationToken) {
         let found = tokio::select! {
             () = stop.cancelled() => None,
-            () = self.0.clock.sleep(VERSION_PATIENCE) => None,
+            () = self.0.clock.sleep(REQUEST_TIMEOUT) => None,
             found = self.version(&key) => found.ok(),
         };
+
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(&key) else { return };
         entry.checking = false;
         let known = entry.value.as_ref().map(|value| (value.uid.clone(), value.resource_version.clone()));
-        // A watch that was started since then has begun with a list of its own.
+        // If `stop` was cancelled, any newer watch has begun with its own list, and needs no restart.
         if found.is_some_and(|found| found != known) && !stop.is_cancelled() {
             self.apply(&mut state, &key, Event::Differs);
         }
     }
 
-    /// UID and resourceVersion of an object, when it exists.
+    /// Requests the UID and resourceVersion of an object. Returns `None` if it does not exist.
     async fn version(&self, key: &Key) -> Result<Option<(String, String)>, kube::Error> {
         let Key { kind, namespace, name } = key;
         let client = self.0.client.clone();
@@ -274,18 +278,20 @@ impl ObjectManager {
         }
     }
 
+    /// Feeds `event` to the object's state machine, and carries out the resulting actions.
     fn apply(&self, state: &mut State, key: &Key, event: Event) {
         let entry = state.objects.entry(key.clone()).or_insert_with(|| Entry {
             object: Object::default(),
             value: None,
             secret_type: String::new(),
-            asked: self.0.clock.now(),
+            since: self.0.clock.now(),
             failure: None,
             stop: None,
             checking: false,
             fetched: None,
             fetching: Arc::default(),
         });
+
         let (object, actions) = table::step(entry.object, event);
         entry.object = object;
         for action in actions {
@@ -302,7 +308,7 @@ impl ObjectManager {
                     }
                 }
                 Action::Notify => {
-                    // The receiver is gone only when the agent is.
+                    // The receiver is dropped only when its owner shuts down.
                     let _ = self.0.changed.send(key.clone());
                 }
                 Action::Forget => {
@@ -313,7 +319,7 @@ impl ObjectManager {
         }
     }
 
-    /// One answer of the watch.
+    /// Stores what a watch has reported about an object, unless `stop` has ended that watch in the meantime.
     fn observe(&self, key: &Key, stop: &CancellationToken, found: Option<Typed>) {
         let mut state = self.0.state.lock();
         if !stop.is_cancelled() {
@@ -321,31 +327,34 @@ impl ObjectManager {
         }
     }
 
+    /// Caches an object's new value, or its absence, and reports it to the state machine.
     fn store(&self, state: &mut State, key: &Key, found: Option<Typed>) {
         let Some(entry) = state.objects.get_mut(key) else { return };
         let (value, secret_type) = found.unzip();
         entry.secret_type = secret_type.unwrap_or_default();
         let value = value.map(Arc::new);
-        let same = match (&entry.value, &value) {
+
+        let is_unchanged = match (&entry.value, &value) {
             (Some(old), Some(new)) => old.uid == new.uid && old.resource_version == new.resource_version,
             (None, None) => entry.object.synced,
             _ => false,
         };
         let may_stop_watch = self.0.immutable == Immutable::StopWatching;
         let immutable = may_stop_watch && value.as_ref().is_some_and(|value| value.immutable);
+
         entry.value = value;
         entry.failure = None;
-        self.apply(state, key, Event::Observed { changed: !same, immutable });
+        self.apply(state, key, Event::Observed { changed: !is_unchanged, immutable });
     }
 
     async fn watch(self, key: Key, stop: CancellationToken) {
         let clock = self.0.clock.clone();
         match key.kind {
             Kind::Secret => {
-                self.follow::<Secret>(&SECRETS, key, stop, |secret| typed(secret, clock.monotonic())).await;
+                self.watch_as::<Secret>(&SECRETS, key, stop, |secret| typed(secret, clock.monotonic())).await;
             }
             Kind::ConfigMap => {
-                self.follow::<ConfigMap>(&CONFIG_MAPS, key, stop, |map| {
+                self.watch_as::<ConfigMap>(&CONFIG_MAPS, key, stop, |map| {
                     (DataObject::from_config_map(map, clock.monotonic()), String::new())
                 })
                 .await;
@@ -353,12 +362,14 @@ impl ObjectManager {
         }
     }
 
-    async fn follow<K: Watchable>(
+    /// Lists and watches the one object `key` of the type `K` until `stop`, and stores each state that `convert` has
+    /// turned into a value.
+    async fn watch_as<K: Watchable>(
         &self,
         resource: &Resource,
         key: Key,
         stop: CancellationToken,
-        data: impl Fn(K) -> Typed,
+        convert: impl Fn(K) -> Typed,
     ) {
         let config = Config::default().fields(&format!("metadata.name={}", key.name));
         let source = ListWatch::new(self.0.client.clone(), resource, &key.namespace, config);
@@ -370,9 +381,9 @@ impl ObjectManager {
             match update {
                 Update::Event(event) => match event {
                     list_watch::Event::Init => initial = None,
-                    list_watch::Event::InitApply(object) => initial = Some(data(object)),
+                    list_watch::Event::InitApply(object) => initial = Some(convert(object)),
                     list_watch::Event::InitDone => self.observe(&key, &stop, initial.take()),
-                    list_watch::Event::Apply(object) => self.observe(&key, &stop, Some(data(object))),
+                    list_watch::Event::Apply(object) => self.observe(&key, &stop, Some(convert(object))),
                     list_watch::Event::Delete(_) => self.observe(&key, &stop, None),
                 },
                 Update::Current => self.0.outages.succeeded(&subject),
@@ -383,7 +394,8 @@ impl ObjectManager {
         self.0.outages.forget(&subject);
     }
 
-    /// The last known value goes on being served. Before the first one, the pods that wait report the failure.
+    /// Records a failure of an object's watch. The last known value is still served. If there has been none, the
+    /// waiting pods report the failure.
     fn failed(&self, key: &Key, subject: &str, error: ApiError) {
         let mut state = self.0.state.lock();
         let Some(entry) = state.objects.get_mut(key) else { return };

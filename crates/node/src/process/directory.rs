@@ -16,18 +16,20 @@ use crate::volume::mounter::Mounter;
 
 const PREFIX: &str = "coffer-run-";
 
-/// Holds one volume per mounted object. Dropping it wipes and removes the files.
+/// A private directory with one volume for each mounted object. Dropping it wipes and removes the files.
 pub struct Directory {
     path: PathBuf,
-    /// Shows other runs that the directory is in use.
+    /// The lock on the directory, which shows other runs that it is in use.
     _lock: File,
     /// Each volume's previous version, which readers may still be opening.
     retired: BTreeMap<String, String>,
+    /// The number of writes so far, which makes the names of the versions unique.
     writes: u32,
 }
 
 impl Directory {
-    /// Creates it in the first writable tmpfs among `candidates`, and removes what killed runs left there.
+    /// Creates the directory in the first writable tmpfs among `candidates`, and removes the directories that killed
+    /// runs left there.
     pub fn create(
         candidates: &[PathBuf],
         mounter: &dyn Mounter,
@@ -41,19 +43,11 @@ impl Directory {
     }
 
     fn create_in(parent: &Path, name: &str) -> io::Result<Self> {
-        for entry in fs::read_dir(parent)?
-            .flatten()
-            .filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX))
-        {
-            let own = entry
-                .metadata()
-                .is_ok_and(|found| found.is_dir() && found.uid() == rustix::process::geteuid().as_raw());
-            if own && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok()) {
-                let _ = wipe_and_remove(&entry.path());
-            }
-        }
-        // It gets its name only once it is locked.
-        let (new, path) = (parent.join(format!(".{name}")), parent.join(name));
+        remove_abandoned(parent)?;
+
+        // The directory gets its final name only once it is locked, so that no other run considers it abandoned.
+        let new = parent.join(format!(".{name}"));
+        let path = parent.join(name);
         fs::DirBuilder::new().mode(0o700).create(&new)?;
         let lock = File::open(&new)?;
         lock.lock()?;
@@ -61,29 +55,41 @@ impl Directory {
         Ok(Self { path, _lock: lock, retired: BTreeMap::new(), writes: 0 })
     }
 
-    /// The files are at `NAME/KEY` below it.
+    /// The directory's path. Each mounted value is the file `NAME/KEY` below it.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Updates each volume atomically. An old version stays until the second call after.
+    /// Updates each volume atomically. A replaced version stays on disk for its readers until the second call after
+    /// this one.
     pub fn write(&mut self, values: &Values, now: Timestamp) -> Result<(), String> {
         self.writes = self.writes.wrapping_add(1);
         for (name, payload) in &values.volumes {
             let directory = &self.path.join(name);
             fs::create_dir_all(directory).map_err(|error| error.to_string())?;
             let retired = &self.retired.remove(name).into_iter().collect();
-            let written = AtomicWriter { files: &RealFiles, directory, group: None, retired }.write(
-                payload,
-                now,
-                self.writes,
-            );
+            let writer = AtomicWriter { files: &RealFiles, directory, group: None, retired };
+            let written = writer.write(payload, now, self.writes);
             if let Written::Flipped { retired: Some(old) } = written.map_err(|error| error.to_string())? {
                 self.retired.insert(name.clone(), old);
             }
         }
         Ok(())
     }
+}
+
+/// Wipes this user's directories in `parent` that no run has locked, which killed runs leave behind.
+fn remove_abandoned(parent: &Path) -> io::Result<()> {
+    let entries = fs::read_dir(parent)?.flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
+        let is_own = entry
+            .metadata()
+            .is_ok_and(|found| found.is_dir() && found.uid() == rustix::process::geteuid().as_raw());
+        if is_own && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok()) {
+            let _ = wipe_and_remove(&entry.path());
+        }
+    }
+    Ok(())
 }
 
 impl Drop for Directory {

@@ -1,4 +1,4 @@
-//! Delivery to a plain process: the library behind `coffer run`.
+//! Delivers Secrets and ConfigMaps to a plain process, as variables and files. This is the library behind `coffer run`.
 
 mod directory;
 
@@ -21,15 +21,15 @@ pub use directory::Directory;
 /// How often the objects are read again, which repairs lost events and serves a user who may not watch.
 const POLL: Duration = Duration::from_secs(30);
 
-/// The objects that a process gets.
+/// The Secrets and ConfigMaps that a process gets, and in which form.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Request {
-    /// Their keys become variables. A later object overrides an earlier one.
+    /// The objects of which every key becomes a variable. A later object overrides an earlier one.
     pub env_from: Vec<Key>,
-    /// Variables, each with its object and key. They override those of `env_from`.
+    /// Single variables by name, each with the object and key of its value. They override the variables of `env_from`.
     pub env: BTreeMap<String, (Key, String)>,
-    /// Their keys become files.
+    /// The objects of which every key becomes a file.
     pub mounts: Vec<Key>,
     /// Whether to watch for changes.
     pub watch: bool,
@@ -39,25 +39,25 @@ pub struct Request {
 #[derive(PartialEq)]
 pub struct Values {
     variables: BTreeMap<String, SecretBytes>,
-    /// By object name.
+    /// The files of each mounted object, by the object's name.
     volumes: BTreeMap<String, Payload>,
 }
 
 impl Values {
-    /// The variables, if a process can start with them.
+    /// Returns the environment variables, or an error if the kernel would not start a process with them.
     pub fn variables(&self) -> Result<Vec<(String, SecretBytes)>, String> {
-        // The kernel's rule: a quarter of the stack limit, at most 6 MiB.
+        // The kernel limits arguments and environment to a quarter of the stack limit, but at most 6 MiB.
         let stack = rustix::process::getrlimit(rustix::process::Resource::Stack).current.unwrap_or(u64::MAX);
         let variables = Vec::from_iter(self.variables.clone());
         limits::check(&variables, &[], (stack / 4).clamp(128 << 10, 6 << 20) as usize).map(|()| variables)
     }
 }
 
-/// The current values of a [`Request`].
+/// Keeps the values of a [`Request`] up to date.
 pub struct Subscription {
     request: Request,
     keys: BTreeSet<Key>,
-    /// The last version of each object that had all its chosen keys. It outlives the object's deletion.
+    /// The last version of each object that had all the keys that `env` names. It is kept after the object is deleted.
     known: BTreeMap<Key, Arc<DataObject>>,
     manager: ObjectManager,
     changed: UnboundedReceiver<Key>,
@@ -66,7 +66,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Reads every object once, which needs only the permission `get`.
+    /// Reads every object once and, if the request says so, starts watching them. The read needs only the permission
+    /// `get`.
     pub async fn start(
         client: kube::Client,
         clock: Arc<dyn Clock>,
@@ -75,10 +76,12 @@ impl Subscription {
         let strategy = if request.watch { Strategy::Watch } else { Strategy::Get };
         let (manager, changed) =
             ObjectManager::with_strategy(client, clock.clone(), strategy, Immutable::KeepWatching);
+
         let of_variables = request.env.values().map(|(object, _)| object);
         let keys: BTreeSet<Key> =
             request.env_from.iter().chain(of_variables).chain(&request.mounts).cloned().collect();
         manager.register("", keys.clone());
+
         let subscription =
             Self { request, keys, known: BTreeMap::new(), manager, changed, poll: clock.sleep(POLL), clock };
         for key in &subscription.keys {
@@ -87,9 +90,17 @@ impl Subscription {
         Ok(subscription)
     }
 
-    /// The newest values, and a message for each object or chosen key that is missing. Such an object keeps
-    /// all its last values, so that no process gets a mix of two versions, and does not hold up the others.
+    /// Returns the newest values, and a message for each object or requested key that is missing.
+    ///
+    /// Such an object keeps all its last values, so that no process gets a mix of two versions. The other objects are
+    /// still updated.
     pub fn values(&mut self) -> (Values, Vec<String>) {
+        let missing = self.update_known();
+        (self.known_values(), missing)
+    }
+
+    /// Stores each object's newest version in `known` if it is complete, and otherwise describes what is missing.
+    fn update_known(&mut self) -> Vec<String> {
         let mut missing = Vec::new();
         for key in &self.keys {
             match self.manager.get(key) {
@@ -108,21 +119,28 @@ impl Subscription {
                 Err(error) => missing.push(format!("{error} in namespace {}", key.namespace)),
             }
         }
+        missing
+    }
+
+    /// Builds the variables and files from the objects in `known`.
+    fn known_values(&self) -> Values {
         let mut values = Values { variables: BTreeMap::new(), volumes: BTreeMap::new() };
         for object in self.request.env_from.iter().filter_map(|key| self.known.get(key)) {
             values.variables.extend(object.data.clone());
         }
         for (name, (object, key)) in &self.request.env {
-            let value = self.known.get(object).and_then(|found| found.data.get(key));
-            values.variables.extend(value.map(|value| (name.clone(), value.clone())));
+            if let Some(value) = self.known.get(object).and_then(|found| found.data.get(key)) {
+                values.variables.insert(name.clone(), value.clone());
+            }
         }
+
         for object in self.request.mounts.iter().filter_map(|key| self.known.get(key)) {
             let files = object.data.clone().into_iter().chain(object.binary_data.clone());
             let files =
                 files.map(|(name, content)| (name, FileProjection { content, mode: 0o400, owner: None }));
             values.volumes.insert(object.name.clone(), files.collect());
         }
-        (values, missing)
+        values
     }
 
     /// Completes when the values may have changed. It is safe to cancel.

@@ -4,7 +4,7 @@ use coffer_node::report::ConsumerState::{Current, Stale};
 use serde_json::{Value, json};
 
 use crate::api::Fault;
-use crate::rows::with_volume;
+use crate::pods::with_volume;
 use crate::world::{NODE, Node, World, in_order};
 
 fn start(world: &World, strategy: &str) -> Node {

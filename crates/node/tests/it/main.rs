@@ -3,8 +3,8 @@
 mod api;
 mod delivery;
 mod passes;
+mod pods;
 mod process;
 mod registration;
-mod rows;
-mod told;
+mod reports;
 mod world;

@@ -3,7 +3,7 @@
 use coffer_node::report::ConsumerState;
 use serde_json::json;
 
-use crate::rows::with_volume;
+use crate::pods::with_volume;
 use crate::world::{World, in_order};
 
 /// The shortest and the longest time between two passes, in seconds.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use coffer_node::volume::tmpfs::Place;
 use serde_json::{Value, json};
 
-use crate::rows::with_volume;
+use crate::pods::with_volume;
 use crate::world::{World, in_order};
 
 /// The two kinds of root directory differ only in how the status describes the location of the volumes.

@@ -5,7 +5,7 @@ pub(super) type Selection = &'static [(&'static str, &'static str)];
 
 /// Tests outside the `peers` binaries that need a peer, Python, root or an optional provider.
 pub(super) const WITH_PEERS: Selection = &[
-    ("control-plane/coffer_control_plane", "watched_file::tests::k13_a_file_replaced_behind_"),
+    ("control-plane/coffer_control_plane", "watched_file::tests::a_file_replaced_behind_"),
     ("providers/behaviour", "cloud::"),
     ("providers/behaviour", "kubernetes::"),
     ("providers/behaviour", "local_generators::openssh_"),

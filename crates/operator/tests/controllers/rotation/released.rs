@@ -11,7 +11,7 @@ use crate::world::World;
 
 /// Replaces the cluster's objects with a recording, which has the address and the content of an object on each line.
 fn restore(world: &World, name: &str) {
-    let path = format!("{}/tests/field/rotation/released/{name}.jsonl", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/tests/controllers/rotation/released/{name}.jsonl", env!("CARGO_MANIFEST_DIR"));
     let recording = std::fs::read_to_string(path).unwrap();
     world.api.restore(recording.lines().map(|line| serde_json::from_str(line).unwrap()).collect());
 }

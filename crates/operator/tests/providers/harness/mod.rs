@@ -25,27 +25,32 @@ pub(crate) fn run(mut scenarios: Vec<Scenario>) -> ExitCode {
         eprintln!("unknown scenario {name:?}; choose from {}", known.join(", "));
         return ExitCode::FAILURE;
     }
+
     scenarios.retain(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name));
     let hosts: Vec<&str> = scenarios.iter().flat_map(|scenario| scenario.hosts).copied().collect();
     sandbox::isolate(&hosts, |sandbox| compare_all(&scenarios, sandbox))
 }
 
+/// Plays each scenario with both operators on one kube-apiserver, and returns whether all have passed.
 fn compare_all(scenarios: &[Scenario], sandbox: &Sandbox) -> bool {
     let etcd = Etcd::start();
     let cluster = KubeApiserver::start_with_roles(&etcd, &ApiserverOptions::default());
     let kubectl = cluster.kubectl();
     kubectl.ok(&["create", "--validate=false", "-f", program("external-secrets-crds").to_str().unwrap()]);
     kubectl.ok(&["wait", "crd", "--all", "--for=condition=Established", "--timeout=120s"]);
+
     let mut passed = true;
     for scenario in scenarios {
         kubectl.ok(&["create", "namespace", scenario.name]);
         let turns =
             [Side::Eso, Side::Coffer].map(|side| Turn::play(scenario, side, &cluster, &kubectl, sandbox));
         let [eso, coffer] = turns;
+
         let problems = [compare(scenario, &eso.lines, &coffer.lines), eso.problems, coffer.problems].concat();
         for problem in &problems {
             eprintln!("  FAILED {problem}");
         }
+
         if problems.is_empty() && Eso::find().is_pinned && coffer_sim::golden::updating() {
             match eso.recording.replay(scenario) {
                 Ok(()) => eso.recording.save(scenario),
@@ -68,7 +73,9 @@ fn compare(scenario: &Scenario, eso: &BTreeSet<String>, coffer: &BTreeSet<String
         eso.intersection(coffer).count(),
         lines.len()
     );
-    let (mut problems, is_pinned) = (Vec::new(), Eso::find().is_pinned);
+
+    let mut problems = Vec::new();
+    let is_pinned = Eso::find().is_pinned;
     let later = scenario.later_differences.iter().filter(|_| !is_pinned);
     for (pattern, reason) in scenario.differences.iter().chain(later) {
         match lines.extract_if(.., |line| pattern.is_match(line)).count() {

@@ -20,6 +20,7 @@ use super::{Sandbox, Scenario};
 const ENVIRONMENT: [(&str, &str); 2] =
     [("AWS_EC2_METADATA_DISABLED", "true"), ("GCE_METADATA_HOST", "127.0.0.1")];
 
+/// One of the two operators that are compared.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
     Eso,
@@ -53,6 +54,7 @@ impl Side {
     }
 }
 
+/// Starts External Secrets as a child process.
 fn external_secrets(variables: BTreeMap<String, String>, kubeconfig: &Path, sandbox: &Sandbox) -> Process {
     let mut command = Eso::find().command();
     command.envs(variables).env("KUBECONFIG", kubeconfig);
@@ -60,6 +62,7 @@ fn external_secrets(variables: BTreeMap<String, String>, kubeconfig: &Path, sand
     Process::start("external-secrets", &mut command, sandbox.ca_file.parent().unwrap())
 }
 
+/// Starts Coffer's operator on a runtime of its own, which ends it when dropped.
 fn coffer(variables: BTreeMap<String, String>, kubeconfig: &Path) -> Runtime {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let runtime = Runtime::new().unwrap();
@@ -71,6 +74,7 @@ fn coffer(variables: BTreeMap<String, String>, kubeconfig: &Path) -> Runtime {
             .try_into()
             .unwrap()
     });
+
     let config = OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
     let mut options = Options::default();
     options.ambient = Some(Ambient::system(variables, config.clock.clone()));

@@ -1,6 +1,6 @@
 //! The requests that External Secrets sent to a mock, and the mock's responses.
 //!
-//! Replaying them shows that a mock still treats the witness as it did in the live comparison.
+//! Replaying them shows that a mock still responds to External Secrets as it did in the live comparison.
 
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use serde_json::Value as Json;
 
 use super::Scenario;
 
+/// All that External Secrets has sent to the mock of one scenario, and what came of it.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Recording {
     calls: Vec<Call>,
@@ -24,6 +25,7 @@ pub(crate) struct Recording {
     state: Json,
 }
 
+/// One request, with the status of the mock's response.
 #[derive(Serialize, Deserialize)]
 struct Call {
     method: String,
@@ -60,6 +62,7 @@ impl Recording {
         if self.calls.is_empty() {
             return Err("there are no requests".to_owned());
         }
+
         let mut service = (scenario.service)();
         for position in 0..=self.calls.len() {
             if self.rotation == Some(position) {
@@ -72,6 +75,7 @@ impl Recording {
                 return Err(format!("{}: {status:?} instead of {}", request.line(), call.status));
             }
         }
+
         match service.mock().state() {
             state if state == self.state => Ok(()),
             state => Err(format!("the mock holds {state} instead of {}", self.state)),
@@ -84,7 +88,8 @@ impl Call {
         let Request { method, host, path, query, headers, body, connection, .. } = request;
         let headers =
             headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
-        let (headers, body) = (headers.collect(), BASE64_STANDARD.encode(body));
+        let headers = headers.collect();
+        let body = BASE64_STANDARD.encode(body);
         Self { method, host, path, query, headers, body, connection, status }
     }
 

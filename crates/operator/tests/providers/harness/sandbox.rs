@@ -6,12 +6,12 @@ use std::process::{Command, ExitCode};
 use coffer_sim::mocks::Certificate;
 use coffer_sim::peers::{Eso, program, run};
 
-/// Set for the inner process: the mount namespace of the outer one.
+/// The environment variable that marks the inner process. It holds the mount namespace of the outer one.
 const OUTER_MOUNTS: &str = "COFFER_OUTER_MOUNTS";
 
-/// Exists only inside the namespaces.
+/// The TLS setup of the mocks. It can only be created inside the namespaces.
 pub(super) struct Sandbox {
-    /// Valid for all hosts. Its CA is the only system root.
+    /// The certificate for all mocked hosts. Its CA is the only system root.
     pub(super) certificate: Certificate,
     pub(super) ca_file: PathBuf,
 }
@@ -29,6 +29,7 @@ pub(super) fn isolate(hosts: &[&str], inside: impl FnOnce(&Sandbox) -> bool) -> 
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+/// Runs this program again in new namespaces with a clean environment, and returns whether it has succeeded.
 fn restart(mounts: &Path) -> bool {
     let home = tempfile::tempdir().unwrap();
     let mut command = Command::new("unshare");
@@ -47,9 +48,11 @@ fn restart(mounts: &Path) -> bool {
     command.status().expect("unshare, from util-linux").success()
 }
 
+/// Brings up loopback, resolves `hosts` to it, and issues a certificate for them.
 fn prepare(hosts: &[&str]) -> Sandbox {
     assert_eq!(system(&["ip", "-oneline", "link", "show", "up"]), "", "the network namespace is not new");
     system(&["ip", "link", "set", "lo", "up"]);
+
     let ca_file = PathBuf::from(std::env::var_os("SSL_CERT_FILE").unwrap());
     let addresses = format!("127.0.0.1 localhost {}\n", hosts.join(" "));
     for (name, content) in [("hosts", addresses.as_str()), ("nsswitch.conf", "hosts: files\n")] {
@@ -57,11 +60,13 @@ fn prepare(hosts: &[&str]) -> Sandbox {
         std::fs::write(&file, content).unwrap();
         system(&["mount", "--bind", file.to_str().unwrap(), &format!("/etc/{name}")]);
     }
+
     let certificate = Certificate::issue(hosts);
     std::fs::write(&ca_file, certificate.ca_pem()).unwrap();
     Sandbox { certificate, ca_file }
 }
 
+/// Runs a command that must succeed, and returns its output.
 fn system(words: &[&str]) -> String {
     let output = run(Command::new(words[0]).args(&words[1..]));
     assert_eq!(output.code, 0, "{words:?}: {}", output.stderr);

@@ -18,14 +18,17 @@ pub(crate) struct Scenario {
     pub(crate) show: fn(&str, &[u8]) -> String,
     pub(super) service: Box<dyn Fn() -> Box<dyn Service>>,
     pub(super) objects: Vec<Json>,
+    /// The patterns of the observations that only one operator may make, each with its reason.
     pub(super) differences: Vec<(Regex, &'static str)>,
+    /// Further differences that only versions of External Secrets after the pinned one have.
     pub(super) later_differences: Vec<(Regex, &'static str)>,
     /// The reference to the latest store.
     store: Json,
 }
 
 impl Scenario {
-    /// Each operator gets a new `mock`. `rotate` changes it between the first sync and the second.
+    /// Creates a scenario in which each operator gets a new `mock`. `rotate` changes it between the first sync
+    /// and the second.
     pub(crate) fn new<M: Mock>(name: &'static str, mock: fn() -> M, rotate: fn(&mut M)) -> Self {
         Self {
             name,
@@ -61,14 +64,17 @@ impl Scenario {
         self.store = json!({"kind": kind, "name": name});
     }
 
+    /// Adds an ExternalSecret that reads one value from the latest store.
     pub(crate) fn get(&mut self, name: &str, remote_ref: Json) {
         self.external_secret(name, "data", json!({"secretKey": "value", "remoteRef": remote_ref}));
     }
 
+    /// Adds an ExternalSecret that extracts all keys of one remote secret from the latest store.
     pub(crate) fn extract(&mut self, name: &str, remote_ref: Json) {
         self.external_secret(name, "dataFrom", json!({"extract": remote_ref}));
     }
 
+    /// Adds an ExternalSecret that searches the latest store.
     pub(crate) fn find(&mut self, name: &str, find: Json) {
         self.external_secret(name, "dataFrom", json!({"find": find}));
     }
@@ -105,7 +111,8 @@ impl Scenario {
         self.later_differences.push((Regex::new(pattern).unwrap(), reason));
     }
 
-    /// For scenarios with a store that connects but fails its validation.
+    /// Expects the different reasons that the operators report for a store that connects but fails its
+    /// validation.
     pub(crate) fn differs_in_validation_reason(&mut self) {
         self.differs(
             r#"^eso: validated .*"ValidationFailed"|^coffer: validated .*"InvalidProviderConfig""#,
@@ -113,7 +120,8 @@ impl Scenario {
         );
     }
 
-    /// The deletion policy makes a missing secret distinguishable from an error.
+    /// Adds an ExternalSecret with one `entry` in the list `field`. Its deletion policy makes a missing secret
+    /// distinguishable from an error.
     fn external_secret(&mut self, name: &str, field: &str, entry: Json) {
         let spec =
             json!({"secretStoreRef": self.store, "target": {"deletionPolicy": "Delete"}, field: [entry]});
@@ -142,6 +150,7 @@ impl<M: Mock> Service for (M, fn(&mut M)) {
     }
 }
 
+/// Adapts a [`Service`] to the mock server.
 pub(super) struct Served(pub(super) Box<dyn Service>);
 
 impl Mock for Served {

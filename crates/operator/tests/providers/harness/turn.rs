@@ -16,15 +16,18 @@ const STORES: &str = "secretstores,clustersecretstores";
 /// A Password Depot store cannot name another port.
 const PASSWORD_DEPOT_PORT: u16 = 8714;
 
+/// What one operator has done in a scenario.
 #[derive(Default)]
 pub(super) struct Observations {
     /// One line per condition, Secret value, stored secret and distinct request.
     /// Counts and order of requests are ignored, because caching and retries differ by design.
     pub(super) lines: BTreeSet<String>,
+    /// The failures that need no comparison, such as an object that has not become ready.
     pub(super) problems: Vec<String>,
     pub(super) recording: Recording,
 }
 
+/// One operator's pass through a scenario.
 pub(super) struct Turn<'a> {
     scenario: &'a Scenario,
     side: Side,
@@ -36,6 +39,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
+    /// Runs one operator through all phases of `scenario`, and deletes its objects afterwards.
     pub(super) fn play(
         scenario: &'a Scenario,
         side: Side,
@@ -53,13 +57,16 @@ impl<'a> Turn<'a> {
         );
         let mut turn =
             Self { scenario, side, kubectl, server, rotation: None, seen: Observations::default() };
+
         let is_setup = |kind: &Json| kind != "ExternalSecret" && kind != "PushSecret";
         turn.submit("create", is_setup);
         let _operator = side.start(scenario, cluster, sandbox);
         turn.settle("validated", STORES, &[]);
+
         if turn.submit("create", |kind| kind == "ExternalSecret") {
             turn.sync_and_rotate();
         }
+
         turn.run(&[
             "create",
             "secret",
@@ -71,6 +78,7 @@ impl<'a> Turn<'a> {
         if turn.submit("create", |kind| kind == "PushSecret") {
             turn.push_update_and_delete();
         }
+
         turn.record_requests();
         turn.submit("delete", is_setup);
         turn.delete_all("secrets,events");
@@ -80,6 +88,7 @@ impl<'a> Turn<'a> {
     fn sync_and_rotate(&mut self) {
         let synced = self.settle("synced", "externalsecrets", &[]);
         self.record_secrets("synced");
+
         {
             let mut mock = self.server.mock();
             mock.0.rotate();
@@ -88,16 +97,19 @@ impl<'a> Turn<'a> {
         self.run(&["annotate", "externalsecrets", "--all", "force-sync=1"]);
         self.settle("rotated", "externalsecrets", &synced);
         self.record_secrets("rotated");
+
         self.delete_all("externalsecrets");
     }
 
     fn push_update_and_delete(&mut self) {
         let pushed = self.settle("pushed", "pushsecrets", &[]);
         self.record_state("pushed");
+
         self.run(&["patch", "secret", "source", "-p", r#"{"stringData": {"password": "updated"}}"#]);
         self.run(&["annotate", "pushsecrets", "--all", "force-sync=1"]);
         self.settle("updated", "pushsecrets", &pushed);
         self.record_state("updated");
+
         self.delete_all("pushsecrets");
         self.record_state("deleted");
     }
@@ -113,6 +125,7 @@ impl<'a> Turn<'a> {
             let stale = before.iter().any(|old| name(old) == name(object) && version(old) == version(object));
             ready(object)["status"] == "True" && !stale
         };
+
         let objects = self.wait(phase, resources, settled);
         for object in &objects {
             self.seen.lines.insert(format!("{phase} status {} {}", name(object), ready(object)["reason"]));
@@ -123,7 +136,8 @@ impl<'a> Turn<'a> {
         objects
     }
 
-    /// Polls until all objects are `done`. Those that time out become problems, with their warnings.
+    /// Polls until all objects are `done`, and returns them. Each that times out is recorded as a problem, with
+    /// its warning events.
     fn wait(&mut self, phase: &str, resources: &str, done: impl Fn(&Json) -> bool) -> Vec<Json> {
         let started = Instant::now();
         let mut objects = self.list(resources);
@@ -131,15 +145,18 @@ impl<'a> Turn<'a> {
             std::thread::sleep(Duration::from_millis(200) + started.elapsed() / 4);
             objects = self.list(resources);
         }
+
         for object in objects.iter().filter(|object| !done(object)) {
             let selector = format!("--field-selector=type=Warning,involvedObject.name={}", name(object));
             let warnings = self.run(&["get", "events", &selector, "-o=jsonpath={.items[*].message}"]);
-            let (side, reason) = (self.side.name(), &ready(object)["reason"]);
+            let side = self.side.name();
+            let reason = &ready(object)["reason"];
             self.seen.problems.push(format!("{side}: {phase}: {} stays {reason}: {warnings}", name(object)));
         }
         objects
     }
 
+    /// Deletes all objects of these resources. A finalizer that stays is recorded as a problem, and removed.
     fn delete_all(&mut self, resources: &str) {
         self.run(&["delete", resources, "--all", "--wait=false"]);
         for stuck in self.wait("deleted", resources, |object| object["metadata"]["finalizers"].is_null()) {
@@ -156,6 +173,7 @@ impl<'a> Turn<'a> {
         }
     }
 
+    /// Records each value of each Secret that the operator has written.
     fn record_secrets(&mut self, phase: &str) {
         for secret in
             self.list("secrets").iter().filter(|secret| secret["metadata"]["ownerReferences"].is_array())
@@ -168,6 +186,7 @@ impl<'a> Turn<'a> {
         }
     }
 
+    /// Records each secret that the mock holds.
     fn record_state(&mut self, phase: &str) {
         let mut state = self.server.mock().0.mock().state();
         state.sort_all_objects();
@@ -180,6 +199,7 @@ impl<'a> Turn<'a> {
         self.seen.lines.extend(entries.iter().map(|entry| format!("{phase} state {entry}")));
     }
 
+    /// Records the requests that the mock has received. One that it does not know is a problem.
     fn record_requests(&mut self) {
         let state = self.server.mock().0.mock().state();
         self.seen.recording = Recording::new(self.server.requests(), self.rotation, state);
@@ -211,6 +231,7 @@ impl<'a> Turn<'a> {
         list["items"].as_array().unwrap().clone()
     }
 
+    /// Runs kubectl in the scenario's namespace, and returns its output.
     fn run(&self, arguments: &[&str]) -> String {
         self.kubectl.ok(&[arguments, &["-n", self.scenario.name]].concat())
     }

@@ -18,6 +18,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let [principal, wrong] = [("secret", Azure::CLIENT_SECRET), ("wrong", "wrong")].map(|(name, secret)| {
         json!({"servicePrincipal": {"secretRef": {"clientId": id, "clientSecret": scenario.credential(name, secret)}}})
     });
+
     for (name, auth, scope) in [
         ("principal", principal.clone(), ""),
         ("scoped", principal, "repository:app:pull"),
@@ -30,6 +31,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         let spec = json!({"registry": Acr::HOST, "tenantId": Azure::TENANT, "auth": auth, "scope": scope});
         scenario.generate(name, "ACRAccessToken", spec);
     }
+
     scenario.differs(
         r"^eso: request GET \S+/(openid-configuration|discovery/instance)",
         "Coffer uses the token endpoint without discovery",

@@ -17,6 +17,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         ("jwt", Akeyless::JWT),
     ]
     .map(|(name, value)| scenario.credential(name, value));
+
     for (store, read, host, auth) in [
         (
             "wrong",
@@ -41,6 +42,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         scenario.store(store, json!({"akeyless": {"akeylessGWApiURL": url, "authSecretRef": auth}}));
         scenario.get(read, json!({"key": "db/password"}));
     }
+
     for name in ["dynamic", "rotated", "certificate"] {
         scenario.get(name, json!({"key": format!("/{name}")}));
     }
@@ -50,9 +52,11 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("object", json!({"key": "/settings"}));
     scenario.find("by-name", json!({"name": {"regexp": "pass"}, "path": "db"}));
     scenario.find("by-tag", json!({"tags": {"ignored": "shop"}}));
+
     scenario.push("key", "password", json!({"remoteKey": "/pushed", "property": "secret"}));
     scenario.push("whole", "", json!({"remoteKey": "/whole"}));
     scenario.push("foreign", "user", json!({"remoteKey": "/settings", "property": "user"}));
+
     scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 pushed but reported ReadOnly");
     vec![scenario]
 }

@@ -18,16 +18,19 @@ pub(crate) fn scenario() -> Scenario {
     scenario.object("v1", "ServiceAccount", "app")["metadata"]["annotations"] =
         json!({"eks.amazonaws.com/role-arn": role});
     let key = scenario.credential("key", "any");
+
     scenario.store("secrets", json!({"aws": {
         "service": "SecretsManager", "region": Moto::REGION, "auth": {"jwt": {"serviceAccountRef": {"name": "app"}}},
     }}));
     operations(&mut scenario, "secret", "AWSCURRENT");
+
     scenario.store("parameters", json!({"aws": {
         "service": "ParameterStore", "region": Moto::REGION,
         "auth": {"secretRef": {"accessKeyIDSecretRef": key, "secretAccessKeySecretRef": key}},
         "role": role, "externalID": "external", "sessionTags": [{"key": "a", "value": "b"}], "transitiveTagKeys": ["a"],
     }}));
     operations(&mut scenario, "parameter", "1");
+
     scenario.differs("^coffer: request secretsmanager.TagResource", "a deletion records that it is a push's");
     scenario.differs_from_later_versions(
         "^eso: request secretsmanager.DeleteResourcePolicy",
@@ -36,6 +39,8 @@ pub(crate) fn scenario() -> Scenario {
     scenario
 }
 
+/// Adds the same reads and pushes for the latest store. `suffix` keeps their names apart, and `version` is one
+/// that this service has.
 fn operations(scenario: &mut Scenario, suffix: &str, version: &str) {
     let name = |case| format!("{case}-{suffix}");
     for (case, key, property) in [
@@ -47,6 +52,7 @@ fn operations(scenario: &mut Scenario, suffix: &str, version: &str) {
     ] {
         scenario.get(&name(case), json!({"key": key, "property": property}));
     }
+
     scenario.get(&name("version"), json!({"key": "/app/text", "version": version}));
     scenario.get(&name("tags"), json!({"key": "/app/json", "metadataPolicy": "Fetch"}));
     scenario.get(&name("fails-tags"), json!({"key": "/missing", "metadataPolicy": "Fetch"}));
@@ -54,6 +60,7 @@ fn operations(scenario: &mut Scenario, suffix: &str, version: &str) {
     scenario.find(&name("by-name"), json!({"name": {"regexp": "text"}}));
     scenario.find(&name("by-path"), json!({"name": {"regexp": ".*"}, "path": "/app"}));
     scenario.find(&name("by-tag"), json!({"tags": {"env": "prod"}}));
+
     scenario.push(&name("key"), "password", json!({"remoteKey": PUSHED[0]}));
     scenario.push(&name("whole"), "", json!({"remoteKey": PUSHED[1]}));
     scenario.push(&name("property"), "password", json!({"remoteKey": PUSHED[2], "property": "a.b"}));
@@ -109,7 +116,8 @@ impl Mock for Relay {
         PUSHED.into_iter().map(stored).collect()
     }
 
-    /// The action, which decides the IAM permissions that an operator needs, and the parameters of a role.
+    /// Reduces a request to its action, which decides the IAM permissions that an operator needs, and the
+    /// parameters of a role.
     fn describe(&self, sent: &Request) -> String {
         let fields = [
             "Action",

@@ -11,8 +11,10 @@ pub(crate) fn scenario() -> Scenario {
         Scenario::new("azurekv", mock, |mock| drop(mock.put("secrets/text", json!({"value": "rotated"}))));
     scenario.hosts = &[Azure::VAULT, Azure::LOGIN];
     let bundle = format!("{}{}", azure::client_certificate(), SigningKey::shared().private_pem);
+
     logins(&mut scenario, &bundle);
     reads(&mut scenario);
+
     scenario.push("key", "password", json!({"remoteKey": "pushed"}))["data"][0]["metadata"] = json!({
         "apiVersion": "kubernetes.external-secrets.io/v1alpha1", "kind": "PushSecretMetadata",
         "spec": {"expirationDate": "2100-01-01T00:00:00Z"},
@@ -25,6 +27,7 @@ pub(crate) fn scenario() -> Scenario {
         scenario.push(source, "value", json!({"remoteKey": key}))["selector"]["secret"]["name"] =
             json!(source);
     }
+
     scenario.differs(
         r"request \w+ \S*login\.microsoftonline",
         "Coffer always uses the v2.0 token endpoint, without discovery",
@@ -36,11 +39,13 @@ pub(crate) fn scenario() -> Scenario {
     scenario
 }
 
+/// Adds a store and a read for each way of logging in. `bundle` has a client certificate and its key.
 fn logins(scenario: &mut Scenario, bundle: &str) {
     let url = format!("https://{}", Azure::VAULT);
     scenario.object("v1", "ServiceAccount", "app")["metadata"]["annotations"] = json!({"azure.workload.identity/client-id": Azure::CLIENT_ID, "azure.workload.identity/tenant-id": Azure::TENANT});
     scenario.store("workload", json!({"azurekv": {"vaultUrl": url, "authType": "WorkloadIdentity", "serviceAccountRef": {"name": "app"}}}));
     scenario.get("by-workload", json!({"key": "text"}));
+
     let id = scenario.credential("id", Azure::CLIENT_ID);
     for (name, field, value) in
         [("certificate", "clientCertificate", bundle), ("secret", "clientSecret", Azure::CLIENT_SECRET)]
@@ -67,6 +72,7 @@ fn reads(scenario: &mut Scenario) {
     ] {
         scenario.get(name, json!({"key": key, "property": property}));
     }
+
     scenario.get("version", json!({"key": "text", "version": "v1"}));
     scenario.extract("object", json!({"key": "json"}));
     scenario.extract("fails-text", json!({"key": "text"}));
@@ -75,6 +81,7 @@ fn reads(scenario: &mut Scenario) {
         scenario.get(name, reference.clone());
         scenario.extract(&format!("flat-{name}"), reference);
     }
+
     scenario.find("by-name", json!({"name": {"regexp": ".*"}}));
     scenario.find("by-tag", json!({"tags": {"env": "<prod>"}}));
 }

@@ -15,10 +15,12 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let url = format!("https://safe.test{}", BeyondTrust::PATH);
     let server = json!({"apiUrl": url, "verifyCA": true, "retrievalType": "MANAGED_ACCOUNT"});
     let oauth = json!({"clientId": {"value": BeyondTrust::ID}, "clientSecret": secret});
+
     for (account, auth) in [("root", oauth), ("backup", json!({"apiKey": key}))] {
         scenario.store(account, json!({"beyondtrust": {"auth": auth, "server": server}}));
         scenario.get(account, json!({"key": format!("db/{account}")}));
     }
+
     scenario.differs(
         r#"request POST \S+/Requests .*"Reason""#,
         "Coffer gives a meaningful reason for a checkout",

@@ -9,6 +9,7 @@ pub(crate) fn scenario() -> Scenario {
     let mut scenario =
         Scenario::new("bitwardensecretsmanager", mock, |mock| drop(mock.set("token", "rotated")));
     scenario.hosts = &["sdk-server.test"];
+
     for (name, token) in [("wrong", "wrong"), ("machine", Bitwarden::TOKEN)] {
         let spec = json!({
             "bitwardenServerSDKURL": "https://sdk-server.test", "caBundle": "${CA_BUNDLE}",
@@ -19,6 +20,7 @@ pub(crate) fn scenario() -> Scenario {
         scenario.store(name, json!({"bitwardensecretsmanager": spec}));
         scenario.get(if name == "wrong" { "fails-login" } else { "by-name" }, json!({"key": "token"}));
     }
+
     scenario.get("by-id", json!({"key": Bitwarden::default().set("foreign", ""), "property": "ignored"}));
     for key in ["missing", "foreign", "twin"] {
         scenario.get(&format!("fails-{key}"), json!({"key": key}));
@@ -27,10 +29,12 @@ pub(crate) fn scenario() -> Scenario {
         scenario.extract(&name, json!({"key": name}));
     }
     scenario.find("all", json!({"name": {"regexp": "ignored"}}));
+
     scenario.push("noted", "password", json!({"remoteKey": "noted"}))["data"][0]["metadata"] =
         json!({"note": "hello"});
     scenario.push("whole", "", json!({"remoteKey": "whole"}));
     scenario.push("kept", "user", json!({"remoteKey": "token"}))["updatePolicy"] = json!("IfNotExists");
+
     scenario.differs(
         r#"^eso: request DELETE .*3c469e9d6c58|^coffer: deleted state .*"key":"token""#,
         "ESO deletes a secret that IfNotExists skipped",
@@ -38,7 +42,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario
 }
 
-/// Names and values for the cases whose results the behaviour tests assert.
+/// Returns a name and a remote value for each case whose result the provider's behaviour tests assert.
 fn documents() -> impl Iterator<Item = (String, String)> {
     let cases = include_str!("../../../../providers/tests/behaviour/cases/bitwarden_extract.json");
     let cases: Vec<(String, Json)> = serde_json::from_str(cases).unwrap();

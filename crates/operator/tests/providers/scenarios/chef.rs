@@ -12,9 +12,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     });
     scenario.hosts = &["chef.example.com"];
     let key = scenario.credential("key", &SigningKey::shared().private_pem);
-    let (url, auth) =
-        ("https://chef.example.com/organizations/shop/", json!({"secretRef": {"privateKeySecretRef": key}}));
+    let url = "https://chef.example.com/organizations/shop/";
+    let auth = json!({"secretRef": {"privateKeySecretRef": key}});
     scenario.store("chef", json!({"chef": {"serverUrl": url, "username": "ada", "auth": auth}}));
+
     scenario.get("item", json!({"key": "app/db"}));
     scenario.get("property", json!({"key": "app/web", "property": "token"}));
     scenario.get("nested", json!({"key": "app/db", "property": "users.0.name"}));

@@ -15,8 +15,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         let key = json!({"accessKeyIDSecretRef": id, "accessKeySecretSecretRef": scenario.credential(name, secret)});
         json!({"cloudrusm": {"projectID": CloudRu::PROJECT, "auth": {"secretRef": key}}})
     });
+
     scenario.store("wrong-key", wrong);
     scenario.get("fails-login", json!({"key": "db/password"}));
+
     scenario.store("cluster", spec);
     for (name, key) in [("path", "db/password".to_owned()), ("id", CloudRu::id("db/password"))] {
         scenario.get(&format!("by-{name}"), json!({"key": key}));
@@ -31,6 +33,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("fails-text", json!({"key": "db/password"}));
     scenario.find("by-name", json!({"name": {"regexp": "pass"}}));
     scenario.find("by-label", json!({"tags": {"folder": "web"}}));
+
     scenario.differs(
         r"secret number value=",
         "upstream returns an empty value for a property that is not a string",

@@ -12,6 +12,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let [user, key, wrong, jwt] =
         [("user", "host/apps/shop"), ("key", Conjur::API_KEY), ("wrong", "wrong"), ("jwt", Conjur::JWT)]
             .map(|(name, value)| scenario.credential(name, value));
+
     for (store, read, auth) in [
         ("wrong", "fails-login", json!({"apikey": {"account": "acme", "userRef": user, "apiKeyRef": wrong}})),
         ("jwt", "jwt", json!({"jwt": {"account": "acme", "serviceID": "cluster", "secretRef": jwt}})),
@@ -28,6 +29,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         );
         scenario.get(&format!("{read}-read"), json!({"key": "db/password"}));
     }
+
     scenario.get("full-id", json!({"key": "acme:variable:db/user"}));
     scenario.get("binary", json!({"key": "a key"}));
     scenario.get("property", json!({"key": "settings", "property": "host"}));
@@ -35,6 +37,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("object", json!({"key": "settings"}));
     scenario.find("by-name", json!({"name": {"regexp": "^db/"}}));
     scenario.find("by-tag", json!({"tags": {"team": "shop"}}));
+
     scenario.differs(
         r"^eso: request GET \S+/secrets\?variable_ids=",
         "Coffer reads matches one by one, which also works for binary values",

@@ -14,6 +14,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let spec =
         json!({"tenant": "acme", "tld": "eu", "clientId": {"value": Delinea::ID}, "clientSecret": secret});
     scenario.store("cluster", json!({"delinea": spec}));
+
     scenario.get("whole", json!({"key": "/app/db"}));
     scenario.get("property", json!({"key": "app:db", "property": "tls.on"}));
     scenario.get("absent-property", json!({"key": "app/db", "property": "none"}));

@@ -11,11 +11,13 @@ pub(crate) fn scenario() -> Scenario {
     scenario.hosts = &["api.doppler.com"];
     let [wrong, auth] = [("wrong", "wrong"), ("token", Doppler::TOKEN)]
         .map(|(name, token)| json!({"secretRef": {"dopplerToken": scenario.credential(name, token)}}));
+
     scenario.store("fails-login", json!({"doppler": {"auth": wrong}}));
     for (field, value) in [("nameTransformer", "lower-kebab"), ("format", "env"), ("format", "json")] {
         scenario.store(value, json!({"doppler": {"auth": auth, field: value}}));
         scenario.find(value, json!({"name": {"regexp": ".*"}}));
     }
+
     scenario.store("cluster", json!({"doppler": {"auth": auth, "project": "shop", "config": "prd"}}));
     scenario.get("one", json!({"key": "DB_PASSWORD", "property": "ignored", "version": "ignored"}));
     scenario.get("fails-missing", json!({"key": "MISSING"}));
@@ -23,8 +25,10 @@ pub(crate) fn scenario() -> Scenario {
     scenario.extract("fails-text", json!({"key": "DB_USER"}));
     scenario.find("by-prefix", json!({"path": "DB_"}));
     scenario.find("by-name", json!({"name": {"regexp": "USER$"}}));
+
     scenario.push("key", "password", json!({"remoteKey": "PUSHED"}));
     scenario.push("whole", "", json!({"remoteKey": "WHOLE"}));
+
     scenario.differs(
         r"^eso: request GET \S+/secret\?|^coffer: request GET \S+/download\?\S*secrets=",
         "2.9 reads one secret through the download endpoint; 0.16.2 used another",

@@ -9,11 +9,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenario =
         Scenario::new("fortanix", mock, |mock| mock.objects.get_mut("a key").unwrap().1.push(b'2'));
     scenario.hosts = &["sdkms.fortanix.com"];
+
     for (store, read, key) in [("wrong", "fails-login", "wrong"), ("cluster", "binary", Fortanix::API_KEY)] {
         let key = scenario.credential(store, key);
         scenario.store(store, json!({"fortanix": {"apiKey": {"secretRef": key}}}));
         scenario.get(read, json!({"key": "a key"}));
     }
+
     scenario.get("property", json!({"key": "settings", "property": "host"}));
     scenario.get("fails-property", json!({"key": "settings", "property": "none"}));
     scenario.get("fails-missing", json!({"key": "missing"}));

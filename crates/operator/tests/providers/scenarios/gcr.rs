@@ -15,6 +15,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Ok(_) => "no-time".to_owned(),
         Err(_) => value.escape_ascii().to_string(),
     };
+
     let spec = |auth| json!({"projectID": Google::PROJECT, "auth": auth});
     for (name, email) in [("key", Google::EMAIL), ("fails-login", "other")] {
         let file = json!({"type": "service_account", "client_email": email, "private_key": SigningKey::shared().private_pem});
@@ -25,12 +26,14 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             spec(json!({"secretRef": {"secretAccessKeySecretRef": key}})),
         );
     }
+
     scenario.object("v1", "ServiceAccount", "app");
     let identity = json!({
         "serviceAccountRef": {"name": "app"},
         "clusterLocation": "europe-west1", "clusterName": "main", "clusterProjectID": Google::PROJECT,
     });
     scenario.generate("workload", "GCRAccessToken", spec(json!({"workloadIdentity": identity})));
+
     scenario.differs(
         r"secret workload .*-time",
         "upstream reports the year 1 as the expiry of a Workload Identity token",

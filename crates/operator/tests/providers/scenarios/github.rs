@@ -9,6 +9,7 @@ pub(crate) fn scenario() -> Scenario {
     let mut scenario = Scenario::new("github", mock, |_| {});
     scenario.hosts = &["api.github.com", "enterprise.test"];
     let key = scenario.credential("app", &SigningKey::shared().private_pem);
+
     for (name, mut spec) in [
         ("fails-access", json!({"repository": "hidden"})),
         ("enterprise", json!({"url": "https://enterprise.test"})),
@@ -25,12 +26,14 @@ pub(crate) fn scenario() -> Scenario {
             scenario.push(name, "password", json!({"remoteKey": name}))["deletionPolicy"] = json!(policy);
         }
     }
+
     scenario.get("fails-read", json!({"key": "PRIVATE"}));
     scenario.push("whole", "", json!({"remoteKey": "WHOLE"}));
     scenario.push("private", "password", json!({"remoteKey": "private"}));
     scenario.adopt();
     scenario.push("selected", "password", json!({"remoteKey": "SELECTED"}));
     scenario.adopt();
+
     scenario.differs(
         "^coffer: request POST enterprise.test",
         "2.9 logs in at the Enterprise server; 0.16.2 at github.com",

@@ -10,6 +10,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenario = Scenario::new("github-token", GitHubTokens::default, |mock| mock.generation += 1);
     scenario.hosts = &["github.test"];
     let key = scenario.credential("app", &SigningKey::shared().private_pem);
+
     for (name, app, mut spec) in [
         ("full", "11", json!({})),
         ("limited", "11", json!({"repositories": ["shop"], "permissions": {"contents": "read"}})),

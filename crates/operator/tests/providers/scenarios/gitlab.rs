@@ -12,6 +12,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let [wrong, auth] = [("wrong", "wrong"), ("token", GitLab::TOKEN)]
         .map(|(name, token)| json!({"SecretRef": {"accessToken": scenario.credential(name, token)}}));
     let url = "https://gitlab.test";
+
     scenario.store("fails-login", json!({"gitlab": {"url": url, "auth": wrong, "projectID": "1"}}));
     scenario.store(
         "groups",
@@ -21,6 +22,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("parent-group", json!({"key": "COMPANY"}));
     scenario.get("coffer-fails-missing", json!({"key": "MISSING"}));
     scenario.find("by-scope", json!({"name": {"regexp": "^DB"}, "tags": {"environment_scope": "staging"}}));
+
     let spec =
         json!({"url": url, "auth": auth, "projectID": "1", "inheritFromGroups": true, "environment": "prod"});
     scenario.store("cluster", json!({"gitlab": spec}));
@@ -30,6 +32,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("object", json!({"key": "SETTINGS"}));
     scenario.find("all", json!({"name": {"regexp": ".*"}}));
     scenario.find("fails-path", json!({"name": {"regexp": ".*"}, "path": "DB"}));
+
     scenario
         .differs("coffer-fails-missing", "2.9 fails on a missing variable; 0.16.2 returned an empty value");
     scenario.differs(

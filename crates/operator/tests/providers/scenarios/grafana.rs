@@ -12,6 +12,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.credential("token", Grafana::TOKEN);
     scenario.credential("password", Grafana::PASSWORD);
     let [token, password] = ["token", "password"].map(|name| json!({"name": name, "key": "value"}));
+
     for (name, role, auth) in [
         ("existing", "Admin", json!({"token": token})),
         ("new", "Editor", json!({"basic": {"username": "admin", "password": password}})),

@@ -12,6 +12,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let auth = json!({"secretRef": {"secretApiKeySecretRef": scenario.credential("key", Ibm::API_KEY)}});
     scenario
         .store("cluster", json!({"ibm": {"serviceUrl": format!("https://{}", Ibm::HOSTS[0]), "auth": auth}}));
+
     for (name, key, property) in [
         ("by-id", &*Ibm::id("text"), ""),
         ("password", "shop/username_password/login", "password"),
@@ -26,14 +27,17 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         scenario.get(name, reference.clone());
         scenario.extract(&format!("all-{name}"), reference);
     }
+
     let imported = json!({"key": "shop/imported_cert/imported", "property": "private_key"});
     scenario.get("imported", imported.clone());
     scenario.extract("eso-fails-imported", imported);
     scenario
         .differs("eso-fails-imported", "2.9 extracts a certificate without an intermediate; 0.16.2 failed");
+
     scenario.extract("metadata", json!({"key": "shop/arbitrary/text", "metadataPolicy": "Fetch"}));
     scenario
         .extract("login-metadata", json!({"key": "shop/username_password/login", "metadataPolicy": "Fetch"}));
+
     for (name, key) in [
         ("fails-missing", "shop/arbitrary/missing"),
         ("fails-group", "text"),

@@ -10,6 +10,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         Scenario::new("infisical", mock, |mock| mock.secrets.get_mut("/PASSWORD").unwrap().push('2'));
     scenario.hosts = &["infisical.test"];
     let id = scenario.credential("id", Infisical::IDENTITY);
+
     for (name, secret, mut scope) in [
         ("fails-login", "wrong", json!({})),
         ("folder", Infisical::PROOF, json!({"secretsPath": "/db", "recursive": true})),
@@ -23,6 +24,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             scenario.find("recursive", json!({"name": {"regexp": ".*"}}));
         }
     }
+
     for key in ["PASSWORD", "REFERENCE", "IMPORTED", "MISSING"] {
         scenario.get(&key.to_lowercase(), json!({"key": key}));
     }
@@ -31,6 +33,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("object", json!({"key": "SETTINGS"}));
     scenario.find("by-name", json!({"name": {"regexp": "^(PASS|REF)"}}));
     scenario.find("fails-tags", json!({"tags": {"a": "b"}}));
+
     scenario.differs(r"^coffer: request GET \S+include_imports=false", "2.9 validates without imports");
     scenario.differs(r"^eso: request POST \S+/revoke", "Coffer keeps its token between syncs");
     scenario.differs("capabilities", "2.9 can push; 0.16.2 could not");

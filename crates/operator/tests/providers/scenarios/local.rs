@@ -16,6 +16,7 @@ pub(crate) fn fake() -> Scenario {
         {"key": "object", "value": r#"{"text": "<é>", "number": 1.50, "none": null, "list": [{"a": 1}, {"a": 2}]}"#},
     ]);
     scenario.store("store", json!({"fake": {"data": data}}));
+
     scenario.get("version", json!({"key": "/db/password", "version": "v1"}));
     scenario.get("missing", json!({"key": "/db/password"}));
     for (index, property) in
@@ -27,6 +28,7 @@ pub(crate) fn fake() -> Scenario {
     scenario.extract("fails-text", json!({"key": "/db/password", "version": "v1"}));
     scenario.find("by-name", json!({"name": {"regexp": "^/db"}}));
     scenario.find("fails-tags", json!({"tags": {"a": "b"}}));
+
     scenario.push("new", "password", json!({"remoteKey": "new"}));
     scenario.push("fails-configured", "password", json!({"remoteKey": "object"}));
     scenario
@@ -37,6 +39,7 @@ pub(crate) fn generators() -> Scenario {
     scenario.show = shape;
     scenario.generate("fake", "Fake", json!({"data": {"a": "1", "b": ""}}));
     scenario.generate("uuid", "UUID", json!({}));
+
     for (name, spec) in [
         ("default", json!({})),
         ("long", json!({"length": 200, "digits": 30, "symbols": 7, "allowRepeat": true})),
@@ -50,11 +53,13 @@ pub(crate) fn generators() -> Scenario {
     scenario
 }
 
+/// Creates a scenario whose mock knows no request.
 fn offline(name: &'static str) -> Scenario {
     Scenario::new(name, || |_: &Request| None::<Response>, |_| {})
 }
 
-/// The properties of a random value that its spec determines.
+/// Describes a random value by the properties that its spec determines, so that both operators' values can be
+/// compared.
 fn shape(secret: &str, value: &[u8]) -> String {
     let text = str::from_utf8(value).unwrap();
     let count = |class: &str| Regex::new(class).unwrap().find_iter(text).count();

@@ -14,6 +14,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let [key, passcode] = ["key", "passcode"].map(|key| json!({"name": "login", "key": key}));
     let auth = json!({"apiKeyRef": key, "passcodeRef": passcode});
     scenario.store("onboardbase", json!({"onboardbase": {"project": "shop", "auth": auth}}));
+
     scenario.get("one", json!({"key": "DB_PASSWORD"}));
     for property in ["text", "number", "none", "nested.b"] {
         scenario.get(property, json!({"key": "SETTINGS", "property": property}));

@@ -10,6 +10,7 @@ pub(crate) fn scenario() -> Scenario {
         mock.item("Main database").unwrap()["fields"][1]["value"] = json!("rotated");
     });
     scenario.hosts = &["connect.test"];
+
     for (name, token) in [("fails-login", "wrong"), ("cluster", OnePassword::TOKEN)] {
         let auth = json!({"secretRef": {"connectTokenSecretRef": scenario.credential(name, token)}});
         let vaults = json!({"Team vault": 1, "shared": 2});
@@ -18,6 +19,7 @@ pub(crate) fn scenario() -> Scenario {
             json!({"onepassword": {"connectHost": "http://connect.test", "vaults": vaults, "auth": auth}}),
         );
     }
+
     for (name, key, property) in [
         ("default", "Main database", ""),
         ("field", "Main database", "field/user name"),
@@ -45,6 +47,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario.push("added", "password", json!({"remoteKey": "api", "property": "extra"}));
     scenario.push("no-property", "user", json!({"remoteKey": "no-property"}));
     scenario.push("fails-whole", "", json!({"remoteKey": "whole"}));
+
     scenario.differs("capabilities", "2.9 reports ReadWrite; 0.16.2 ReadOnly");
     let unlabelled = OnePassword::default().add(OnePassword::VAULTS[0], "no-property", &[]);
     scenario.differs(
@@ -60,7 +63,8 @@ pub(crate) fn scenario() -> Scenario {
 }
 
 fn mock() -> OnePassword {
-    let (mut mock, [first, second]) = (OnePassword::default(), OnePassword::VAULTS);
+    let mut mock = OnePassword::default();
+    let [first, second] = OnePassword::VAULTS;
     mock.add(first, "Main database", &[("user name", "ada"), ("password", "<é>\n"), ("notesPlain", "")]);
     mock.item("Main database").unwrap()["tags"] = json!(["production"]);
     mock.attach("Main database", "ca.pem", b"authority");

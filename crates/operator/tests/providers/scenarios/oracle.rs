@@ -12,17 +12,20 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     });
     scenario.hosts = &Oracle::HOSTS;
     scenario.environment = &[("OCI_METADATA_BASE_URL", Oracle::METADATA_URL)];
+
     let mut spec = json!({
         "region": "eu-frankfurt-1", "vault": Oracle::VAULT, "compartment": Oracle::TENANCY, "encryptionKey": Oracle::KEY,
     });
     scenario.store("instance", json!({"oracle": spec}));
     scenario.get("by-instance", json!({"key": "text"}));
+
     let key = scenario.credential("key", &SigningKey::shared().private_pem);
     for (name, fingerprint) in [("fails-login", "wrong"), ("cluster", Oracle::FINGERPRINT)] {
         let key = json!({"privatekey": key, "fingerprint": scenario.credential(name, fingerprint)});
         spec["auth"] = json!({"tenancy": Oracle::TENANCY, "user": Oracle::USER, "secretRef": key});
         scenario.store(name, json!({"oracle": spec}));
     }
+
     scenario.get("binary", json!({"key": "text"}));
     scenario.get("previous", json!({"key": "json", "version": "PREVIOUS"}));
     scenario.get("property", json!({"key": "json", "property": "a.b"}));
@@ -33,8 +36,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("fails-nested", json!({"key": "json"}));
     scenario.find("by-name", json!({"name": {"regexp": "^(text|json|deleted)$"}}));
     scenario.find("by-tag", json!({"tags": {"env": "prod", "team": "none"}}));
+
     scenario.push("key", "password", json!({"remoteKey": "pushed"}));
     scenario.push("whole", "", json!({"remoteKey": "whole"}));
+
     scenario.differs(
         "^eso: capabilities ReadOnly|^coffer: capabilities ReadWrite",
         "2.9 reports that it can push; 0.16.2 did not",

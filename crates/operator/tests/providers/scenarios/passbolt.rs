@@ -15,12 +15,14 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "passwordSecretRef": scenario.credential("passphrase", Passbolt::PASSPHRASE),
     });
     scenario.store("store", json!({"passbolt": {"host": "https://passbolt.test", "auth": auth}}));
+
     scenario.get("password", json!({"key": Passbolt::id("plain"), "property": "password"}));
     scenario.get("whole", json!({"key": Passbolt::id("described")}));
     scenario.get("fails-property", json!({"key": Passbolt::id("plain"), "property": "other"}));
     scenario.get("fails-missing", json!({"key": Passbolt::id("missing")}));
     scenario.extract("fails-extract", json!({"key": Passbolt::id("plain")}));
     scenario.find("by-name", json!({"name": {"regexp": "^pl"}}));
+
     scenario.differs(
         r"^eso: request GET \S+/auth/is-authenticated|request \S+ \S+/auth/logout",
         "Coffer keeps its session until it is rejected; upstream checks it first and logs out after each sync",

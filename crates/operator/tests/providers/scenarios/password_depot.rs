@@ -16,11 +16,13 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "depot",
         json!({"passworddepot": {"host": "depot.example.com", "database": "shop", "auth": auth}}),
     );
+
     scenario.get("one", json!({"key": "web", "property": "pass"}));
     scenario.get("partial-names", json!({"key": "pro.data", "property": "login"}));
     scenario.get("fails-missing", json!({"key": "missing", "property": "pass"}));
     scenario.get("fails-property", json!({"key": "web"}));
     scenario.extract("entry", json!({"key": "prod.database"}));
+
     let auth = json!({"secretRef": {"credentials": {"name": "login", "namespace": "elsewhere"}}});
     scenario.store(
         "ignored-namespace",

@@ -10,12 +10,15 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.hosts = &["vault.previder.io"];
     let token = scenario.credential("token", Previder::TOKEN);
     scenario.store("previder", json!({"previder": {"auth": {"secretRef": {"accessToken": token}}}}));
+
     scenario.get("one", json!({"key": "db", "property": "ignored"}));
     scenario.extract("under-its-key", json!({"key": "db"}));
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
+
     let token = json!({"name": "token", "key": "value", "namespace": "elsewhere"});
     scenario.store("ignored-namespace", json!({"previder": {"auth": {"secretRef": {"accessToken": token}}}}));
     scenario.get("own-credentials", json!({"key": "db"}));
+
     scenario.differs(
         r"^eso: request GET \S+/secret$|^coffer: request GET \S+/token/info$",
         "2.9 validates a store through the token's information; 0.16.2 listed the secrets",

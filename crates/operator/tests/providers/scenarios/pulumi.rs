@@ -9,6 +9,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenario =
         Scenario::new("pulumi", mock, |mock| mock.definition = mock.definition.replace("old", "new"));
     scenario.hosts = &["pulumi.test"];
+
     for (store, read, token) in [("wrong", "fails-login", "wrong"), ("cluster", "text", Pulumi::TOKEN)] {
         let token = json!({"secretRef": scenario.credential(store, token)});
         let spec = json!({
@@ -18,13 +19,16 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         scenario.store(store, json!({"pulumi": spec}));
         scenario.get(read, json!({"key": "db.password", "property": "ignored"}));
     }
+
     scenario.get("number", json!({"key": "db.port"}));
     scenario.get("nested", json!({"key": "db.options"}));
     scenario.get("fails-missing", json!({"key": "missing"}));
     scenario.extract("object", json!({"key": "db"}));
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
+
     scenario.push("key", "password", json!({"remoteKey": "db.pushed"}))["deletionPolicy"] = json!("None");
     scenario.push("fails-whole", "", json!({"remoteKey": "whole"}))["deletionPolicy"] = json!("None");
+
     scenario.differs(
         r"^eso: request GET \S+/open/4711$|^coffer: request GET \S+/prod$",
         "Coffer edits the definition; upstream replaces it with the evaluated values",

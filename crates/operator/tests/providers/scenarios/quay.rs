@@ -9,6 +9,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     let mut scenario = Scenario::new("quay", Quay::default, |mock| mock.generation += 1);
     scenario.hosts = &["quay.test"];
     scenario.object("v1", "ServiceAccount", "app");
+
     for (name, url, robot, audience) in [
         ("host", "quay.test", Quay::ROBOT, "registry"),
         ("url", "https://quay.test", Quay::ROBOT, "registry"),

@@ -16,6 +16,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         "accessKey": {"value": "SCWXXXXXXXXXXXXXXXXX"}, "secretKey": {"secretRef": key},
     });
     scenario.store("cluster", json!({"scaleway": spec}));
+
     let id = format!("id:{}", Scaleway::id("/app", "json"));
     for (name, key, property, version) in [
         ("by-name", "name:text", "", ""),
@@ -34,9 +35,11 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.extract("fails-text", json!({"key": "name:text"}));
     scenario.find("in-folder", json!({"path": "/app", "name": {"regexp": "json|disabled"}}));
     scenario.find("by-tag", json!({"tags": {"prod": "ignored"}}));
+
     scenario.push("key", "password", json!({"remoteKey": "path:/pushed/key"}));
     scenario.push("named", "user", json!({"remoteKey": "name:named"}));
     scenario.push("fails-whole", "", json!({"remoteKey": "name:whole"}));
+
     scenario.differs(
         r"request GET \S+/secrets\?order_by=name_asc&page=1&page_size=[01]&project_id",
         "validation lists one secret; upstream asks for a page size of 0",

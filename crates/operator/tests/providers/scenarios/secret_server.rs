@@ -16,12 +16,14 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
         scenario.store(store, json!({"secretserver": spec}));
         scenario.get(store, json!({"key": "1"}));
     }
+
     scenario.get("field", json!({"key": "db", "property": "password"}));
     scenario.get("file", json!({"key": "db", "property": "Key File"}));
     scenario.get("json", json!({"key": "settings", "property": "tls.on"}));
     scenario.get("absent-property", json!({"key": "db", "property": "none"}));
     scenario.get("fails-missing", json!({"key": "missing"}));
     scenario.extract("object", json!({"key": "settings"}));
+
     scenario.differs(
         r"^eso: request GET \S+/healthcheck\.aspx|^coffer: request GET \S+/api/v1/healthcheck",
         "2.9 checks the server's health at another path",

@@ -18,6 +18,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
             json!({"senhasegura": {"url": "https://senhasegura.test", "module": "DSM", "auth": auth}}),
         );
     }
+
     scenario.get("whole", json!({"key": "db"}));
     scenario.get("property", json!({"key": "db", "property": "host"}));
     scenario.get("absent", json!({"key": "missing"}));

@@ -8,8 +8,9 @@ use crate::harness::Scenario;
 pub(crate) fn scenario() -> Scenario {
     let mut scenario = Scenario::new("webhook", mock, |mock| mock.values.get_mut("raw").unwrap().push(b'2'));
     scenario.hosts = &["hooks.test"];
-    let (user, token) =
-        (scenario.credential("user", r"CORP\ada"), scenario.credential("token", Webhook::TOKEN));
+
+    let user = scenario.credential("user", r"CORP\ada");
+    let token = scenario.credential("token", Webhook::TOKEN);
     let plain_user = scenario.credential("plain-user", Webhook::USER);
     for (name, user) in [("ntlm", &user), ("negotiate", &plain_user), ("basic", &plain_user)] {
         let url = format!("https://hooks.test/{name}/{{{{ .remoteRef.key }}}}");
@@ -47,6 +48,7 @@ pub(crate) fn scenario() -> Scenario {
         // 0.16.2 cannot delete.
         scenario.push(name, secret_key, json!({"remoteKey": name}))["deletionPolicy"] = json!("None");
     }
+
     scenario.differs(
         r"^coffer: request GET \S*/bearer/(single|whole)",
         "Coffer checks for a foreign value before its first push",
@@ -55,6 +57,7 @@ pub(crate) fn scenario() -> Scenario {
     scenario
 }
 
+/// Builds the spec of a webhook with a bearer token, whose URL ends with `rest`.
 fn spec(rest: &str, json_path: &str) -> Json {
     json!({
         "url": format!("https://hooks.test/bearer/{rest}"), "caBundle": "${CA_BUNDLE}", "timeout": "20s",
@@ -64,7 +67,7 @@ fn spec(rest: &str, json_path: &str) -> Json {
     })
 }
 
-/// The cases whose results the behaviour tests assert.
+/// Returns the JSONPath cases whose results the provider's behaviour tests assert.
 fn paths() -> Json {
     serde_json::from_str(include_str!("../../../../providers/tests/behaviour/cases/jsonpath.json")).unwrap()
 }

@@ -18,6 +18,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     ];
     let [wrong, spec] = ["wrong", "key"].map(|id| json!({"auth": {"authorizedKeySecretRef": scenario.credential(id, &Yandex::authorized_key(id))}}));
     scenario.store("fails-login", json!({"yandexlockbox": wrong}));
+
     scenario.store("lockbox-cluster", json!({"yandexlockbox": spec}));
     scenario.get("entry", json!({"key": "db", "property": "password"}));
     scenario.get("binary", json!({"key": "db", "property": "binary", "version": "v1"}));
@@ -26,6 +27,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-entry", json!({"key": "db", "property": "missing"}));
     scenario.extract("entries", json!({"key": "db", "property": "ignored"}));
     scenario.find("fails-find", json!({"name": {"regexp": ".*"}}));
+
     scenario.store("certificates", json!({"yandexcertificatemanager": spec}));
     scenario.get("bundle", json!({"key": "web"}));
     scenario.get("chain", json!({"key": "web", "property": "chain", "version": "v1"}));
@@ -33,6 +35,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.get("fails-property", json!({"key": "web", "property": "other"}));
     scenario.get("fails-certificate", json!({"key": "missing"}));
     scenario.extract("parts", json!({"key": "web"}));
+
     scenario.differs(
         r"^eso: request POST \S+ApiEndpointService/Get ",
         "Coffer takes the service's address from the list that both request",

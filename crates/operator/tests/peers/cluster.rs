@@ -12,11 +12,13 @@ const PUSH_PARENTS: Resource =
     Resource::cluster("external-secrets.io", "v1alpha1", "clusterpushsecrets", "ClusterPushSecret");
 const FINALIZERS: &str = "/metadata/finalizers";
 
+/// Adds or removes the label by which [`selectors`] selects the test's namespace.
 async fn select(world: &World, selected: bool) {
     let labels = json!({&world.namespace: selected.then_some("yes")});
     world.patch(&NAMESPACES, &world.namespace, json!({"metadata": {"labels": labels}})).await;
 }
 
+/// Returns the `namespaceSelectors` that match only this test's namespace, once it has its label.
 fn selectors(world: &World) -> Json {
     json!([{"matchExpressions": [{"key": world.namespace, "operator": "Exists"}]}])
 }
@@ -26,8 +28,10 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     let mut world = World::new("parent").await;
     world.fake("fake", &[("k", "v")]).await;
     world.start(|config| config.namespace.clear());
-    let (child, namespace) = (external_secret("fake", "1h", &[("k", "k")]), world.namespace.clone());
+    let child = external_secret("fake", "1h", &[("k", "k")]);
+    let namespace = world.namespace.clone();
     world.create(&EXTERNAL_SECRETS, "taken", child.clone()).await;
+
     let spec = json!({
         "externalSecretSpec": child["spec"], "namespaceSelectors": selectors(&world),
         "externalSecretMetadata": {"labels": {"a": "b"}},
@@ -35,12 +39,15 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     world.create(&PARENTS, "app", json!({"spec": spec})).await;
     let ready = json!({"externalSecretName": "app", "conditions": [{"type": "Ready", "status": "True"}]});
     world.field(&PARENTS, "app", "/status", ready.clone()).await;
+
+    // The parent creates its child when the namespace is selected.
     select(&world, true).await;
     world.secret("app", &[("k", "v")]).await;
     world.field(&PARENTS, "app", "/status/provisionedNamespaces", json!([namespace])).await;
     let held = json!(["externalsecrets.external-secrets.io/ces-app"]);
     world.field(&NAMESPACES, &namespace, FINALIZERS, held.clone()).await;
 
+    // It reverts edits of the child, and passes `force-sync` on.
     world
         .patch(
             &EXTERNAL_SECRETS,
@@ -63,11 +70,13 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
             .await;
     }
 
+    // It removes the child when the namespace is no longer selected.
     select(&world, false).await;
     world.field(&PARENTS, "app", "/status", ready).await;
     world.field(&EXTERNAL_SECRETS, "app", "", Json::Null).await;
     world.field(&NAMESPACES, &namespace, FINALIZERS, Json::Null).await;
 
+    // It replaces an existing ExternalSecret only after a person has deleted that.
     world
         .patch(&PARENTS, "app", json!({"spec": {"externalSecretName": "taken", "namespaces": [namespace]}}))
         .await;
@@ -84,6 +93,7 @@ async fn external_secrets_follow_their_parent_and_the_namespace() {
     world.field(&EXTERNAL_SECRETS, "taken", "/metadata/ownerReferences/0/name", json!("app")).await;
     world.field(&NAMESPACES, &namespace, FINALIZERS, held).await;
 
+    // Its deletion removes the child and releases the namespace.
     world.delete(&PARENTS, "app").await;
     world.field(&PARENTS, "app", "", Json::Null).await;
     world.field(&EXTERNAL_SECRETS, "taken", "", Json::Null).await;
@@ -103,6 +113,7 @@ async fn a_terminating_namespace_is_released_and_long_names_work() {
         world.field(&PARENTS, &name, "/status/failedNamespaces/0/reason", reason).await;
         world.field(&PARENTS, &name, "/status/provisionedNamespaces", json!([world.namespace])).await;
     }
+
     world
         .field(
             &NAMESPACES,
@@ -111,6 +122,7 @@ async fn a_terminating_namespace_is_released_and_long_names_work() {
             json!(["externalsecrets.external-secrets.io/ces-short"]),
         )
         .await;
+
     world.delete(&NAMESPACES, &world.namespace).await;
     world.field(&NAMESPACES, &world.namespace, FINALIZERS, Json::Null).await;
     world.stop().await;
@@ -123,6 +135,7 @@ async fn push_secrets_are_renamed_and_survive_an_invalid_selector() {
     world.create(&SECRETS, "source", json!({"stringData": {"k": "v"}})).await;
     select(&world, true).await;
     world.start(|config| config.namespace.clear());
+
     let child = json!({
         "secretStoreRefs": [{"name": "cluster"}], "selector": {"secret": {"name": "source"}},
         "data": [{"match": {"remoteRef": {"remoteKey": "copy"}}}],
@@ -135,6 +148,7 @@ async fn push_secrets_are_renamed_and_survive_an_invalid_selector() {
         )
         .await;
     world.secret("copy", &[("k", "v")]).await;
+
     world.patch(&PUSH_PARENTS, "app", json!({"spec": {"pushSecretName": "renamed"}})).await;
     world.field(&PUSH_PARENTS, "app", "/status/pushSecretName", json!("renamed")).await;
     world.field(&PUSH_SECRETS, "app", "", Json::Null).await;

@@ -1,4 +1,4 @@
-//! Two operators, one Lease.
+//! Leader election between two operators on a real Lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::plane::TOKEN;
 use crate::world::{Requests, World, client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o9_one_leads_and_the_other_follows() {
+async fn one_leads_and_the_other_follows() {
     let world = World::new("lead").await;
     let (sender, mut leading) = mpsc::unbounded_channel();
     let run = |identity: &'static str, api: Api| {
@@ -25,7 +25,8 @@ async fn o9_one_leads_and_the_other_follows() {
             // The leader has one retry period to release the Lease, so its period is long.
             retry_period: Duration::from_millis(if identity == "one" { 60_000 } else { 50 }),
         };
-        let (stop, sender) = (CancellationToken::new(), sender.clone());
+        let stop = CancellationToken::new();
+        let sender = sender.clone();
         let election = Election::new(config, api, Arc::new(SystemClock::new()));
         let work = move |stop: CancellationToken| async move {
             sender.send(identity).unwrap();
@@ -33,8 +34,10 @@ async fn o9_one_leads_and_the_other_follows() {
         };
         (tokio::spawn(election.run(stop.clone(), work)), stop)
     };
+
     let (first, stop_first) = run("one", world.api.clone());
     assert_eq!(leading.recv().await, Some("one"));
+
     let requests = Requests::default();
     let (second, stop_second) =
         run("two", Api::new(client(&world.plane, TOKEN, &world.namespace, &requests)));
@@ -42,6 +45,7 @@ async fn o9_one_leads_and_the_other_follows() {
         world.until("an attempt of the second", async || requests.take().pop()).await;
     }
     assert!(leading.try_recv().is_err(), "one leader at a time");
+
     stop_first.cancel();
     assert_eq!(first.await.unwrap(), Ended::Shutdown);
     // The Lease lasts an hour, so it must have been released.

@@ -1,8 +1,8 @@
-//! The operator on a stock kube-apiserver and etcd, with a real OpenBao.
+//! Tests the operator on a real kube-apiserver and etcd, with a real OpenBao.
 //!
-//! `COFFER_PEERS` names the folder with the peers' programs.
+//! `COFFER_PEERS` names the folder with those programs.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails at that place")]
+#![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
 mod cluster;
 mod lead;

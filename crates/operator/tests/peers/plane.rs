@@ -1,4 +1,4 @@
-//! A stock kube-apiserver on a stock etcd, and an OpenBao server: started for the tests, ended by their handles.
+//! Starts a real kube-apiserver, etcd and OpenBao, which the tests that run at the same time share.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::json;
 
+/// The bearer token of the cluster's administrator.
 pub(crate) const TOKEN: &str = "peer-test-admin";
 pub(crate) const BAO_TOKEN: &str = "root";
 /// The chart's values for generic targets that are Services.
@@ -17,13 +18,15 @@ const SERVICE_TARGETS: &str = "genericTargets.resources[0].apiGroup=,\
     genericTargets.resources[0].resources={services},\
     genericTargets.resources[0].verbs={get,list,watch,create,update,delete}";
 
-/// The running peers.
+/// The running servers. Dropping it kills them.
 pub(crate) struct Plane {
+    /// The URL of kube-apiserver.
     pub(crate) server: String,
     pub(crate) authority_der: Vec<u8>,
     pub(crate) authority_pem: String,
+    /// The URL of OpenBao.
     pub(crate) bao: String,
-    /// Fails the last test that uses these peers, if the operator of any has been denied a request.
+    /// Fails the last test that uses these servers, if the operator of any test was denied a request.
     roles: Roles,
     /// Set once the CRDs are installed.
     pub(crate) prepared: tokio::sync::OnceCell<()>,
@@ -40,7 +43,7 @@ impl Drop for Plane {
     }
 }
 
-/// The peers that other tests still use, or new ones.
+/// Returns the servers that other tests still use, or starts new ones.
 pub(crate) fn plane() -> Arc<Plane> {
     static RUNNING: Mutex<Weak<Plane>> = Mutex::new(Weak::new());
     let mut running = RUNNING.lock();
@@ -56,8 +59,11 @@ fn start() -> Plane {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     let (authority_pem, authority_der) = certificates(path);
-    let (etcd, peer, bao) = (free_port(), free_port(), free_port());
-    let (etcd_url, peer_url) = (format!("http://127.0.0.1:{etcd}"), format!("http://127.0.0.1:{peer}"));
+    let etcd = free_port();
+    let peer = free_port();
+    let bao = free_port();
+    let etcd_url = format!("http://127.0.0.1:{etcd}");
+    let peer_url = format!("http://127.0.0.1:{peer}");
     let mut plane = Plane {
         server: String::new(),
         authority_der,
@@ -68,6 +74,7 @@ fn start() -> Plane {
         processes: Mutex::default(),
         folder,
     };
+
     plane.spawn(
         "etcd",
         &[
@@ -83,7 +90,8 @@ fn start() -> Plane {
         ],
     );
     plane.wait(etcd, "etcd");
-    // OpenBao's own account of every request.
+
+    // OpenBao's audit log counts the requests independently of the operator's metrics.
     let audit =
         format!("audit \"file\" \"count\" {{\n  options {{ file_path = {:?} }}\n}}\n", plane.path("audit"));
     std::fs::write(plane.path("bao.hcl"), audit).unwrap();
@@ -98,7 +106,8 @@ fn start() -> Plane {
         ],
     );
     plane.wait(bao, "bao");
-    // OpenBao listens on the next port too, so that the API server's is chosen after.
+
+    // OpenBao listens on the next port too, so the API server's port is chosen only now.
     let api = free_port();
     plane.server = format!("https://127.0.0.1:{api}");
     std::fs::write(plane.path("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n")).unwrap();
@@ -117,6 +126,7 @@ fn start() -> Plane {
         &format!("--service-account-key-file={}", plane.path("sa.pub")),
         &format!("--service-account-signing-key-file={}", plane.path("sa.key")),
     ];
+
     let audit_flags = plane.roles.server_flags();
     let audit_flags = Vec::from_iter(audit_flags.iter().map(String::as_str));
     plane.spawn("kube-apiserver", &[flags, &audit_flags].concat());
@@ -126,7 +136,7 @@ fn start() -> Plane {
 }
 
 impl Plane {
-    /// The token of an account with the chart's roles for the operator.
+    /// Returns the token of a ServiceAccount that has the chart's roles for the operator.
     pub(crate) fn operator_token(&self) -> String {
         let release =
             Release::of(Controller::Operator).set("genericTargets.enabled=true").set(SERVICE_TARGETS);
@@ -149,6 +159,7 @@ impl Plane {
         self.folder.path().join(name).display().to_string()
     }
 
+    /// Starts the program `name`, with its output in a log file.
     fn spawn(&mut self, name: &str, arguments: &[&str]) {
         let log = std::fs::File::create(self.path(&log_name(name))).unwrap();
         let child = Command::new(program(name))
@@ -163,7 +174,8 @@ impl Plane {
         self.processes.lock().push(child);
     }
 
-    /// The requests that OpenBao has seen from `user`, who logs in by a password: `OPERATION PATH` of each.
+    /// Returns `OPERATION PATH` for each request in OpenBao's audit log from `user`, who logs in with a
+    /// password.
     pub(crate) fn audited(&self, user: &str) -> Vec<String> {
         let text = std::fs::read_to_string(self.path("audit")).unwrap();
         // The last line may be unfinished.
@@ -180,24 +192,22 @@ impl Plane {
             .collect()
     }
 
-    /// The end of a log, last line first.
+    /// Returns the last eight lines of a program's log, last line first.
     pub(crate) fn log(&self, name: &str) -> String {
         let log = std::fs::read_to_string(self.path(&log_name(name))).unwrap_or_default();
         log.lines().rev().take(8).collect::<Vec<_>>().join("\n")
     }
 
-    /// Waits until `name` listens; fails with the end of its log.
+    /// Waits until the program `name` listens on `port`, or panics with the end of its log.
     fn wait(&self, port: u16, name: &str) {
         let start = Instant::now();
         while !listens(port) {
             let ended =
                 self.processes.lock().last_mut().and_then(|child| child.try_wait().ok().flatten()).is_some();
             if ended || Duration::from_secs(120) < start.elapsed() {
-                let log = std::fs::read_to_string(self.path(&log_name(name))).unwrap_or_default();
-                let tail: Vec<&str> = log.lines().rev().take(8).collect();
                 panic!(
                     "{name} does not listen on {port}; the end of its log, last line first:\n{}",
-                    tail.join("\n")
+                    self.log(name)
                 );
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -205,7 +215,8 @@ impl Plane {
     }
 }
 
-/// A connection to a port in the range of the clients' own may be one to itself.
+/// Returns whether a server accepts connections on `port`. A client that is assigned the same port can connect
+/// to itself, which does not count.
 fn listens(port: u16) -> bool {
     std::net::TcpStream::connect(("127.0.0.1", port))
         .is_ok_and(|stream| stream.local_addr().ok() != stream.peer_addr().ok())
@@ -215,17 +226,21 @@ fn log_name(name: &str) -> String {
     format!("{name}.log")
 }
 
+/// Writes the serving certificate and the ServiceAccount keys to `folder`. Returns the CA's certificate as PEM
+/// and DER.
 fn certificates(folder: &Path) -> (String, Vec<u8>) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = params.self_signed(&key).unwrap();
     let issuer = Issuer::new(params, key);
+
     let server_key = KeyPair::generate().unwrap();
     let names = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
     let server = CertificateParams::new(names).unwrap().signed_by(&server_key, &issuer).unwrap();
     std::fs::write(folder.join("server.crt"), server.pem()).unwrap();
     std::fs::write(folder.join("server.key"), server_key.serialize_pem()).unwrap();
+
     let accounts = KeyPair::generate().unwrap();
     std::fs::write(folder.join("sa.key"), accounts.serialize_pem()).unwrap();
     std::fs::write(folder.join("sa.pub"), accounts.public_key_pem()).unwrap();

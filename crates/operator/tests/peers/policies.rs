@@ -1,4 +1,4 @@
-//! Creation, deletion and refresh policies, ownership, refusals.
+//! The creation, deletion and refresh policies, ownership, and what the operator rejects.
 
 use coffer_runtime::api::{CONFIG_MAPS, SECRETS};
 use serde_json::{Value as Json, json};
@@ -20,7 +20,9 @@ async fn deletion_policies() {
     for key in ["stays", "goes"] {
         world.write(key, json!({"v": "1"})).await;
     }
-    let (stays, goes) = (format!("{}#v", world.remote("stays")), format!("{}#v", world.remote("goes")));
+    let stays = format!("{}#v", world.remote("stays"));
+    let goes = format!("{}#v", world.remote("goes"));
+
     for policy in ["Delete", "Retain", "Merge"] {
         let name = policy.to_lowercase();
         let keys: &[(&str, &str)] =
@@ -29,6 +31,7 @@ async fn deletion_policies() {
         world.create(&EXTERNAL_SECRETS, &name, object).await;
         world.ready(&name, SYNCED).await;
     }
+
     world.bao("DELETE", &format!("secret/metadata/{}", world.remote("goes")), Json::Null).await;
     world.ready("delete", "True SecretDeleted secret deleted due to DeletionPolicy=Delete").await;
     assert_eq!(world.get(&SECRETS, "delete").await, None);
@@ -36,7 +39,8 @@ async fn deletion_policies() {
     world.secret("retain", &[("b", "1")]).await;
     world.ready("merge", "True SecretSynced secret synced; 1 entries do not exist at the provider").await;
     world.secret("merge", &[("a", "1")]).await;
-    // And back again.
+
+    // The Secret comes back with its remote value.
     world.write("goes", json!({"v": "2"})).await;
     world.secret("delete", &[("b", "2")]).await;
     world.stop().await;
@@ -48,6 +52,7 @@ async fn creation_and_refresh_policies() {
     world.start(|_| {});
     world.fake("store", &[("k", "v")]).await;
     world.create(&SECRETS, "merge", json!({"stringData": {"other": "x"}})).await;
+
     let cases = [
         ("merge", json!({"creationPolicy": "Merge"}), SYNCED),
         (
@@ -64,6 +69,7 @@ async fn creation_and_refresh_policies() {
         world.create(&EXTERNAL_SECRETS, name, object).await;
         world.ready(name, expected).await;
     }
+
     world.secret("merge", &[("k", "v"), ("other", "x")]).await;
     for name in ["absent", "none"] {
         assert_eq!(world.get(&SECRETS, name).await, None, "{name}");
@@ -72,7 +78,8 @@ async fn creation_and_refresh_policies() {
     assert!(orphan["metadata"]["ownerReferences"].is_null());
     let frozen = world.secret("frozen", &[("k", "v")]).await;
     assert_eq!(frozen["immutable"], true);
-    // The name changes: the old Secret goes, the new one comes.
+
+    // When the target's name changes, the new Secret replaces the old one.
     world.create(&EXTERNAL_SECRETS, "moves", external_secret("store", "1h", &[("k", "k")])).await;
     world.secret("moves", &[("k", "v")]).await;
     world.patch(&EXTERNAL_SECRETS, "moves", json!({"spec": {"target": {"name": "moved"}}})).await;
@@ -82,7 +89,8 @@ async fn creation_and_refresh_policies() {
             world.get(&SECRETS, "moves").await.is_none().then_some(())
         })
         .await;
-    // CreatedOnce does not follow.
+
+    // `CreatedOnce` ignores the refresh interval.
     let mut once = external_secret("store", "1s", &[("k", "k")]);
     once["spec"]["refreshPolicy"] = "CreatedOnce".into();
     world.create(&EXTERNAL_SECRETS, "once", once).await;
@@ -94,7 +102,7 @@ async fn creation_and_refresh_policies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o25_an_owner_that_goes_away_lets_it_heal() {
+async fn an_owner_that_goes_away_lets_it_heal() {
     let mut world = World::new("owner").await;
     world.start(|_| {});
     world.fake("store", &[("k", "v")]).await;
@@ -103,9 +111,13 @@ async fn o25_an_owner_that_goes_away_lets_it_heal() {
     world
         .create(&SECRETS, "a", json!({"metadata": {"ownerReferences": owner}, "stringData": {"k": "theirs"}}))
         .await;
+
+    // A Secret that another kind of controller owns is not taken.
     world.create(&EXTERNAL_SECRETS, "a", external_secret("store", "2s", &[("k", "k")])).await;
     world.fails("a", "False SecretSyncedError failed to take ownership of target secret").await;
     world.secret("a", &[("k", "theirs")]).await;
+
+    // Neither is one that another ExternalSecret owns.
     world
         .create(
             &EXTERNAL_SECRETS,
@@ -116,6 +128,8 @@ async fn o25_an_owner_that_goes_away_lets_it_heal() {
     world.ready("b", SYNCED).await;
     world.create(&EXTERNAL_SECRETS, "c", external_secret("store", "2s", &[("k", "k")])).await;
     world.fails("c", "False SecretSyncedError target is owned by another ExternalSecret").await;
+
+    // The first one syncs once its Secret has no owner.
     world.patch(&SECRETS, "a", json!({"metadata": {"ownerReferences": null}, "data": null})).await;
     world.ready("a", SYNCED).await;
     world.secret("a", &[("k", "v")]).await;
@@ -123,13 +137,14 @@ async fn o25_an_owner_that_goes_away_lets_it_heal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o21_keys_of_others_are_named_or_guarded() {
+async fn keys_of_others_are_named_or_guarded() {
     let mut world = World::new("foreign").await;
     world.start(|_| {});
     world.fake("store", &[("c", "v")]).await;
     for name in ["taken", "guarded"] {
         world.create(&SECRETS, name, json!({"stringData": {"a": "1", "b": "2"}})).await;
     }
+
     let mut adopting = external_secret("store", "1h", &[("c", "c")]);
     adopting["metadata"]["annotations"] = json!({"coffer.dev/adopt": "true"});
     world.create(&EXTERNAL_SECRETS, "taken", adopting.clone()).await;
@@ -141,6 +156,7 @@ async fn o21_keys_of_others_are_named_or_guarded() {
             events.iter().any(|event| event == expected).then_some(())
         })
         .await;
+
     world.stop().await;
     world.start(|config| config.refuse_foreign_keys = true);
     world.create(&EXTERNAL_SECRETS, "guarded", adopting).await;
@@ -152,11 +168,12 @@ async fn o21_keys_of_others_are_named_or_guarded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o33_every_missing_entry_is_named() {
+async fn every_missing_entry_is_named() {
     let mut world = World::new("missing").await;
     world.start(|_| {});
     world.fake("store", &[("k", "v")]).await;
     let keys = [("a", "k"), ("b", "no-b"), ("c", "no-c")];
+
     world.create(&EXTERNAL_SECRETS, "retain", external_secret("store", "1h", &keys)).await;
     world
         .ready(
@@ -165,6 +182,7 @@ async fn o33_every_missing_entry_is_named() {
         )
         .await;
     assert_eq!(world.get(&SECRETS, "retain").await, None);
+
     let merge = with_target(external_secret("store", "1h", &keys), json!({"deletionPolicy": "Merge"}));
     world.create(&EXTERNAL_SECRETS, "merge", merge).await;
     world.ready("merge", "True SecretSynced secret synced; 2 entries do not exist at the provider").await;
@@ -173,7 +191,7 @@ async fn o33_every_missing_entry_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
+async fn deletion_waits_for_no_store_and_writes_nothing() {
     let mut world = World::new("removal").await;
     world.start(|config| config.enable_flood_gate = false);
     let hole = world.unresponsive_store().await;
@@ -184,6 +202,7 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
         world.create(&EXTERNAL_SECRETS, &format!("es-{index}"), object).await;
     }
     let _waiting = hole.accept().await.unwrap();
+
     world.frozen = true;
     for index in 0..30 {
         world.delete(&EXTERNAL_SECRETS, &format!("es-{index}")).await;
@@ -203,6 +222,7 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
     object["metadata"] = json!({"finalizers": ["peer.test/hold"]});
     world.create(&EXTERNAL_SECRETS, "held", object).await;
     world.secret("held", &[("k", "v")]).await;
+
     world.delete(&EXTERNAL_SECRETS, "held").await;
     world
         .until("its own finalizer to go", || async {
@@ -210,6 +230,7 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
             (held["metadata"]["finalizers"] == json!(["peer.test/hold"])).then_some(())
         })
         .await;
+
     world.delete(&SECRETS, "held").await;
     world.pass(3).await;
     assert_eq!(world.get(&SECRETS, "held").await, None, "nothing is written once it is being deleted");
@@ -218,11 +239,12 @@ async fn o29_o31_deletion_waits_for_no_store_and_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s19_s23_what_is_refused() {
+async fn what_is_refused() {
     let mut world = World::new("refused").await;
     world.start(|config| config.namespace.clear());
     world.fake("store", &[("k", "v")]).await;
-    // A template whose label is invalid, which the API server would quote, and one that would mint a token.
+
+    // One template has an invalid label, which the API server would quote, and the other would create a token.
     for (name, template, text) in [
         (
             "label",
@@ -242,6 +264,7 @@ async fn s19_s23_what_is_refused() {
         world.event(name, &format!("UpdateFailed {text}")).await;
         assert_eq!(world.get(&SECRETS, name).await, None);
     }
+
     // A missing generator is named.
     let generator = json!({"generatorRef": {"kind": "Grafana", "name": "g"}});
     world
@@ -255,6 +278,7 @@ async fn s19_s23_what_is_refused() {
         )
         .await;
     assert_eq!(world.get(&SECRETS, "generator").await, None);
+
     // A namespaced store may not reach into another namespace.
     let auth = json!({"tokenSecretRef": {"name": "token", "namespace": "default", "key": "token"}});
     let vault = json!({"server": world.plane.bao, "path": "secret", "auth": auth});
@@ -267,6 +291,7 @@ async fn s19_s23_what_is_refused() {
                 .then_some(())
         })
         .await;
+
     // A cluster store chooses who may use it.
     for (name, namespaces, expected) in [
         ("open", json!([world.namespace]), SYNCED),
@@ -299,11 +324,13 @@ async fn a_generic_target_is_written_repaired_and_deleted() {
     world.start(|_| {});
     world.fake("store", &[("k", "v")]).await;
     let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}, "deletionPolicy": "Delete"});
+
     world
         .create(&EXTERNAL_SECRETS, "a", with_target(external_secret("store", "1h", &[("k", "k")]), target))
         .await;
     world.ready("a", "True ResourceSynced secret synced").await;
     world.event("a", "Created Created ConfigMap a").await;
+
     let edited = world.patch(&CONFIG_MAPS, "a", json!({"data": {"k": "edited"}})).await;
     let hash = &edited["metadata"]["annotations"]["reconcile.external-secrets.io/data-hash"];
     assert_eq!(hash, "91bf3dec87055bc57b9c9edafd051023c7314b7c15724a0882143dc6");
@@ -313,6 +340,7 @@ async fn a_generic_target_is_written_repaired_and_deleted() {
         })
         .await;
     assert_eq!(world.get(&SECRETS, "a").await, None);
+
     world.delete(&EXTERNAL_SECRETS, "a").await;
     world.until("the deletion", async || world.get(&CONFIG_MAPS, "a").await.is_none().then_some(())).await;
     world.stop().await;
@@ -335,6 +363,7 @@ async fn defaults_in_a_generic_target_are_no_drift_and_its_errors_hold_no_value(
             )
             .await;
     }
+
     world.ready("good", "True ResourceSynced secret synced").await;
     world.fails("cluster", "False ResourceSyncedError could not get target resource").await;
     world
@@ -343,6 +372,7 @@ async fn defaults_in_a_generic_target_are_no_drift_and_its_errors_hold_no_value(
             "UpdateFailed failed to create target resource: the API server responded with 400 BadRequest",
         )
         .await;
+
     world.until("the watch event", async || (2.0 <= world.reconciled("good")).then_some(())).await;
     let requests = world.operator().requests.take();
     assert!(requests.iter().all(|request| !request.starts_with("PUT")), "{requests:?}");
@@ -359,10 +389,12 @@ async fn a_wiped_random_value_returns_from_the_history_of_its_secret() {
     let target =
         json!({"creationPolicy": "Merge", "template": {"data": {"password": "{{ randAlphaNum 16 }}"}}});
     let object = with_target(external_secret("store", "0s", &[("k", "k")]), target);
+
     world.create(&EXTERNAL_SECRETS, "es", object).await;
     world.ready("es", SYNCED).await;
     let password = decoded(&world.get(&SECRETS, "es").await.unwrap()).remove("password").unwrap();
     assert_eq!(password.len(), 16);
+
     let replacement = json!({"metadata": {"labels": null, "annotations": null}, "data": null});
     for wipe in [placeholder, replacement] {
         world.patch(&SECRETS, "es", wipe).await;

@@ -10,22 +10,25 @@ pub(crate) const PUSH_SECRETS: Resource =
 const SYNCED: &str = "True Synced PushSecret synced successfully";
 
 impl World {
+    /// Creates a world with a running operator, the store `vault`, and the Secret `source`.
     async fn pushing(name: &str) -> Self {
         let mut world = Self::new(name).await;
         world.vault("vault").await;
-        // Keeps the folder listable.
+        // This value keeps the folder listable when the test's own values are gone.
         world.write("foreign", json!({"a": "theirs"})).await;
         world.create(&SECRETS, "source", json!({"stringData": {"a": "1", "b": "2"}})).await;
         world.start(|config| config.namespace.clear());
         world
     }
 
+    /// Builds the entries that push each of `keys` to the property of that name in the secret `remote`.
     fn entries(&self, remote: &str, keys: &[&str]) -> Json {
         let entry = |key| json!({"match": {"secretKey": key, "remoteRef": {"remoteKey": self.remote(remote), "property": key}}});
         keys.iter().map(entry).collect()
     }
 
-    /// Pushes `a` and `b` of `source` to the remote key `name`, except where `overrides` differ.
+    /// Creates a PushSecret that pushes `a` and `b` of `source` to the remote key `name`. `overrides` replace
+    /// fields of its spec.
     async fn push(&self, name: &str, overrides: Json) {
         let mut spec = json!({
             "deletionPolicy": "Delete", "secretStoreRefs": [{"name": "vault"}],
@@ -46,16 +49,19 @@ impl World {
         .await
     }
 
+    /// Reads one of this test's secrets from OpenBao.
     async fn stored(&self, key: &str) -> Json {
         self.bao("GET", &format!("secret/data/{}", self.remote(key)), Json::Null).await["data"]["data"].take()
     }
 
+    /// Lists this test's secrets in OpenBao.
     async fn stored_keys(&self) -> Json {
         self.bao("LIST", &format!("secret/metadata/{}", self.namespace), Json::Null).await["data"]["keys"]
             .take()
     }
 
-    /// Waits until a field has a value. All fields of an absent object are null.
+    /// Waits until the field at the JSON `pointer` has the `expected` value. All fields of an absent object are
+    /// null.
     pub(crate) async fn field(&self, resource: &Resource, name: &str, pointer: &str, expected: Json) {
         self.until(&format!("{} {name}: {pointer} = {expected}", resource.kind), || async {
             let object = self.get(resource, name).await.unwrap_or_default();
@@ -72,6 +78,7 @@ async fn the_delete_policy_removes_remote_values_and_holds_the_store() {
     let object = world.pushed("app", SYNCED).await;
     assert_eq!(world.stored("app").await, json!({"a": "1", "b": "2"}));
     assert_eq!(object["metadata"]["finalizers"], json!(["pushsecret.externalsecrets.io/finalizer"]));
+
     let event = "Synced PushSecret synced successfully".to_owned();
     world.until("the event", || async { world.events("app").await.contains(&event).then_some(()) }).await;
     let metrics = world.operator().metrics.render();
@@ -112,12 +119,14 @@ async fn a_deleted_source_is_cleaned_up_only_under_the_delete_policy() {
         world.push(name, json!({"refreshInterval": "1s", "data": world.entries(name, &["a"])})).await;
         world.pushed(name, SYNCED).await;
     }
+
     // A property that comes later is a second version.
     let data = world.entries("versioned", &["a", "b"]);
     world.patch(&PUSH_SECRETS, "versioned", json!({"spec": {"data": data}})).await;
     world.pushed("versioned", SYNCED).await;
     world.patch(&PUSH_SECRETS, "kept", json!({"spec": {"deletionPolicy": "None"}})).await;
     world.field(&PUSH_SECRETS, "kept", "/metadata/finalizers", Json::Null).await;
+
     world.delete(&SECRETS, "source").await;
     world.pushed("deleted", "False SourceDeleted source secret deleted; provider secrets cleaned up").await;
     world.pushed("kept", "False Errored could not get source secret").await;
@@ -132,6 +141,7 @@ async fn a_deleted_source_is_cleaned_up_only_under_the_delete_policy() {
     world.pushed("versioned", SYNCED).await;
     assert_eq!(world.stored("deleted").await, json!({"a": "3"}));
     assert_eq!(world.stored("versioned").await, json!({"a": "3", "b": "4"}));
+
     world.delete(&PUSH_SECRETS, "deleted").await;
     world.delete(&PUSH_SECRETS, "versioned").await;
     world.field(&STORES, "vault", "/metadata/finalizers", Json::Null).await;
@@ -149,17 +159,20 @@ async fn selected_secrets_stay_in_their_namespace_and_keep_each_others_values() 
             json!({"metadata": {"name": name, "labels": labels}, "stringData": {name: r#"{"k":"v"}"#}});
         world.api.create::<Json>(&SECRETS, &ObjectKey::new(namespace, name), "", &secret, "").await.unwrap();
     }
+
     let store = json!({
         "apiVersion": STORES.api_version(), "kind": STORES.kind, "spec": {"provider": {"fake": {"data": []}}},
         "metadata": {"name": "outside", "labels": {"test": world.namespace}},
     });
     world.api.create::<Json>(&STORES, &ObjectKey::new("default", ""), "", &store, "").await.unwrap();
+
     let spec = json!({
         "selector": {"secret": {"selector": {"matchLabels": labels}}}, "secretStoreRefs": [{"labelSelector": {}}], "data": [],
         "dataTo": [{"storeRef": {"labelSelector": {}}, "rewrite": [{"regexp": {"source": "^", "target": world.remote("")}}]}],
     });
     world.push("set", spec).await;
     world.pushed("set", SYNCED).await;
+
     world.patch(&PUSH_SECRETS, "set", json!({"spec": {"refreshInterval": "2h"}})).await;
     let object = world.pushed("set", SYNCED).await;
     assert_eq!(
@@ -178,6 +191,7 @@ async fn nothing_is_written_where_a_policy_or_an_error_forbids_it() {
     provider["vault"]["auth"]["tokenSecretRef"]["namespace"] = world.namespace.as_str().into();
     let closed = json!({"spec": {"conditions": [{"namespaces": ["default"]}], "provider": provider}});
     world.create(&CLUSTER_STORES, "closed", closed).await;
+
     let cases = [
         (
             json!({"updatePolicy": "IfNotExists", "data": world.entries("foreign", &["a"])}),
@@ -201,6 +215,7 @@ async fn nothing_is_written_where_a_policy_or_an_error_forbids_it() {
             SYNCED,
         ),
     ];
+
     for (spec, expected) in cases {
         world.push("case", spec).await;
         world.pushed("case", expected).await;
@@ -217,21 +232,25 @@ async fn kv_v1_keeps_a_rotated_value_and_takes_an_empty_key() {
     let mut world = World::pushing("push-v1").await;
     // The first operator could push before it sees the edit of the store.
     world.stop().await;
+
     let mount = world.namespace.clone();
     world.bao("POST", &format!("sys/mounts/{mount}"), json!({"type": "kv"})).await;
     let vault = json!({"path": mount, "version": "v1"});
     world.patch(&STORES, "vault", json!({"spec": {"provider": {"vault": vault}}})).await;
     world.start(|_| {});
+
     let whole = |key: &str| json!([{"match": {"remoteRef": {"remoteKey": key}}}]);
     let read = async |key: &str| world.bao("GET", &format!("{mount}/{key}"), Json::Null).await["data"].take();
     for name in ["rotated", "untouched"] {
         world.push(name, json!({"refreshInterval": "0s", "data": whole(name)})).await;
         world.pushed(name, SYNCED).await;
     }
+
     // An edit in Vault's UI keeps the marker.
     let mut rotated = read("rotated").await;
     rotated["a"] = "theirs".into();
     world.bao("POST", &format!("{mount}/rotated"), rotated.clone()).await;
+
     for name in ["rotated", "untouched"] {
         world.delete(&PUSH_SECRETS, name).await;
         world.field(&PUSH_SECRETS, name, "", Json::Null).await;

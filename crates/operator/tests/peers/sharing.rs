@@ -1,4 +1,4 @@
-//! What a refresh costs, and who waits for whom.
+//! What a refresh costs, and which ExternalSecrets may delay each other.
 
 use coffer_runtime::api::SECRETS;
 use coffer_types::time::Clock as _;
@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::world::{EXTERNAL_SECRETS, STORES, SYNCED, World, external_secret};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o3_o5_an_unchanged_refresh_is_one_reconciliation_and_one_write() {
+async fn an_unchanged_refresh_is_one_reconciliation_and_one_write() {
     let mut world = World::new("cost").await;
     world.start(|_| {});
     world.vault("bao").await;
@@ -16,10 +16,12 @@ async fn o3_o5_an_unchanged_refresh_is_one_reconciliation_and_one_write() {
     world.create(&EXTERNAL_SECRETS, "a", external_secret("bao", "1s", &[("k", &db)])).await;
     world.ready("a", SYNCED).await;
     world.pass(2).await;
+
     let before = (world.reconciled("a"), world.calls("HashiCorp/Vault", "ReadSecretData"));
     world.operator().requests.take();
     world.refreshes("a", 6.0).await;
     let requests = world.operator().requests.take();
+
     let reconciled = world.reconciled("a") - before.0;
     let read = world.calls("HashiCorp/Vault", "ReadSecretData") - before.1;
     assert!((reconciled - read).abs() <= 1.0, "{read} reads in {reconciled} reconciliations");
@@ -31,7 +33,7 @@ async fn o3_o5_an_unchanged_refresh_is_one_reconciliation_and_one_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o11_o13_reads_are_shared() {
+async fn reads_are_shared() {
     let mut world = World::new("shared").await;
     world.start(|config| config.concurrent = 10);
     world.vault("one").await;
@@ -40,6 +42,7 @@ async fn o11_o13_reads_are_shared() {
     let db = world.remote("db");
     let keys = [("a", format!("{db}#a")), ("b", format!("{db}#b"))];
     let keys: Vec<(&str, &str)> = keys.iter().map(|(key, remote)| (*key, remote.as_str())).collect();
+
     let start = world.clock.monotonic();
     for (store, names) in [("one", 0..20), ("two", 20..21)] {
         world
@@ -57,6 +60,7 @@ async fn o11_o13_reads_are_shared() {
     for index in 0..21 {
         world.secret(&format!("es-{index}"), &[("a", "1"), ("b", "2")]).await;
     }
+
     let reads = world.calls("HashiCorp/Vault", "ReadSecretData");
     // One for each store, and one more for each window of 5 s that a slow machine needs.
     let windows = (world.seconds_since(start) / 5.0).ceil() + 1.0;
@@ -86,11 +90,12 @@ async fn o11_o13_reads_are_shared() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o1_o7_a_new_one_and_another_store_do_not_wait() {
+async fn a_new_one_and_another_store_do_not_wait() {
     let mut world = World::new("lanes").await;
     world.start(|config| config.enable_flood_gate = false);
     let _hole = world.unresponsive_store().await;
     world.fake("alive", &[("k", "v")]).await;
+
     for index in 0..40 {
         world
             .create(&EXTERNAL_SECRETS, &format!("dead-{index}"), external_secret("hole", "1s", &[("k", "k")]))
@@ -106,16 +111,17 @@ async fn o1_o7_a_new_one_and_another_store_do_not_wait() {
     for index in 0..40 {
         world.secret(&format!("busy-{index}"), &[("k", "v")]).await;
     }
+
     world.frozen = true;
     world.create(&EXTERNAL_SECRETS, "new", external_secret("alive", "1s", &[("k", "k")])).await;
     world.secret("new", &[("k", "v")]).await;
     world.stop().await;
 }
 
-/// What the metric says is what the store itself has counted, for values and for a key that is missing; and all
-/// refreshes share one login. Every token is revoked at the end.
+/// The metric agrees with OpenBao's audit log, for values and for a missing key. All refreshes share one login,
+/// and every token is revoked at the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
+async fn the_metric_is_the_stores_own_count_and_one_login_serves_all() {
     for (provider, label) in [("openBao", "OpenBao"), ("vault", "HashiCorp/Vault")] {
         let mut world = World::new(&format!("count-{}", provider.to_lowercase())).await;
         world.start(|config| config.concurrent = 10);
@@ -127,8 +133,11 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
         }});
         let spec = json!({"server": world.plane.bao, "path": "secret", "version": "v2", "auth": auth});
         world.create(&STORES, "s", json!({"spec": {"provider": {provider: spec}}})).await;
+
         world.write("db", json!({"k": "1"})).await;
-        let (there, missing) = (format!("{}#k", world.remote("db")), world.remote("missing"));
+        let there = format!("{}#k", world.remote("db"));
+        let missing = world.remote("missing");
+
         let start = world.clock.monotonic();
         for index in 0..5 {
             let object = external_secret("s", "1s", &[("k", &there)]);
@@ -139,11 +148,13 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
         for index in 0..5 {
             world.secret(&format!("yes-{index}"), &[("k", "1")]).await;
         }
+
         world.refreshes("yes-0", 6.0).await;
         world.write("db", json!({"k": "2"})).await;
         for index in 0..5 {
             world.secret(&format!("yes-{index}"), &[("k", "2")]).await;
         }
+
         let edited = world.clock.monotonic();
         // A read that the stop interrupted would be in the audit log only.
         for name in (0..5).flat_map(|index| [format!("yes-{index}"), format!("no-{index}")]) {
@@ -156,7 +167,8 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
             };
             world.ready(&name, condition).await;
         }
-        // The token is given back: a call like any other.
+
+        // The revocation of the token at shutdown counts like any other call.
         let metrics = world.operator().metrics.clone();
         world.stop().await;
         let text = metrics.render();
@@ -166,16 +178,18 @@ async fn o13_the_metric_is_the_stores_own_count_and_one_login_serves_all() {
             let lines = text.lines().filter(|line| line.starts_with(&prefix) && line.contains(&status));
             lines.map(crate::world::last_number).sum()
         };
+
         let audited = world.plane.audited(&user);
         let count = |path: &str| audited.iter().filter(|line| line.contains(path)).count();
         assert_eq!(calls("success") + calls("error"), audited.len() as f64, "{label}: {audited:?}");
+
         // The ten edits log in again, at most once in 5 s.
         let logins = count("auth/userpass/login/");
         let limit = 2.0 + world.seconds_since(edited) / 5.0;
         assert!((1.0..=limit).contains(&(logins as f64)), "{label}: {audited:?}");
         assert_eq!(count("auth/token/revoke-self"), logins, "{label}: {audited:?}");
         assert!(4 < count("/db"), "{label}: {audited:?}");
-        // At 0, 1, 3, 7, 15 s: for all five together.
+        // All five ExternalSecrets share the reads of the missing key, at 0, 1, 3, 7 and 15 s.
         assert!(
             (1.0..=world.backoff_steps(start))
                 .contains(&(count(&format!("read secret/data/{missing}")) as f64)),

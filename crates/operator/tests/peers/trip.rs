@@ -1,4 +1,4 @@
-//! A value's way from the store to the Secret, and what follows a rotation.
+//! A value's way from a store to its Secret, and what follows its rotation.
 
 use coffer_providers::contract::ProviderError;
 use coffer_runtime::api::SECRETS;
@@ -14,6 +14,7 @@ async fn a_value_arrives_and_its_rotation_is_followed() {
         .write("db", json!({"user": "app", "password": "one", "port": 5432, "nested": {"a": ["x", "y"]}}))
         .await;
     world.vault("bao").await;
+
     let db = world.remote("db");
     let mut object = external_secret(
         "bao",
@@ -26,6 +27,7 @@ async fn a_value_arrives_and_its_rotation_is_followed() {
     );
     object["metadata"] = json!({"labels": {"team": "db"}, "annotations": {"note": "x"}});
     world.create(&EXTERNAL_SECRETS, "db", object).await;
+
     let secret = world.secret("db", &[("password", "one"), ("port", "5432"), ("second", "y")]).await;
     assert_eq!(secret["metadata"]["labels"]["reconcile.external-secrets.io/managed"], "true");
     assert_eq!(secret["metadata"]["labels"]["team"], "db");
@@ -52,17 +54,19 @@ async fn a_value_arrives_and_its_rotation_is_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o5_the_version_at_the_source_is_recorded_when_it_changes() {
+async fn the_version_at_the_source_is_recorded_when_it_changes() {
     let mut world = World::new("versions").await;
     world.start(|_| {});
     world.vault("bao").await;
     world.fake("plain", &[("k", "v")]).await;
     world.write("db", json!({"v": "one"})).await;
     let db = world.remote("db");
+
     world.create(&EXTERNAL_SECRETS, "db", external_secret("bao", "1s", &[("k", &format!("{db}#v"))])).await;
     world.create(&EXTERNAL_SECRETS, "plain", external_secret("plain", "1s", &[("k", "k")])).await;
     let recorded = |version: &str| json!({ db.clone(): version }).to_string();
     let versions = |object: &Json| object["metadata"]["annotations"]["coffer.dev/source-versions"].clone();
+
     for name in ["db", "plain"] {
         world.ready(name, SYNCED).await;
     }
@@ -70,16 +74,17 @@ async fn o5_the_version_at_the_source_is_recorded_when_it_changes() {
     assert_eq!(versions(&before), recorded("1"), "whoever sees the sync sees its versions");
     world.pass(2).await;
 
-    // As long as nothing changes there is nothing but the status to write, and nobody is woken by it.
+    // While nothing changes, only the status is written, and that write triggers no reconcile.
     world.operator().requests.take();
     world.refreshes("db", 3.0).await;
     let kind = format!("/apis/external-secrets.io/v1/namespaces/{}/externalsecrets", world.namespace);
-    let (status, object) = (format!("PATCH {kind}/db/status"), format!("PATCH {kind}/db"));
+    let status = format!("PATCH {kind}/db/status");
+    let object = format!("PATCH {kind}/db");
     let requests = world.operator().requests.take();
     let plain = format!("PATCH {kind}/plain/status");
     assert!(requests.iter().all(|request| *request == status || *request == plain), "{requests:?}");
 
-    // A rotation is one write more.
+    // A rotation costs one more write of the ExternalSecret.
     world.write("db", json!({"v": "two"})).await;
     let secret = world.secret("db", &[("k", "two")]).await;
     assert_eq!(secret["metadata"]["annotations"]["coffer.dev/source-versions"], Json::Null);
@@ -99,7 +104,7 @@ async fn o5_the_version_at_the_source_is_recorded_when_it_changes() {
     let plain = world.get(&EXTERNAL_SECRETS, "plain").await.unwrap();
     assert_eq!(versions(&plain), Json::Null, "a store without versions");
 
-    // Told not to, the operator leaves it alone.
+    // With the recording switched off, the operator leaves the annotation alone.
     world.stop().await;
     world.start(|config| config.record_source_versions = false);
     world.write("db", json!({"v": "three"})).await;
@@ -123,6 +128,7 @@ async fn what_the_source_holds_now_is_told_by_its_version_alone() {
     for value in ["one", "two"] {
         world.write("db", json!({"v": value})).await;
     }
+
     let token = world.get(&SECRETS, "bao-token").await.unwrap();
     let stored = token["metadata"]["resourceVersion"].as_str().unwrap();
     let db = world.remote("db");
@@ -134,7 +140,7 @@ async fn what_the_source_holds_now_is_told_by_its_version_alone() {
         assert_eq!(missing, Err(ProviderError::NotFound), "{store}");
     }
 
-    // A policy for the values alone: the version comes with the value, which is dropped.
+    // If the policy denies the metadata, the reader gets the version with the value, and drops the value.
     let rules = format!("path \"secret/data/{}/*\" {{ capabilities = [\"read\"] }}", world.namespace);
     world.bao("PUT", "sys/policies/acl/values", json!({"policy": rules})).await;
     let token = world.bao("POST", "auth/token/create", json!({"policies": ["values"]})).await;
@@ -156,6 +162,7 @@ async fn extract_find_rewrite_and_versions() {
     world.vault("bao").await;
     let store = json!({"name": "bao", "kind": "SecretStore"});
     let one = world.remote("app/one");
+
     world
         .create(
             &EXTERNAL_SECRETS,
@@ -172,12 +179,13 @@ async fn extract_find_rewrite_and_versions() {
     world.stop().await;
 }
 
-/// The approle login, OpenBao's own provider, and the kubernetes provider on the same API server.
+/// Covers the AppRole login, OpenBao's own provider, and the Kubernetes provider on the same API server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_logins_and_providers() {
     let mut world = World::new("logins").await;
     world.start(|_| {});
     world.write("db", json!({"password": "x"})).await;
+
     let mounts = world.bao("GET", "sys/auth", Json::Null).await;
     if mounts["data"]["approle/"].is_null() {
         world.bao("POST", "sys/auth/approle", json!({"type": "approle"})).await;
@@ -195,6 +203,7 @@ async fn other_logins_and_providers() {
     let role = world.bao("GET", "auth/approle/role/peer/role-id", Json::Null).await;
     let secret = world.bao("POST", "auth/approle/role/peer/secret-id", json!({})).await;
     world.create(&SECRETS, "role", json!({"stringData": {"secret": secret["data"]["secret_id"]}})).await;
+
     let approle = json!({"roleId": role["data"]["role_id"], "secretRef": {"name": "role", "key": "secret"}});
     let auth = json!({"appRole": approle});
     let server = world.plane.bao.clone();
@@ -203,6 +212,7 @@ async fn other_logins_and_providers() {
     world.create(&STORES, "own", json!({"spec": {"provider": {"openBao": vault}}})).await;
     world.create(&SECRETS, "source", json!({"stringData": {"k": "from here"}})).await;
     world.kubernetes("cluster").await;
+
     let db = format!("{}#password", world.remote("db"));
     for (name, store, remote, value) in [
         ("a", "approle", db.as_str(), "x"),
@@ -212,6 +222,7 @@ async fn other_logins_and_providers() {
         world.create(&EXTERNAL_SECRETS, name, external_secret(store, "1h", &[("v", remote)])).await;
         world.secret(name, &[("v", value)]).await;
     }
+
     let store = world.get(&STORES, "own").await.unwrap();
     assert_eq!(store["status"]["capabilities"], "ReadOnly");
     assert_eq!(crate::world::condition(&store), "True Valid store validated");
@@ -226,6 +237,7 @@ async fn a_restart_rewrites_nothing() {
     world.create(&EXTERNAL_SECRETS, "a", external_secret("store", "1h", &[("k", "k")])).await;
     world.ready("a", SYNCED).await;
     let before = (world.get(&SECRETS, "a").await.unwrap(), world.get(&EXTERNAL_SECRETS, "a").await.unwrap());
+
     world.stop().await;
     world.start(|_| {});
     world
@@ -234,6 +246,7 @@ async fn a_restart_rewrites_nothing() {
         })
         .await;
     world.pass(1).await;
+
     let after = (world.get(&SECRETS, "a").await.unwrap(), world.get(&EXTERNAL_SECRETS, "a").await.unwrap());
     assert_eq!(before, after);
     assert_eq!(world.calls("Fake", "GetSecret"), 0.0, "the store is not asked before it is due");
@@ -250,6 +263,7 @@ async fn drift_is_repaired_and_a_deleted_secret_comes_back() {
     world.fake("store", &[("k", "v")]).await;
     world.create(&EXTERNAL_SECRETS, "a", external_secret("store", "1h", &[("k", "k")])).await;
     world.ready("a", SYNCED).await;
+
     world.patch(&SECRETS, "a", json!({"data": {"k": "dGFtcGVyZWQ=", "more": "eA=="}})).await;
     world.secret("a", &[("k", "v")]).await;
     world.delete(&SECRETS, "a").await;
@@ -257,7 +271,8 @@ async fn drift_is_repaired_and_a_deleted_secret_comes_back() {
     world.stop().await;
 }
 
-/// A store whose credential is wrong is noticed when the credential is mended, not at the next interval.
+/// A store with a wrong credential recovers when the credential is fixed, without waiting for the next
+/// interval.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mended_credential_is_noticed_at_once() {
     let mut world = World::new("mend").await;
@@ -267,6 +282,7 @@ async fn a_mended_credential_is_noticed_at_once() {
     let auth = json!({"tokenSecretRef": {"name": "token", "key": "token"}});
     let vault = json!({"server": world.plane.bao, "path": "secret", "auth": auth});
     world.create(&STORES, "bao", json!({"spec": {"provider": {"vault": vault}}})).await;
+
     let db = format!("{}#password", world.remote("db"));
     world.create(&EXTERNAL_SECRETS, "a", external_secret("bao", "1h", &[("v", &db)])).await;
     world.fails("a", "False SecretSyncedError could not get secret data from provider").await;
@@ -278,6 +294,7 @@ async fn a_mended_credential_is_noticed_at_once() {
             crate::world::condition(&store).starts_with(refused).then_some(())
         })
         .await;
+
     world.frozen = true;
     world.patch(&SECRETS, "token", json!({"stringData": {"token": crate::plane::BAO_TOKEN}})).await;
     world.secret("a", &[("v", "x")]).await;

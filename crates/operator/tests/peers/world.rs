@@ -1,4 +1,5 @@
-//! One test's view: a namespace, an operator, counters, and words for what it does.
+//! The fixture of one test: its own namespace and operator on the shared servers, and helpers that wait for
+//! results.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -34,12 +35,13 @@ const CRDS: Resource =
 const LABELLED: [&str; 4] =
     [STORES.plural, CLUSTER_STORES.plural, "clusterexternalsecrets", "clusterpushsecrets"];
 
-/// The longest wait for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The longest time that a test waits for anything.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How far the operator's clock advances each time that a test polls.
 const TICK: Duration = Duration::from_millis(200);
 
+/// One test's namespace, with an administrator's client and at most one operator.
 pub(crate) struct World {
     pub(crate) plane: Arc<Plane>,
     pub(crate) api: Api,
@@ -48,10 +50,11 @@ pub(crate) struct World {
     operator: Option<Operator>,
     /// The operator's clock. It advances only while the test waits for something.
     pub(crate) clock: SimClock,
-    /// Stops the clock, to show that something waits for no timer.
+    /// Whether the clock stands still even then, which shows that a result depends on no timer.
     pub(crate) frozen: bool,
 }
 
+/// A running operator.
 pub(crate) struct Operator {
     pub(crate) metrics: Arc<Registry>,
     pub(crate) requests: Requests,
@@ -59,25 +62,26 @@ pub(crate) struct Operator {
     task: tokio::task::JoinHandle<coffer_runtime::lease::Ended>,
 }
 
-/// `METHOD path` of every request of an operator that is no watch and no event.
+/// Records `METHOD PATH` of each request of an operator, except for watches, paged lists and events.
 #[derive(Clone, Default)]
 pub(crate) struct Requests(Arc<Mutex<Vec<String>>>);
 
 impl Requests {
-    /// What was sent since the last call.
+    /// Returns the recorded requests, and clears the record.
     pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 }
 
+/// A middleware that confines an operator's lists and watches to one test's objects, and records its requests.
 #[derive(Clone)]
-struct Count<S> {
+struct Recorder<S> {
     inner: S,
     requests: Requests,
     namespace: String,
 }
 
-impl<S, B> tower::Service<http::Request<B>> for Count<S>
+impl<S, B> tower::Service<http::Request<B>> for Recorder<S>
 where
     S: tower::Service<http::Request<B>>,
 {
@@ -90,7 +94,7 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        // A cluster-wide operator must not see the objects of the tests that run beside it.
+        // A cluster-wide operator must not see the objects of the tests that run at the same time.
         let mut uri = request.uri().to_string();
         for (version, plural) in [("v1", EXTERNAL_SECRETS.plural), ("v1alpha1", "pushsecrets")] {
             let scoped = format!("/{version}/namespaces/{}/{plural}?", self.namespace);
@@ -101,7 +105,9 @@ where
             uri += &format!("&labelSelector=test%3D{}", self.namespace);
         }
         *request.uri_mut() = uri.parse().unwrap();
-        let (method, uri) = (request.method(), request.uri());
+
+        let method = request.method();
+        let uri = request.uri();
         let query = uri.query().unwrap_or_default();
         if !query.contains("watch=true") && !query.contains("limit=") && !uri.path().contains("/events") {
             self.requests.0.lock().unwrap().push(format!("{method} {}", uri.path()));
@@ -110,12 +116,13 @@ where
     }
 }
 
+/// Creates a client that lists only the objects of the test with this `namespace`, and records into `requests`.
 pub(crate) fn client(plane: &Plane, token: &str, namespace: &str, requests: &Requests) -> kube::Client {
     let mut config = kube::Config::new(plane.server.parse().unwrap());
     config.root_cert = Some(vec![plane.authority_der.clone()]);
     config.auth_info.token = Some(token.to_owned().into());
     let requests = requests.clone();
-    let count = tower::layer::layer_fn(move |inner| Count {
+    let count = tower::layer::layer_fn(move |inner| Recorder {
         inner,
         requests: requests.clone(),
         namespace: namespace.to_owned(),
@@ -124,6 +131,7 @@ pub(crate) fn client(plane: &Plane, token: &str, namespace: &str, requests: &Req
 }
 
 impl World {
+    /// Creates a namespace whose name starts with `name`, and installs the CRDs if no other test has.
     pub(crate) async fn new(name: &str) -> Self {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let plane = tokio::task::spawn_blocking(plane).await.unwrap();
@@ -141,6 +149,8 @@ impl World {
             clock: SimClock::new(SystemClock::new().now()),
             frozen: false,
         };
+
+        // The API server rejects requests for a while after it has begun to listen.
         let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": world.namespace}});
         let start = Instant::now();
         loop {
@@ -149,19 +159,21 @@ impl World {
             match world.api.create::<Json>(&resource, &key, "", &body, "").await {
                 Ok(_) => break,
                 Err(error) => assert!(
-                    start.elapsed() < PATIENCE,
+                    start.elapsed() < TIMEOUT,
                     "no namespace: {error}\n{}",
                     world.plane.log("kube-apiserver")
                 ),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+
         world.plane.prepared.get_or_init(|| world.install_crds()).await;
         world.catch_up();
         world
     }
 
-    /// The operator takes a store whose creation time follows a sync for another store, so its clock must not lag.
+    /// Advances the operator's clock to the real time. It must not lag, because the operator takes a store that
+    /// was created after a sync for a different store.
     fn catch_up(&self) {
         let lag = SystemClock::new().now().duration_since(self.clock.now());
         self.clock.advance(lag.try_into().unwrap_or_default());
@@ -193,11 +205,14 @@ impl World {
         config.store_requeue_interval = Duration::from_secs(600);
         config.namespace.clone_from(&self.namespace);
         change(&mut config);
+
         let mut options = Options::default();
         options.generic_targets = true;
         // Requests to real servers take real time.
         options.ambient = Some(Ambient::direct(Arc::new(SystemClock::new())));
-        let (metrics, stop) = (config.metrics.clone(), CancellationToken::new());
+
+        let metrics = config.metrics.clone();
+        let stop = CancellationToken::new();
         let task = tokio::spawn(coffer_operator::run_with(config, options, stop.clone()));
         self.operator.insert(Operator { metrics, requests, stop, task })
     }
@@ -210,7 +225,7 @@ impl World {
     pub(crate) async fn stop(&mut self) {
         if let Some(operator) = self.operator.take() {
             operator.stop.cancel();
-            tokio::time::timeout(PATIENCE, operator.task).await.expect("the operator ends").unwrap();
+            tokio::time::timeout(TIMEOUT, operator.task).await.expect("the operator ends").unwrap();
         }
     }
 
@@ -218,6 +233,7 @@ impl World {
         ObjectKey::new(self.namespace.clone(), name)
     }
 
+    /// Creates an object, in this test's namespace if it has one. The [`LABELLED`] resources get this test's label.
     pub(crate) async fn create(&self, resource: &Resource, name: &str, object: Json) -> Json {
         let mut object = object;
         object["apiVersion"] = resource.api_version().into();
@@ -248,14 +264,14 @@ impl World {
         self.api.delete(resource, &self.key(name), Preconditions::default()).await.unwrap();
     }
 
-    /// A fake store.
+    /// Creates a store of the provider `fake` with these keys and values.
     pub(crate) async fn fake(&self, name: &str, entries: &[(&str, &str)]) {
         let data: Vec<Json> =
             entries.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
         self.create(&STORES, name, json!({"spec": {"provider": {"fake": {"data": data}}}})).await;
     }
 
-    /// A vault store on OpenBao with the root token.
+    /// Creates a Vault store that logs in to OpenBao with the root token.
     pub(crate) async fn vault(&self, name: &str) {
         let secret = format!("{name}-token");
         self.create(&SECRETS, &secret, json!({"stringData": {"token": BAO_TOKEN}})).await;
@@ -265,7 +281,7 @@ impl World {
         self.catch_up();
     }
 
-    /// A kubernetes store on this API server and namespace, with the administrator's token.
+    /// Creates a Kubernetes store for this API server and namespace, with the administrator's token.
     pub(crate) async fn kubernetes(&self, name: &str) {
         let secret = format!("{name}-token");
         self.create(&SECRETS, &secret, json!({"stringData": {"token": TOKEN}})).await;
@@ -277,7 +293,7 @@ impl World {
         self.create(&STORES, name, json!({"spec": {"provider": {"kubernetes": kubernetes}}})).await;
     }
 
-    /// The version of `key` that a store of this namespace holds now.
+    /// Returns the version of `key` that a store of this namespace has now.
     #[expect(deprecated, reason = "the released type keeps working")]
     pub(crate) async fn current_version(
         &self,
@@ -285,7 +301,8 @@ impl World {
         key: &str,
     ) -> Result<Option<String>, ProviderError> {
         let store = self.get(&STORES, store).await.unwrap();
-        let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+        let clock = Arc::new(SystemClock::new());
+        let random = Arc::new(SystemRandom::default());
         let client = self.api.client().clone();
         let reader =
             coffer_operator::source::StoreReader::connect(client, clock, random, &store, &self.namespace)
@@ -295,7 +312,8 @@ impl World {
         version
     }
 
-    /// A request to OpenBao; the JSON of its answer.
+    /// Sends a request to OpenBao with the root token, asserts its success, and returns the JSON of the
+    /// response.
     pub(crate) async fn bao(&self, method: &str, path: &str, body: Json) -> Json {
         let request = http::Request::builder()
             .method(method)
@@ -303,12 +321,12 @@ impl World {
             .header("X-Vault-Token", BAO_TOKEN)
             .body(if body.is_null() { Vec::new() } else { body.to_string().into_bytes() })
             .unwrap();
-        let answer = self.bao.send(request).await.unwrap();
-        assert!(answer.status < 300, "{method} {path}: {}", answer.status);
-        serde_json::from_slice(answer.body.expose()).unwrap_or_default()
+        let response = self.bao.send(request).await.unwrap();
+        assert!(response.status < 300, "{method} {path}: {}", response.status);
+        serde_json::from_slice(response.body.expose()).unwrap_or_default()
     }
 
-    /// A user of OpenBao who logs in by its name as password and may read everything.
+    /// Creates an OpenBao user who may read all secrets, and whose password is its name.
     pub(crate) async fn password_user(&self, user: &str) {
         let mounts = self.bao("GET", "sys/auth", Json::Null).await;
         if mounts["data"]["userpass/"].is_null() {
@@ -325,23 +343,24 @@ impl World {
         self.bao("POST", &format!("secret/data/{}/{key}", self.namespace), json!({"data": data})).await;
     }
 
-    /// The remote key of a KV secret below this test's prefix.
+    /// Returns the remote key of a KV secret below this test's prefix.
     pub(crate) fn remote(&self, key: &str) -> String {
         format!("{}/{key}", self.namespace)
     }
 
-    /// Waits until `look` finds something.
+    /// Polls `probe` until it returns a value, and advances the operator's clock meanwhile. `what` describes
+    /// the wait in the message of a timeout.
     pub(crate) async fn until<T, Fut: Future<Output = Option<T>>>(
         &self,
         what: &str,
-        look: impl Fn() -> Fut,
+        probe: impl Fn() -> Fut,
     ) -> T {
         let start = Instant::now();
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return found;
             }
-            assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
+            assert!(start.elapsed() < TIMEOUT, "waited too long for {what}");
             if !self.frozen {
                 self.clock.advance(TICK);
             }
@@ -358,11 +377,13 @@ impl World {
     /// Waits for `count` more reconciles of an ExternalSecret with an interval of 1 s, and checks that the
     /// interval alone caused them.
     pub(crate) async fn refreshes(&self, name: &str, count: f64) {
-        let (before, start) = (self.reconciled(name), self.clock.monotonic());
+        let before = self.reconciled(name);
+        let start = self.clock.monotonic();
         self.until("the refreshes", || async { (before + count <= self.reconciled(name)).then_some(()) })
             .await;
-        let (passes, intervals) = (self.reconciled(name) - before, self.seconds_since(start));
-        // One may have been under way and the next one due.
+        let passes = self.reconciled(name) - before;
+        let intervals = self.seconds_since(start);
+        // One reconcile may have been under way at the start, and the next one due.
         assert!(passes <= intervals + 2.0, "{passes} reconciles in {intervals} intervals");
     }
 
@@ -370,7 +391,7 @@ impl World {
         (self.clock.monotonic() - start).as_secs_f64()
     }
 
-    /// How many attempts a backoff of 1, 2, 4, … s has allowed since `start`.
+    /// Returns how many attempts a backoff of 1, 2, 4, … s has allowed since `start`.
     pub(crate) fn backoff_steps(&self, start: Duration) -> f64 {
         (self.seconds_since(start) + 1.0).log2().floor() + 1.0
     }
@@ -383,7 +404,7 @@ impl World {
         .await;
     }
 
-    /// Creates the store `hole`, whose server takes connections and never responds.
+    /// Creates the store `hole`, whose server accepts connections and never responds while the result is kept.
     pub(crate) async fn unresponsive_store(&self) -> tokio::net::TcpListener {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
@@ -415,6 +436,7 @@ impl World {
         self.condition_where(name, expected, |text| text.starts_with(&format!("{expected}: "))).await
     }
 
+    /// Waits until an ExternalSecret's Ready condition satisfies `holds`. A timeout reports the last condition.
     async fn condition_where(&self, name: &str, expected: &str, holds: impl Fn(&str) -> bool) -> Json {
         let last = Mutex::new(String::new());
         let wait = self.until("", || async {
@@ -424,13 +446,13 @@ impl World {
             *last.lock().unwrap() = text;
             found.then_some(object)
         });
-        match tokio::time::timeout(PATIENCE - Duration::from_secs(2), wait).await {
+        match tokio::time::timeout(TIMEOUT - Duration::from_secs(2), wait).await {
             Ok(object) => object,
             Err(_) => panic!("{name}: wanted {expected:?}, is {:?}", last.lock().unwrap()),
         }
     }
 
-    /// `REASON MESSAGE` of the events about an object.
+    /// Returns `REASON MESSAGE` of each event about the object `name`.
     pub(crate) async fn events(&self, name: &str) -> Vec<String> {
         let list: Json = self
             .api
@@ -447,7 +469,7 @@ impl World {
             .collect()
     }
 
-    /// How often an operator called a provider.
+    /// Returns how often the operator has made this `call` to a provider, according to its metric.
     pub(crate) fn calls(&self, provider: &str, call: &str) -> f64 {
         let text = self.operator().metrics.render();
         let start =
@@ -455,7 +477,7 @@ impl World {
         text.lines().filter(|line| line.starts_with(&start)).map(last_number).sum()
     }
 
-    /// How often an ExternalSecret was reconciled.
+    /// Returns how often the operator has reconciled an ExternalSecret, according to its metric.
     pub(crate) fn reconciled(&self, name: &str) -> f64 {
         let text = self.operator().metrics.render();
         let line =
@@ -464,11 +486,13 @@ impl World {
     }
 }
 
+/// Parses the value at the end of a line of Prometheus metrics.
 pub(crate) fn last_number(line: &str) -> f64 {
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// An ExternalSecret of single keys.
+/// Builds an ExternalSecret from pairs of a key in the Secret and a remote key. A property can follow the
+/// remote key after `#`.
 pub(crate) fn external_secret(store: &str, interval: &str, data: &[(&str, &str)]) -> Json {
     let data: Vec<Json> = data
         .iter()
@@ -486,7 +510,7 @@ pub(crate) fn external_secret(store: &str, interval: &str, data: &[(&str, &str)]
     }})
 }
 
-/// `STATUS REASON MESSAGE` of the Ready condition.
+/// Formats the Ready condition as `STATUS REASON MESSAGE`.
 pub(crate) fn condition(object: &Json) -> String {
     let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let ready = conditions.into_iter().find(|condition| condition["type"] == "Ready").unwrap_or_default();
@@ -494,6 +518,7 @@ pub(crate) fn condition(object: &Json) -> String {
     format!("{} {} {}", text("status"), text("reason"), text("message"))
 }
 
+/// Decodes the `data` of a Secret.
 pub(crate) fn decoded(secret: &Json) -> BTreeMap<String, String> {
     let members = secret["data"].as_object().into_iter().flatten();
     members

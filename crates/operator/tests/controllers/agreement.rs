@@ -13,11 +13,13 @@ use serde_json::Value as Json;
 use crate::api::Server;
 use crate::world::ES;
 
-/// How the Ready message begins if the operator has rejected a manifest for what that alone shows.
+/// The prefixes of the Ready message when the operator rejects a manifest for a mistake that needs no cluster
+/// to find.
 const REJECTIONS: [&str; 3] =
     ["the annotation coffer.dev/", "invalid refreshInterval", "invalid syncWindows"];
 
-/// It checks the objects of its server when the test ends.
+/// When dropped at the end of a test, compares the validator with the operator on this server's
+/// ExternalSecrets.
 pub(crate) struct Agreement(pub(crate) Arc<Server>);
 
 impl Drop for Agreement {
@@ -34,6 +36,7 @@ impl Drop for Agreement {
     }
 }
 
+/// Asserts that the validator accepts what the operator has synced, and reports what the operator has rejected.
 fn assert_agreement(manifest: &Json, engine: &Engine) {
     let Some(object) = ExternalSecret::parse(manifest) else { return };
     let problems = [check_names(manifest), check_spec(manifest, engine)].concat();

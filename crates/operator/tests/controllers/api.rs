@@ -1,6 +1,6 @@
-//! An API server in the same process: objects, watches, finalizers, and a record of every request.
+//! A simulated API server with objects, watches and finalizers, which records every request.
 //!
-//! It knows no schema and no permission; what depends on those is tested beside a stock kube-apiserver.
+//! It has no schemas and no RBAC. The tests in `tests/peers` cover those on a real kube-apiserver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -24,79 +24,106 @@ use tokio::sync::mpsc;
 /// The audience of a ServiceAccount token whose request names none.
 pub(crate) const AUDIENCE: &str = "https://api.test";
 
-/// Plural, namespace ("" for cluster-scoped objects), name.
-pub(crate) type Place = (String, String, String);
-type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
-
-/// One request as it arrived.
-#[derive(Debug, Clone)]
-pub(crate) struct Seen {
-    /// Which client sent it.
-    pub(crate) client: &'static str,
-    /// When.
-    pub(crate) at: Duration,
-    pub(crate) method: Method,
-    pub(crate) place: Place,
-    pub(crate) query: String,
-    pub(crate) accept: String,
-    /// Bytes of the answer; 0 for a watch.
-    pub(crate) answered: usize,
+/// The collection or object that a request addresses, without any subresource.
+///
+/// Recordings store it as an array of the three fields.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+pub(crate) struct Location {
+    pub(crate) plural: String,
+    /// Empty for a cluster-scoped object, and for a list across all namespaces.
+    pub(crate) namespace: String,
+    /// Empty for a collection.
+    pub(crate) name: String,
 }
 
-impl Seen {
-    /// Whether it changes an object that is no event.
+impl Location {
+    pub(crate) fn new(plural: &str, namespace: &str, name: &str) -> Self {
+        Self { plural: plural.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// Returns whether a list or watch of this collection covers the object at `object`.
+    fn includes(&self, object: &Self) -> bool {
+        object.plural == self.plural && (self.namespace.is_empty() || object.namespace == self.namespace)
+    }
+}
+
+type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+/// A response that is not streamed, with the size of its body in bytes.
+type SizedResponse = (HttpResponse, usize);
+/// The query parameters of a request, which are still percent-encoded.
+type Query = BTreeMap<String, String>;
+
+/// A request that the server has received.
+#[derive(Debug, Clone)]
+pub(crate) struct RecordedRequest {
+    /// The name that the sender's client was created with.
+    pub(crate) client: &'static str,
+    /// The monotonic time of its arrival.
+    pub(crate) at: Duration,
+    pub(crate) method: Method,
+    pub(crate) location: Location,
+    pub(crate) query: String,
+    pub(crate) accept: String,
+    /// The size of the response's body. It is 0 for a watch, and for a forbidden, absent or silenced resource.
+    pub(crate) response_bytes: usize,
+}
+
+impl RecordedRequest {
+    /// Returns whether the request tries to change an object. Events and dry runs do not count.
     pub(crate) fn writes(&self) -> bool {
-        self.method != Method::GET && !self.query.contains("dryRun") && self.place.0 != "events"
+        self.method != Method::GET && !self.query.contains("dryRun") && self.location.plural != "events"
     }
 }
 
 #[derive(Default)]
 struct State {
-    objects: BTreeMap<Place, Json>,
+    objects: BTreeMap<Location, Json>,
     version: u64,
-    /// The states of PushSecrets, of Secrets with `managedFields` and of deleted objects since the last compaction,
-    /// by their resource versions.
-    history: BTreeMap<u64, (Place, Json)>,
-    /// Whether the history has all Secrets.
+    /// Earlier states of objects by resource version, which serve lists at an exact version. Only PushSecrets,
+    /// deleted objects and, if a test opts in, Secrets are kept.
+    history: BTreeMap<u64, (Location, Json)>,
+    /// Whether the history keeps Secrets even though their fields are not tracked.
     remembers_secrets: bool,
     watches: Vec<Watch>,
-    seen: Vec<Seen>,
-    /// Bytes that watches carried.
-    watched: usize,
-    /// Resources that are not installed.
+    requests: Vec<RecordedRequest>,
+    /// The total size of the change events that were produced for watches.
+    watched_bytes: usize,
+    /// The resources whose CRD is not installed. Requests for them get 404.
     absent: BTreeSet<String>,
+    /// The resources, or discovery and health paths, whose requests get 403.
     forbidden: BTreeSet<String>,
     /// The resource whose watches are rejected.
     unwatchable: Option<&'static str>,
-    /// Resources whose requests are never answered.
+    /// The resources whose requests never get a response.
     silent: BTreeSet<String>,
-    /// Whether it rejects streaming lists, like Kubernetes 1.30.
+    /// Whether the server rejects streaming lists, as Kubernetes 1.30 does.
     has_only_pages: bool,
     /// Whether Secrets get `managedFields`.
     tracks_fields: bool,
-    /// Watch events that are held back.
+    /// The watch events that are held back, each with its channel. It is `None` while watches are not delayed.
     delayed: Option<Vec<(mpsc::UnboundedSender<Bytes>, Bytes)>>,
 }
 
-/// What happens to a request on its way.
+/// The fault that an [`Interceptor`] injects into one request.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Fault {
     None,
-    /// It fails with this status and has no effect.
+    /// The request fails with this HTTP status and has no effect.
     Reject(u16),
-    /// It takes effect, and a timeout is reported.
+    /// The request takes effect, but the client gets a timeout.
     LoseResponse,
-    /// It seems to succeed and has no effect.
+    /// The request seems to succeed, but has no effect.
     Swallow,
-    /// The client waits for ever, whether or not the request took effect.
+    /// The client waits forever. `applied` says whether the request takes effect.
     Hang {
         applied: bool,
     },
 }
 
-/// Sees the method, object and body of every request that is no list or watch, and may change the body.
-pub(crate) type Interceptor = Arc<dyn Fn(&Method, &Place, &mut Json) -> Fault + Send + Sync>;
+/// Chooses the fault of each request of one client, and may change its body. It does not see lists and watches.
+pub(crate) type Interceptor = Arc<dyn Fn(&Method, &Location, &mut Json) -> Fault + Send + Sync>;
 
+/// An open watch. Dropping it ends the client's stream.
 struct Watch {
     plural: String,
     namespace: String,
@@ -104,7 +131,7 @@ struct Watch {
     sender: mpsc::UnboundedSender<Bytes>,
 }
 
-/// The server.
+/// The simulated API server. Its methods change objects directly, whereas operators reach it through a client.
 pub(crate) struct Server {
     state: Mutex<State>,
     clock: SimClock,
@@ -115,10 +142,12 @@ impl Server {
         Arc::new(Self { state: Mutex::default(), clock })
     }
 
+    /// Returns a client without faults, whose requests are recorded under `name`.
     pub(crate) fn client(self: &Arc<Self>, name: &'static str) -> kube::Client {
         self.intercepted_client(name, Arc::new(|_, _, _| Fault::None))
     }
 
+    /// Returns a client whose requests pass through `interceptor` first.
     pub(crate) fn intercepted_client(
         self: &Arc<Self>,
         name: &'static str,
@@ -145,10 +174,11 @@ impl Server {
 
     /// Deletes an object without a request. Its finalizers apply.
     pub(crate) fn delete_object(&self, plural: &str, namespace: &str, name: &str) {
-        self.remove(&mut self.state.lock(), &place(plural, namespace, name));
+        self.remove(&mut self.state.lock(), &Location::new(plural, namespace, name));
     }
 
-    /// What the garbage collector does: objects whose owners are all gone are deleted. Returns whether any was.
+    /// Runs the garbage collector once: deletes the objects whose owners are all gone. Returns whether there
+    /// were any.
     pub(crate) fn collect_garbage(&self) -> bool {
         let mut state = self.state.lock();
         let exists =
@@ -158,48 +188,50 @@ impl Server {
             object["metadata"]["deletionTimestamp"].is_null()
                 && owners.is_some_and(|owners| !owners.is_empty() && !owners.iter().any(exists))
         });
-        let orphans: Vec<Place> = orphans.map(|(place, _)| place.clone()).collect();
-        orphans.iter().for_each(|place| drop(self.remove(&mut state, place)));
+        let orphans: Vec<Location> = orphans.map(|(location, _)| location.clone()).collect();
+        orphans.iter().for_each(|location| drop(self.remove(&mut state, location)));
         !orphans.is_empty()
     }
 
-    /// Gives later objects other UIDs than another server does.
+    /// Advances the resource version. UIDs derive from it, so this keeps the UIDs of two servers apart.
     pub(crate) fn skip_versions(&self, count: u64) {
         self.state.lock().version += count;
     }
 
-    /// Keeps the present state of an object for lists at an earlier version.
+    /// Adds the present state of an object to the history, so that a list at this version finds it later.
     pub(crate) fn remember(&self, plural: &str, namespace: &str, name: &str) {
         let object = self.get(plural, namespace, name).unwrap();
         let version = object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
-        self.state.lock().history.insert(version, (place(plural, namespace, name), object));
+        self.state.lock().history.insert(version, (Location::new(plural, namespace, name), object));
     }
 
+    /// Adds every later state of every Secret to the history.
     pub(crate) fn remember_secrets(&self) {
         self.state.lock().remembers_secrets = true;
     }
 
-    /// Forgets all earlier states, as etcd does after some minutes.
+    /// Clears the history, as the compaction of etcd does after some minutes.
     pub(crate) fn compact(&self) {
         self.state.lock().history.clear();
     }
 
-    /// Everything that arrived since the last call.
-    pub(crate) fn take(&self) -> Vec<Seen> {
-        std::mem::take(&mut self.state.lock().seen)
+    /// Returns the recorded requests, and clears the record.
+    pub(crate) fn take_requests(&self) -> Vec<RecordedRequest> {
+        std::mem::take(&mut self.state.lock().requests)
     }
 
-    /// Changes with every request and watch event.
+    /// Returns a value that changes with every request and watch event.
     pub(crate) fn activity(&self) -> (usize, usize) {
         let state = self.state.lock();
-        (state.seen.len(), state.watched)
+        (state.requests.len(), state.watched_bytes)
     }
 
-    /// Bytes that watches carried so far.
-    pub(crate) fn watched(&self) -> usize {
-        self.state.lock().watched
+    /// Returns the total size of the change events that were produced for watches.
+    pub(crate) fn watched_bytes(&self) -> usize {
+        self.state.lock().watched_bytes
     }
 
+    /// Installs or removes the CRD of a resource. Its objects stay.
     pub(crate) fn install(&self, plural: &str, installed: bool) {
         let mut state = self.state.lock();
         if installed {
@@ -216,14 +248,17 @@ impl Server {
         state.watches.retain(|watch| Some(&*watch.plural) != plural);
     }
 
+    /// Rejects streaming lists from now on, so that clients must list in pages.
     pub(crate) fn serve_only_pages(&self) {
         self.state.lock().has_only_pages = true;
     }
 
+    /// Responds with 403 to all further requests for a resource.
     pub(crate) fn forbid(&self, plural: &str) {
         self.state.lock().forbidden.insert(plural.to_owned());
     }
 
+    /// Sets whether requests for a resource hang without a response.
     pub(crate) fn silence(&self, plural: &str, silent: bool) {
         let mut state = self.state.lock();
         if silent {
@@ -234,32 +269,38 @@ impl Server {
     }
 
     pub(crate) fn get(&self, plural: &str, namespace: &str, name: &str) -> Option<Json> {
-        self.state.lock().objects.get(&place(plural, namespace, name)).cloned()
+        self.state.lock().objects.get(&Location::new(plural, namespace, name)).cloned()
     }
 
+    /// Returns the objects of a resource in all namespaces.
     pub(crate) fn all(&self, plural: &str) -> Vec<Json> {
         let state = self.state.lock();
-        state.objects.iter().filter(|(key, _)| key.0 == plural).map(|(_, object)| object.clone()).collect()
+        state
+            .objects
+            .iter()
+            .filter(|(key, _)| key.plural == plural)
+            .map(|(_, object)| object.clone())
+            .collect()
     }
 
     pub(crate) fn count(&self, plural: &str, namespace: &str) -> usize {
         let state = self.state.lock();
-        state.objects.keys().filter(|key| key.0 == plural && key.1 == namespace).count()
+        state.objects.keys().filter(|key| key.plural == plural && key.namespace == namespace).count()
     }
 
     /// Creates or replaces an object without a request.
     pub(crate) fn put(&self, plural: &str, namespace: &str, name: &str, mut object: Json) {
-        let place = place(plural, namespace, name);
+        let location = Location::new(plural, namespace, name);
         let mut state = self.state.lock();
-        let old = state.objects.get(&place).cloned();
+        let old = state.objects.get(&location).cloned();
         if state.tracks_fields && plural == "secrets" {
             crate::fields::track(old.as_ref(), &mut object, "kubectl");
         }
-        self.store(&mut state, place, old, object, false);
+        self.store(&mut state, location, old, object, false);
     }
 
     /// Replaces all objects with recorded ones, which keep their UIDs and resourceVersions. No operator may run.
-    pub(crate) fn restore(&self, objects: Vec<(Place, Json)>) {
+    pub(crate) fn restore(&self, objects: Vec<(Location, Json)>) {
         let mut state = self.state.lock();
         for (_, object) in &objects {
             let version = object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
@@ -276,22 +317,35 @@ impl Server {
         self.put(plural, namespace, name, object);
     }
 
-    /// What the namespace controller does: everything in it is deleted.
+    /// Deletes every object in a namespace, as the namespace controller does. Finalizers apply.
     pub(crate) fn delete_namespace(&self, namespace: &str) {
         let mut state = self.state.lock();
-        let places: Vec<Place> = state.objects.keys().filter(|key| key.1 == namespace).cloned().collect();
-        for place in places {
-            self.remove(&mut state, &place);
+        let locations: Vec<Location> =
+            state.objects.keys().filter(|key| key.namespace == namespace).cloned().collect();
+        for location in locations {
+            self.remove(&mut state, &location);
         }
     }
 
-    fn store(&self, state: &mut State, place: Place, old: Option<Json>, mut new: Json, status: bool) -> Json {
+    /// Stores `new` under the next resource version, notifies the watches, and returns it with the server's
+    /// metadata.
+    ///
+    /// An object that is being deleted disappears once it has no finalizer. With `keeps_generation`, a changed
+    /// spec does not increment the generation.
+    fn store(
+        &self,
+        state: &mut State,
+        location: Location,
+        old: Option<Json>,
+        mut new: Json,
+        keeps_generation: bool,
+    ) -> Json {
         state.version += 1;
         let metadata = &mut new["metadata"];
-        (metadata["name"], metadata["resourceVersion"]) =
-            (place.2.as_str().into(), state.version.to_string().into());
-        if !place.1.is_empty() {
-            metadata["namespace"] = place.1.as_str().into();
+        metadata["name"] = location.name.as_str().into();
+        metadata["resourceVersion"] = state.version.to_string().into();
+        if !location.namespace.is_empty() {
+            metadata["namespace"] = location.namespace.as_str().into();
         }
         match &old {
             None => {
@@ -304,227 +358,240 @@ impl Server {
                     metadata[field] = old["metadata"][field].clone();
                 }
                 let generation = old["metadata"]["generation"].as_i64().unwrap_or(1);
-                let changed = !status && old["spec"] != new["spec"];
+                let changed = !keeps_generation && old["spec"] != new["spec"];
                 new["metadata"]["generation"] = (generation + i64::from(changed)).into();
             }
         }
-        // Tests give an ExternalSecret a manager only for its finalizers.
-        if place.0 == "externalsecrets" && new["metadata"]["finalizers"] == json!([]) {
+
+        // The tests give an ExternalSecret `managedFields` only for its finalizers, so both go together.
+        if location.plural == "externalsecrets" && new["metadata"]["finalizers"] == json!([]) {
             new["metadata"]["managedFields"].take();
         }
         drop_nulls(&mut new["metadata"]);
-        let is_tracked = place.0 == "secrets" && (state.tracks_fields || state.remembers_secrets);
-        if place.0 == "pushsecrets" || is_tracked || new["metadata"]["deletionTimestamp"].is_string() {
-            state.history.insert(state.version, (place.clone(), new.clone()));
+
+        let is_tracked = location.plural == "secrets" && (state.tracks_fields || state.remembers_secrets);
+        if location.plural == "pushsecrets" || is_tracked || new["metadata"]["deletionTimestamp"].is_string()
+        {
+            state.history.insert(state.version, (location.clone(), new.clone()));
         }
+
         let finalizers = new["metadata"]["finalizers"].as_array().is_some_and(|list| !list.is_empty());
         if new["metadata"]["deletionTimestamp"].is_string() && !finalizers {
-            state.objects.remove(&place);
-            self.tell(state, &place, "DELETED", &new);
+            state.objects.remove(&location);
+            self.notify_watches(state, &location, "DELETED", &new);
         } else {
-            state.objects.insert(place.clone(), new.clone());
-            self.tell(state, &place, if old.is_none() { "ADDED" } else { "MODIFIED" }, &new);
+            state.objects.insert(location.clone(), new.clone());
+            self.notify_watches(state, &location, if old.is_none() { "ADDED" } else { "MODIFIED" }, &new);
         }
         new
     }
 
-    fn remove(&self, state: &mut State, place: &Place) -> Option<Json> {
-        let old = state.objects.get(place).cloned()?;
+    /// Starts the deletion of an object, and returns its last state unless it does not exist.
+    fn remove(&self, state: &mut State, location: &Location) -> Option<Json> {
+        let old = state.objects.get(location).cloned()?;
         if old["metadata"]["deletionTimestamp"].is_string() {
             return Some(old);
         }
         let mut new = old.clone();
         new["metadata"]["deletionTimestamp"] = rfc3339(self.clock.now()).into();
         let old_marked = new.clone();
-        Some(self.store(state, place.clone(), Some(old_marked), new, true))
+        Some(self.store(state, location.clone(), Some(old_marked), new, true))
     }
 
+    /// Removes the owner with this `uid` from the objects that list it first.
     fn orphan(&self, state: &mut State, uid: &Json) {
-        for (place, old) in state.objects.clone() {
+        for (location, old) in state.objects.clone() {
             if old["metadata"]["ownerReferences"][0]["uid"] == *uid {
                 let mut new = old.clone();
                 new["metadata"]["ownerReferences"].as_array_mut().unwrap().remove(0);
-                self.store(state, place, Some(old), new, false);
+                self.store(state, location, Some(old), new, false);
             }
         }
     }
 
-    fn tell(&self, state: &mut State, place: &Place, kind: &str, object: &Json) {
-        let mut watched = 0;
+    /// Sends an event of the type `kind` to each watch that covers the object, and drops closed watches.
+    fn notify_watches(&self, state: &mut State, location: &Location, kind: &str, object: &Json) {
+        let mut watched_bytes = 0;
         let State { watches, delayed, .. } = state;
         watches.retain(|watch| {
-            if watch.plural != place.0 || !(watch.namespace.is_empty() || watch.namespace == place.1) {
+            if watch.plural != location.plural
+                || !(watch.namespace.is_empty() || watch.namespace == location.namespace)
+            {
                 return true;
             }
             let object = if watch.partial { partial(object) } else { object.clone() };
             let line = event_line(kind, &object);
-            watched += line.len();
+            watched_bytes += line.len();
             if let Some(delayed) = delayed {
                 delayed.push((watch.sender.clone(), Bytes::from(line)));
                 return true;
             }
             watch.sender.send(Bytes::from(line)).is_ok()
         });
-        state.watched += watched;
+        state.watched_bytes += watched_bytes;
     }
 
-    /// The answer, or `None` for a request that is never answered.
-    fn answer(&self, client: &'static str, request: &Request<()>, body: &Json) -> Option<Answer> {
-        let (place, status) = parse(request.uri().path());
-        let query: BTreeMap<String, String> = request
-            .uri()
-            .query()
-            .unwrap_or_default()
-            .split('&')
-            .filter_map(|pair| pair.split_once('='))
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect();
-        let accept = request.headers().get("accept").and_then(|value| value.to_str().ok());
-        let accept = accept.unwrap_or_default().to_owned();
-        let partly = accept.contains("as=PartialObjectMetadata");
+    /// Records and handles one request. Returns `None` if the request is to hang.
+    fn respond(&self, client: &'static str, request: &Request<()>, body: &Json) -> Option<HttpResponse> {
+        let path = request.uri().path();
+        let (location, is_status) = parse_path(path);
+        let raw_query = request.uri().query().unwrap_or_default();
+        let query = parse_query(raw_query);
+        let accept =
+            request.headers().get("accept").and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let metadata_only = accept.contains("as=PartialObjectMetadata");
+
         let mut state = self.state.lock();
-        let number = state.seen.len();
-        state.seen.push(Seen {
+        let request_index = state.requests.len();
+        state.requests.push(RecordedRequest {
             client,
             at: self.clock.monotonic(),
             method: request.method().clone(),
-            place: place.clone(),
-            query: request.uri().query().unwrap_or_default().to_owned(),
-            accept,
-            answered: 0,
+            location: location.clone(),
+            query: raw_query.to_owned(),
+            accept: accept.to_owned(),
+            response_bytes: 0,
         });
-        if state.silent.contains(&place.0) {
+
+        if state.silent.contains(&location.plural) {
             return None;
         }
-        if state.forbidden.contains(&place.0) {
+        if state.forbidden.contains(&location.plural) {
             return Some(failure(403, "Forbidden", "the role does not allow this").0);
         }
-        if state.absent.contains(&place.0) {
+        if state.absent.contains(&location.plural) {
             return Some(failure(404, "NotFound", "the server could not find the requested resource").0);
         }
+
         let mut body = body.clone();
         if state.tracks_fields
-            && place.0 == "secrets"
+            && location.plural == "secrets"
             && let Some(manager) = query.get("fieldManager")
         {
-            crate::fields::track(state.objects.get(&place), &mut body, &manager.replace("%2F", "/"));
+            crate::fields::track(state.objects.get(&location), &mut body, &manager.replace("%2F", "/"));
         }
-        let body = &body;
-        let answer = match *request.method() {
-            Method::GET if state.unwatchable == Some(&*place.0) && query.contains_key("watch") => {
+
+        let (response, size) = match *request.method() {
+            Method::GET if state.unwatchable == Some(&*location.plural) && query.contains_key("watch") => {
                 failure(429, "TooManyRequests", "the server is busy")
             }
             Method::GET if state.has_only_pages && query.contains_key("sendInitialEvents") => {
                 failure(422, "Invalid", "sendInitialEvents is forbidden for watch")
             }
             Method::GET if query.get("watch").is_some_and(|watch| watch == "true") => {
-                return Some(Self::watch(&mut state, place, &query, partly));
+                return Some(Self::watch(&mut state, location, &query, metadata_only));
             }
-            Method::GET if request.uri().path() == "/api/v1" => success(
+            Method::GET if path == "/api/v1" => success(
                 json!({"resources": [{"name": "configmaps", "kind": "ConfigMap", "namespaced": true}]}),
             ),
             Method::GET if query.contains_key("resourceVersionMatch") => {
-                earlier(&state, &place, &query, partly)
+                list_from_history(&state, &location, &query, metadata_only)
             }
-            Method::GET if place.2.is_empty() => list(&state, &place, &query, partly),
-            Method::GET => state.objects.get(&place).map_or_else(not_found, |object| {
-                success(if partly { partial(object) } else { object.clone() })
+            Method::GET if location.name.is_empty() => list(&state, &location, &query, metadata_only),
+            Method::GET => state.objects.get(&location).map_or_else(not_found, |object| {
+                success(if metadata_only { partial(object) } else { object.clone() })
             }),
-            Method::POST if query.contains_key("dryRun") => success(body.clone()),
-            Method::POST if request.uri().path().ends_with("/token") => {
-                state.objects.get(&place).map_or_else(not_found, |_| success(token(&place, body)))
+            Method::POST if query.contains_key("dryRun") => success(body),
+            Method::POST if path.ends_with("/token") => {
+                state.objects.get(&location).map_or_else(not_found, |_| success(token(&location, &body)))
             }
-            Method::POST => {
-                let prefix = body["metadata"]["generateName"].as_str().unwrap_or_default();
-                let generated = format!("{prefix}{:05}", state.version);
-                let name = body["metadata"]["name"].as_str().unwrap_or(&generated);
-                let place = (place.0, place.1, name.to_owned());
-                if state.objects.contains_key(&place) {
-                    failure(409, "AlreadyExists", "it is there already")
-                } else {
-                    success(self.store(&mut state, place, None, body.clone(), false))
-                }
+            Method::POST => self.create(&mut state, location, &body),
+            Method::PUT | Method::PATCH => {
+                self.update(&mut state, request.method(), location, &body, is_status)
             }
-            Method::PUT | Method::PATCH => self.change(&mut state, request.method(), place, body, status),
-            Method::DELETE => {
-                let differs = |old: &Json, field: &str| {
-                    body["preconditions"][field].is_string()
-                        && body["preconditions"][field] != old["metadata"][field]
-                };
-                match state.objects.get(&place) {
-                    None => not_found(),
-                    Some(old) if differs(old, "uid") || differs(old, "resourceVersion") => {
-                        failure(409, "Conflict", "a precondition failed")
-                    }
-                    Some(old) => {
-                        if body["propagationPolicy"] == "Orphan" {
-                            let uid = old["metadata"]["uid"].clone();
-                            self.orphan(&mut state, &uid);
-                        }
-                        success(self.remove(&mut state, &place).unwrap_or_default())
-                    }
-                }
-            }
+            Method::DELETE => self.delete(&mut state, &location, &body),
             _ => failure(405, "MethodNotAllowed", "no such method"),
         };
-        let (answer, size) = answer;
-        if let Some(seen) = state.seen.get_mut(number) {
-            seen.answered = size;
-        }
-        Some(answer)
+        state.requests[request_index].response_bytes = size;
+        Some(response)
     }
 
-    fn change(
+    /// Handles a POST. An object without a name gets one from its `generateName`.
+    fn create(&self, state: &mut State, collection: Location, body: &Json) -> SizedResponse {
+        let prefix = body["metadata"]["generateName"].as_str().unwrap_or_default();
+        let generated = format!("{prefix}{:05}", state.version);
+        let name = body["metadata"]["name"].as_str().unwrap_or(&generated);
+        let location = Location { name: name.to_owned(), ..collection };
+
+        if state.objects.contains_key(&location) {
+            return failure(409, "AlreadyExists", "it is there already");
+        }
+        success(self.store(state, location, None, body.clone(), false))
+    }
+
+    /// Handles a DELETE, with the preconditions and the propagation policy of its `options`.
+    fn delete(&self, state: &mut State, location: &Location, options: &Json) -> SizedResponse {
+        let Some(old) = state.objects.get(location) else { return not_found() };
+        let violates_precondition = |field: &str| {
+            let required = &options["preconditions"][field];
+            required.is_string() && *required != old["metadata"][field]
+        };
+        if violates_precondition("uid") || violates_precondition("resourceVersion") {
+            return failure(409, "Conflict", "a precondition failed");
+        }
+
+        if options["propagationPolicy"] == "Orphan" {
+            let uid = old["metadata"]["uid"].clone();
+            self.orphan(state, &uid);
+        }
+        success(self.remove(state, location).unwrap_or_default())
+    }
+
+    /// Handles a PUT or a JSON merge patch. `is_status` says whether it addresses the status subresource.
+    fn update(
         &self,
         state: &mut State,
         method: &Method,
-        place: Place,
+        location: Location,
         body: &Json,
-        status: bool,
-    ) -> (Answer, usize) {
-        let Some(old) = state.objects.get(&place).cloned() else { return not_found() };
+        is_status: bool,
+    ) -> SizedResponse {
+        let Some(old) = state.objects.get(&location).cloned() else { return not_found() };
         for field in ["uid", "resourceVersion"] {
             let wanted = &body["metadata"][field];
             if wanted.is_string() && *wanted != old["metadata"][field] {
                 return failure(409, "Conflict", "the object has been modified");
             }
         }
+
         let mut new = if method == Method::PATCH { old.clone() } else { body.clone() };
         if method == Method::PATCH {
             merge(&mut new, body);
         }
-        if !status && method == Method::PUT && !old["status"].is_null() {
+        if !is_status && method == Method::PUT && !old["status"].is_null() {
             new["status"] = old["status"].clone();
         }
-        // As stock: a write that changes nothing makes no new version.
+
+        // As on kube-apiserver, a write that changes nothing creates no new version.
         if new == old {
             return success(old);
         }
-        success(self.store(state, place, Some(old), new, status))
+        success(self.store(state, location, Some(old), new, is_status))
     }
 
-    fn watch(state: &mut State, place: Place, query: &BTreeMap<String, String>, partly: bool) -> Answer {
+    /// Opens a watch, which first reports the objects that are newer than the requested version.
+    fn watch(state: &mut State, location: Location, query: &Query, metadata_only: bool) -> HttpResponse {
         let (sender, receiver) = mpsc::unbounded_channel();
         let since: u64 = query.get("resourceVersion").and_then(|text| text.parse().ok()).unwrap_or(0);
-        // What changed between the list and the watch; what was deleted between them no test needs.
+
+        // Deletions between the client's list and its watch are not reported, because no test needs them.
         for (key, object) in &state.objects {
             let version =
                 object["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
-            if key.0 == place.0
-                && (place.1.is_empty() || key.1 == place.1)
-                && version.is_some_and(|it| since < it)
-            {
-                let object = if partly { partial(object) } else { object.clone() };
+            if location.includes(key) && version.is_some_and(|it| since < it) {
+                let object = if metadata_only { partial(object) } else { object.clone() };
                 let _ = sender.send(Bytes::from(event_line("MODIFIED", &object)));
             }
         }
+
         if query.contains_key("sendInitialEvents") {
             let metadata = json!({"resourceVersion": state.version.to_string(), "annotations": {"k8s.io/initial-events-end": "true"}});
             let end = json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata});
             let _ = sender.send(Bytes::from(event_line("BOOKMARK", &end)));
         }
-        let (plural, namespace) = (place.0, place.1);
-        state.watches.push(Watch { plural, namespace, partial: partly, sender });
+
+        let Location { plural, namespace, .. } = location;
+        state.watches.push(Watch { plural, namespace, partial: metadata_only, sender });
         let lines = futures::stream::unfold(receiver, |mut receiver| async {
             receiver.recv().await.map(|line| (Ok(Frame::data(line)), receiver))
         });
@@ -534,16 +601,18 @@ impl Server {
     }
 }
 
-/// The type precedes the object, as in kube-apiserver's events.
+/// Formats one watch event. The type precedes the object, as in the events of kube-apiserver.
 fn event_line(kind: &str, object: &Json) -> String {
     format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n")
 }
 
-fn place(plural: &str, namespace: &str, name: &str) -> Place {
-    (plural.to_owned(), namespace.to_owned(), name.to_owned())
+fn parse_query(query: &str) -> Query {
+    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-fn parse(path: &str) -> (Place, bool) {
+/// Returns what a URL path addresses, and whether it names the status subresource.
+fn parse_path(path: &str) -> (Location, bool) {
     let mut parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     parts.drain(..if parts.first() == Some(&"api") { 2 } else { 3 });
     let mut namespace = "";
@@ -552,11 +621,11 @@ fn parse(path: &str) -> (Place, bool) {
         parts.drain(..2);
     }
     let part = |index: usize| parts.get(index).copied().unwrap_or_default();
-    (place(part(0), namespace, part(1)), part(2) == "status")
+    (Location::new(part(0), namespace, part(1)), part(2) == "status")
 }
 
-/// The response to a TokenRequest. The token has no signature, and its claims repeat the request.
-fn token((_, namespace, name): &Place, request: &Json) -> Json {
+/// Builds the response to a TokenRequest. The token has no signature, and its claims repeat the request.
+fn token(Location { namespace, name, .. }: &Location, request: &Json) -> Json {
     use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 
     let spec = &request["spec"];
@@ -566,45 +635,60 @@ fn token((_, namespace, name): &Place, request: &Json) -> Json {
     json!({"status": {"token": format!("e30.{}.", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()))}})
 }
 
-fn list(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: bool) -> (Answer, usize) {
+/// Handles a list. The `continue` token is the index of the first item of the next page.
+fn list(state: &State, location: &Location, query: &Query, metadata_only: bool) -> SizedResponse {
     let number = |key: &str| query.get(key).and_then(|text| text.parse::<usize>().ok());
-    let (start, limit) = (number("continue").unwrap_or(0), number("limit").unwrap_or(usize::MAX));
-    // Only the simplest selector of Secrets applies.
+    let start = number("continue").unwrap_or(0);
+    let limit = number("limit").unwrap_or(usize::MAX);
+
+    // The only selector that applies is `KEY=VALUE` on Secrets, with a key that needs no percent-encoding.
     let label = query.get("labelSelector").and_then(|text| text.split_once("%3D"));
-    let label = label.filter(|(key, _)| place.0 == "secrets" && !key.contains('%'));
+    let label = label.filter(|(key, _)| location.plural == "secrets" && !key.contains('%'));
     let all = state
         .objects
         .iter()
-        .filter(|(key, _)| key.0 == place.0 && (place.1.is_empty() || key.1 == place.1))
+        .filter(|(key, _)| location.includes(key))
         .filter(|(_, object)| label.is_none_or(|(key, value)| object["metadata"]["labels"][key] == value))
-        .map(|(_, object)| if partly { partial(object) } else { object.clone() });
+        .map(|(_, object)| if metadata_only { partial(object) } else { object.clone() });
+
     let mut items: Vec<Json> = all.skip(start).take(limit.saturating_add(1)).collect();
     let mut metadata = json!({"resourceVersion": state.version.to_string()});
     if limit < items.len() {
         items.truncate(limit);
         metadata["continue"] = (start + limit).to_string().into();
     }
-    let kind = if partly { "PartialObjectMetadataList" } else { "List" };
-    let version = if partly { "meta.k8s.io/v1" } else { "v1" };
+    let kind = if metadata_only { "PartialObjectMetadataList" } else { "List" };
+    let version = if metadata_only { "meta.k8s.io/v1" } else { "v1" };
     success(json!({"kind": kind, "apiVersion": version, "metadata": metadata, "items": items}))
 }
 
-/// A list of one object at an exact resource version.
-fn earlier(state: &State, place: &Place, query: &BTreeMap<String, String>, partly: bool) -> (Answer, usize) {
+/// Handles a list of one object at an exact resource version, or responds with 410 if the history lacks it.
+fn list_from_history(
+    state: &State,
+    location: &Location,
+    query: &Query,
+    metadata_only: bool,
+) -> SizedResponse {
     assert_eq!(query["resourceVersionMatch"], "Exact");
     let name = query["fieldSelector"].strip_prefix("metadata.name%3D").unwrap();
     let mut states = state.history.range(..=query["resourceVersion"].parse::<u64>().unwrap()).rev();
-    match states.find(|(_, (at, _))| at.0 == place.0 && at.1 == place.1 && at.2 == name) {
-        Some((_, (_, object))) if partly => success(json!({"metadata": {}, "items": [partial(object)]})),
+    match states.find(|(_, (at, _))| {
+        at.plural == location.plural && at.namespace == location.namespace && at.name == name
+    }) {
+        Some((_, (_, object))) if metadata_only => {
+            success(json!({"metadata": {}, "items": [partial(object)]}))
+        }
         Some((_, (_, object))) => success(json!({"metadata": {}, "items": [object]})),
         None => failure(410, "Expired", "the resource version is too old"),
     }
 }
 
+/// Reduces an object to its PartialObjectMetadata.
 fn partial(object: &Json) -> Json {
     json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"]})
 }
 
+/// Applies a JSON merge patch (RFC 7386).
 fn merge(target: &mut Json, patch: &Json) {
     let Json::Object(patch) = patch else {
         *target = patch.clone();
@@ -628,7 +712,7 @@ fn drop_nulls(object: &mut Json) {
     }
 }
 
-fn reply(code: u16, body: &Json) -> (Answer, usize) {
+fn reply(code: u16, body: &Json) -> SizedResponse {
     let text = body.to_string();
     let size = text.len();
     let mut response = Response::new(Full::new(Bytes::from(text)).boxed_unsync());
@@ -636,11 +720,11 @@ fn reply(code: u16, body: &Json) -> (Answer, usize) {
     (response, size)
 }
 
-fn success(object: Json) -> (Answer, usize) {
+fn success(object: Json) -> SizedResponse {
     reply(200, &object)
 }
 
-fn failure(code: u16, reason: &str, message: &str) -> (Answer, usize) {
+fn failure(code: u16, reason: &str, message: &str) -> SizedResponse {
     let status = json!({
         "kind": "Status", "apiVersion": "v1", "status": "Failure",
         "reason": reason, "message": message, "code": code, "metadata": {},
@@ -648,11 +732,11 @@ fn failure(code: u16, reason: &str, message: &str) -> (Answer, usize) {
     reply(code, &status)
 }
 
-fn not_found() -> (Answer, usize) {
+fn not_found() -> SizedResponse {
     failure(404, "NotFound", "not found")
 }
 
-/// One client's way in.
+/// The transport of one client, which applies its interceptor and calls the server directly.
 #[derive(Clone)]
 struct Connection {
     server: Arc<Server>,
@@ -661,9 +745,9 @@ struct Connection {
 }
 
 impl tower::Service<Request<Body>> for Connection {
-    type Response = Answer;
+    type Response = HttpResponse;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Answer, Infallible>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<HttpResponse, Infallible>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -675,6 +759,7 @@ impl tower::Service<Request<Body>> for Connection {
             let (head, body) = request.into_parts();
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             let mut body = serde_json::from_slice(&body).unwrap_or_default();
+
             if matches!(head.uri.path(), "/readyz" | "/apis") {
                 let is_denied = this.server.state.lock().forbidden.contains(head.uri.path());
                 return Ok(if is_denied {
@@ -683,21 +768,23 @@ impl tower::Service<Request<Body>> for Connection {
                     success(json!({})).0
                 });
             }
-            let (place, _) = parse(head.uri.path());
-            let is_list = head.method == Method::GET && place.2.is_empty();
+
+            let (location, _) = parse_path(head.uri.path());
+            let is_list = head.method == Method::GET && location.name.is_empty();
             let fault =
-                if is_list { Fault::None } else { (this.interceptor)(&head.method, &place, &mut body) };
+                if is_list { Fault::None } else { (this.interceptor)(&head.method, &location, &mut body) };
+
             let request = Request::from_parts(head, ());
-            let apply = || this.server.answer(this.name, &request, &body);
-            let answer = match fault {
+            let apply = || this.server.respond(this.name, &request, &body);
+            let response = match fault {
                 Fault::None => apply(),
                 Fault::Reject(code) => Some(failure(code, "Injected", "the request was rejected").0),
                 Fault::LoseResponse => apply().map(|_| failure(504, "Timeout", "the request timed out").0),
                 Fault::Swallow => Some(success(body.clone()).0),
                 Fault::Hang { applied } => applied.then(apply).and(None),
             };
-            match answer {
-                Some(answer) => Ok(answer),
+            match response {
+                Some(response) => Ok(response),
                 None => std::future::pending().await,
             }
         })

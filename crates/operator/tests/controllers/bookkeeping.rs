@@ -1,8 +1,9 @@
-//! The marks of deployment tools request nothing, and make no tool delete a target that has no owner.
+//! The labels and annotations by which deployment tools track their objects, called marks here, request no new
+//! value. Nor do they make a tool delete a target that has no owner.
 
 use serde_json::{Value as Json, json};
 
-use crate::target_world::{config_map, once, reading, setting, yearly};
+use crate::target_world::{config_map, fixture, once, reading, yearly};
 use crate::world::{ES, SECRETS, World, seconds};
 
 const LABEL: &str = "app.kubernetes.io/instance";
@@ -14,7 +15,7 @@ const COMPARE: &str = "argocd.argoproj.io/compare-options";
 const PROTECTED: &str = "Prune=false,Delete=false";
 const UNOWNED: [&str; 3] = ["Orphan", "Merge", "CreateOrMerge"];
 
-/// Metadata that `manager` has written.
+/// Adds the `managedFields` entry which says that `manager` has applied these labels and annotations.
 fn written(manager: &str, mut metadata: Json) -> Json {
     let fields = |map: &Json| {
         Json::from_iter(map.as_object().into_iter().flatten().map(|it| (format!("f:{}", it.0), json!({}))))
@@ -26,11 +27,12 @@ fn written(manager: &str, mut metadata: Json) -> Json {
     metadata
 }
 
+/// Returns `metadata` as Argo CD applies it from Git.
 fn in_git(metadata: Json) -> Json {
     written("argocd-controller", metadata)
 }
 
-/// The labels and annotations of the target in one map, without the operator's.
+/// Returns the labels and annotations of the target in one map, without the operator's own.
 fn marks(world: &World, plural: &str) -> Json {
     let metadata = &world.api.get(plural, "ns", "es").unwrap()["metadata"];
     let all = ["labels", "annotations"]
@@ -39,7 +41,8 @@ fn marks(world: &World, plural: &str) -> Json {
     all.filter(|(name, _)| !name.starts_with("coffer.dev/") && !name.starts_with("reconcile.")).collect()
 }
 
-/// The marks of a Secret after a sync, which a second write must not change.
+/// Syncs an ExternalSecret with the metadata `of_owner` into a Secret with the metadata `of_secret`, and
+/// returns the marks of that Secret. It asserts that a second write does not change them.
 async fn synced(target: Json, of_owner: &Json, of_secret: &Json) -> Json {
     let world = World::new();
     world.api.put(SECRETS, "ns", "es", json!({"metadata": of_secret}));
@@ -47,6 +50,7 @@ async fn synced(target: Json, of_owner: &Json, of_secret: &Json) -> Json {
     world.store("s", json!({}));
     world.remote.set("k", "one");
     world.api.put(ES, "ns", "es", json!({"metadata": of_owner, "spec": reading(target)["spec"]}));
+
     let operator = world.start("operator", |_| {}).await;
     let first = marks(&world, SECRETS);
 
@@ -60,7 +64,8 @@ async fn synced(target: Json, of_owner: &Json, of_secret: &Json) -> Json {
     first
 }
 
-/// The metadata of an ExternalSecret under each tool, and what a target without an owner gets of it.
+/// Returns the metadata that each tool gives an ExternalSecret, with the marks that a target without an owner
+/// gets of it.
 fn cases() -> Vec<(Json, Json)> {
     let protected = |label: &str| json!({label: "shop", OPTIONS: PROTECTED, COMPARE: "IgnoreExtraneous"});
     let requested =
@@ -108,6 +113,7 @@ async fn a_target_without_an_owner_is_never_claimed() {
             );
         }
     }
+
     let tracked = in_git(json!({"labels": {LABEL: "shop"}, "annotations": {TRACKING_ID: ID}}));
     assert_eq!(synced(json!({}), &tracked, &json!({})).await, json!({LABEL: "shop", TRACKING_ID: ID}));
 }
@@ -158,7 +164,7 @@ async fn a_secret_that_is_in_git_keeps_its_own_marks() {
 async fn inherited_marks_go_without_a_refresh() {
     for is_upgrade in [true, false] {
         for (metadata, expected) in cases() {
-            let world = setting();
+            let world = fixture();
             world.api.put(
                 ES,
                 "ns",
@@ -166,6 +172,7 @@ async fn inherited_marks_go_without_a_refresh() {
                 json!({"metadata": metadata, "spec": once(reading(json!({})))["spec"]}),
             );
             world.start("operator", |_| {}).await.end().await;
+
             world.remote.set("k", "later");
             world.api.edit(ES, "ns", "es", |it| it["spec"]["target"]["creationPolicy"] = "Orphan".into());
             if is_upgrade {
@@ -192,7 +199,7 @@ async fn inherited_marks_go_without_a_refresh() {
 #[tokio::test]
 async fn a_config_map_loses_only_the_tracking_id_of_an_external_secret() {
     for (id, expected) in [(ID, json!({})), ("own", json!({TRACKING_ID: "own"}))] {
-        let mut world = setting();
+        let mut world = fixture();
         world.options.generic_targets = true;
         let mut object = once(reading(json!({"creationPolicy": "CreateOrMerge", "manifest": config_map()})));
         object["metadata"]["annotations"][TRACKING_ID] = ID.into();
@@ -208,9 +215,10 @@ async fn a_config_map_loses_only_the_tracking_id_of_an_external_secret() {
 
 #[tokio::test]
 async fn no_domain_of_a_tool_requests_a_password() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", yearly(Json::Null));
     let _operator = world.start("operator", |_| {}).await;
+
     for (name, is_request) in [
         ("link.argocd.argoproj.io/runbook", false),
         ("notifications.argoproj.io/subscribe", false),

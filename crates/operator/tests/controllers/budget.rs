@@ -7,15 +7,17 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::random::{Random, RandomError};
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{PUSHES, Pushing, entries as push_entries, push_secret};
-use crate::world::{ES, STORES, World, encode, external_secret, ready, seconds, shown, with};
+use crate::push_world::{PUSHES, Pushing, entries as push_entries, push_secret, whole_source};
+use crate::world::{ES, STORES, World, contents, encode, external_secret, ready, remote_key, seconds, with};
 
-/// Takes a quarter of the budget, without the time: a range that is left early pays for its whole body.
+/// Returns a template that uses a quarter of the step budget in almost no time, because a range that is left
+/// early is charged for its whole body.
 fn expensive() -> String {
     format!("{{{{ range 1250 }}}}{}{{{{ end }}}}", "{{ continue }}".repeat(1000))
 }
 
-/// Waits for the Ready condition's message. Settling does not wait for other threads.
+/// Waits for the message of an object's Ready condition. It polls, because [`World::settle`] does not wait for
+/// other threads.
 async fn message(world: &World, plural: &str, name: &str) -> String {
     let started = std::time::Instant::now();
     loop {
@@ -29,7 +31,8 @@ async fn message(world: &World, plural: &str, name: &str) -> String {
 }
 
 async fn delete(world: &World, plural: &'static str, namespace: &str, name: &str) {
-    let (api, resource) = (Api::new(world.api.client("user")), Resource::namespaced("any", "v1", plural, ""));
+    let api = Api::new(world.api.client("user"));
+    let resource = Resource::namespaced("any", "v1", plural, "");
     assert!(api.delete(&resource, &ObjectKey::new(namespace, name), Preconditions::default()).await.unwrap());
 }
 
@@ -42,19 +45,22 @@ fn fake() -> Arc<dyn coffer_providers::contract::Provider> {
     coffer_providers::all().into_iter().find(|provider| provider.key() == "fake").unwrap()
 }
 
+/// Builds an ExternalSecret that finds the keys that start with `k`, and applies `rewrite` to them.
 fn find(rewrite: Json) -> Json {
     let from = json!([{"find": {"name": {"regexp": "^k"}}, "rewrite": rewrite}]);
     with(external_secret("s", "1h", &[]), "dataFrom", from)
 }
 
+/// Gives `object` a template with `count` keys, which all have this `text`.
 fn templated(object: Json, count: usize, text: &str) -> Json {
     let data: Json = (0..count).map(|index| (format!("t{index}"), text)).collect();
     with(object, "target", json!({"template": {"data": data}}))
 }
 
+/// Builds an ExternalSecret with `count` entries, which all read the key `remote`.
 fn entries(count: usize, remote: &str) -> Json {
-    let entries: Vec<_> = (0..count).map(|index| format!("e{index}={remote}")).collect();
-    external_secret("s", "1h", &entries.iter().map(String::as_str).collect::<Vec<_>>())
+    let keys = Vec::from_iter((0..count).map(|index| format!("e{index}")));
+    external_secret("s", "1h", &Vec::from_iter(keys.iter().map(|key| remote_key(remote).as_key(key))))
 }
 
 #[tokio::test]
@@ -71,6 +77,7 @@ async fn everything_that_a_reconcile_computes_shares_one_budget() {
     for entry in paths["spec"]["data"].as_array_mut().unwrap() {
         entry["remoteRef"]["property"] = ("[@this,@this].0|".repeat(3) + "a").into();
     }
+
     let cases = [
         ("templates-fit", templated(entries(1, "k1"), 3, &expensive()), "secret synced"),
         ("rewrites-fit", find(transform.clone()), "secret synced"),
@@ -95,12 +102,14 @@ async fn everything_that_a_reconcile_computes_shares_one_budget() {
             "exceeded the memory limit of 64 MiB",
         ),
     ];
+
     let world = World::new();
     let big = json!({"a": "x".repeat(500_000)}).to_string();
     let many = (0..200).map(|index| (index.to_string(), "v")).collect::<Json>().to_string();
     let values = [("k1", "v"), ("k2", "v"), ("big", &big), ("many", &many)];
     fake_store(&world, "s", values.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let operator = world.start("operator", |config| config.providers = vec![fake()]).await;
+
     for (name, object, expected) in cases {
         world.api.put(ES, "ns", name, object);
         let message = message(&world, ES, name).await;
@@ -110,7 +119,7 @@ async fn everything_that_a_reconcile_computes_shares_one_budget() {
     operator.end().await;
 }
 
-/// Randomness that makes every thread except the test's own wait while the gate is locked.
+/// A source of randomness that blocks every thread except the test's own while the gate is locked.
 struct Gated {
     own: std::thread::ThreadId,
     gate: Arc<tokio::sync::RwLock<()>>,
@@ -134,19 +143,23 @@ async fn a_slow_template_delays_no_other_object_and_ends_with_its_deletion_or_th
     }
     let slow = "{{ bcrypt .k }}";
     for name in ["deleted", "stopped"] {
-        let mut object = templated(external_secret(name, "1h", &["k=k"]), 1, slow);
+        let mut object = templated(external_secret(name, "1h", &[remote_key("k")]), 1, slow);
         object["metadata"]["finalizers"] =
             json!(["externalsecrets.external-secrets.io/externalsecret-cleanup"]);
         world.api.put(ES, "ns", name, object);
     }
+
     let random = Gated { own: std::thread::current().id(), gate: Arc::default() };
     let _closed = random.gate.clone().write_owned().await;
     let operator = world.start("operator", |config| config.random = Arc::new(random)).await;
-    world.api.put(ES, "ns", "other", external_secret("other", "1h", &["k=k"]));
+
+    world.api.put(ES, "ns", "other", external_secret("other", "1h", &[remote_key("k")]));
     delete(&world, ES, "ns", "deleted").await;
     world.settle().await;
-    assert_eq!(shown(world.secret("other")), "k=v");
+
+    assert_eq!(contents(world.secret("other")), "k=v");
     assert_eq!(world.api.get(ES, "ns", "deleted"), None);
+
     operator.end().await;
     assert_eq!([world.secret("deleted"), world.secret("stopped")], [None, None]);
     assert!(!world.events("stopped").contains("template"), "a cancellation is not a failure");
@@ -157,14 +170,17 @@ async fn a_fetched_value_leaves_memory_without_a_further_read() {
     let world = World::new();
     world.remote.set("k", "v");
     world.store("s", json!({}));
-    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &[remote_key("k")]));
+
     let operator = world.start("operator", |_| {}).await;
     assert_eq!(world.remote.in_memory(), 1);
+
     world.pass(seconds(6)).await;
     assert_eq!((world.remote.in_memory(), world.remote.calls()), (0, 1));
     operator.end().await;
 }
 
+/// Builds a value that is nested more deeply than the operator decodes.
 fn deep() -> Json {
     (0..130).fold(json!(1), |inner, _| json!({"a": inner}))
 }
@@ -192,7 +208,8 @@ async fn an_undecodable_object_of_any_kind_fails_alone_and_can_be_deleted() {
         ("clusterexternalsecrets", "", spec),
         ("clusterpushsecrets", "", json!({"spec": {"pushSecretSpec": push("cluster", deep())["spec"]}})),
     ];
-    // Before the start they arrive in a list, and afterwards in a watch.
+
+    // Objects from before the start arrive in a list, and later ones in a watch.
     for listed in [true, false] {
         let world = World::new();
         fake_store(&world, "s", [("k".to_owned(), "v".to_owned())]);
@@ -202,21 +219,28 @@ async fn an_undecodable_object_of_any_kind_fails_alone_and_can_be_deleted() {
                 world.api.put(plural, namespace, &format!("bad-{index}"), object.clone());
             }
         };
-        listed.then(put);
+
+        if listed {
+            put();
+        }
         let operator = world.start("operator", |config| config.providers = vec![fake()]).await;
-        (!listed).then(put);
-        world.api.put(ES, "ns", "good", external_secret("s", "1h", &["k=k"]));
+        if !listed {
+            put();
+        }
+        world.api.put(ES, "ns", "good", external_secret("s", "1h", &[remote_key("k")]));
         world.api.put("pushsecrets", "ns", "good", push(&format!("good-{listed}"), Json::Null));
         world.pass(seconds(5)).await;
-        assert_eq!(shown(world.secret("good")), "k=v");
+
+        assert_eq!(contents(world.secret("good")), "k=v");
         assert_eq!(ready(&world.api.get("pushsecrets", "ns", "good").unwrap()), "True Synced");
         assert!(message(&world, "pushsecrets", "bad-0").await.contains("limit of 100 levels"));
         assert!(message(&world, "pushsecrets", "bad-1").await.contains("limit of 16 MiB"));
         assert!(message(&world, ES, "bad-2").await.contains("limit of 100 levels"));
+
         for (index, (plural, namespace, _)) in objects.iter().enumerate() {
             let name = format!("bad-{index}");
             assert!(world.events(&name).contains("the limit of"), "{plural}");
-            // Its cleanup fails for the unknown generator, as it would at any depth.
+            // The cleanup of the GeneratorState fails for its unknown generator, as it would at any depth.
             if *plural != "generatorstates" {
                 delete(&world, plural, namespace, &name).await;
                 world.settle().await;
@@ -233,6 +257,7 @@ async fn the_template_and_the_rules_of_a_push_secret_share_one_budget() {
     fake_store(&world, "s", [("k".to_owned(), "v".to_owned())]);
     world.api.put("secrets", "ns", "source", json!({"data": {"k": encode("v")}}));
     let operator = world.start("operator", |config| config.providers = vec![fake()]).await;
+
     for (name, rewrites, expected) in
         [("fits", 1, "synced successfully"), ("exceeds", 2, "limit of 5000000 steps")]
     {
@@ -257,11 +282,13 @@ async fn bundles_without_receipts_are_compared_with_one_expansion_of_the_rules()
     object["spec"]["dataTo"] = json!([rule("a"), rule("b")]);
     pushing.apply("earlier", with(object.clone(), "deletionPolicy", json!("None"))).await;
     assert_ne!(pushing.finalize("earlier").await, "");
-    let recorded = push_entries(&[">a", ">b"]);
+
+    let recorded = push_entries(&[whole_source().to("a"), whole_source().to("b")]);
     object["status"]["syncedPushSecrets"]["SecretStore/s"] = json!({"a": recorded[0], "b": recorded[1]});
     object["metadata"]["finalizers"] = json!(["pushsecret.externalsecrets.io/finalizer"]);
     pushing.world.api.put(PUSHES, "ns", "legacy", with(object, "updatePolicy", json!("IfNotExists")));
     pushing.world.settle().await;
+
     assert_eq!(pushing.standings("legacy"), "a:uncertain b:uncertain");
     assert_eq!(pushing.finalize("legacy").await, "");
 }
@@ -273,10 +300,12 @@ async fn a_bundle_counts_only_while_its_store_is_written() {
     let names: Vec<_> = (0..10).map(|index| format!("s{index}")).collect();
     names.iter().for_each(|name| pushing.store(name, json!({})));
     let _operator = pushing.start().await;
+
     let mut object = push_secret(&[]);
     object["spec"]["secretStoreRefs"] = names.iter().map(|name| json!({"name": name})).collect();
     object["spec"]["dataTo"] =
         names.iter().map(|name| json!({"storeRef": {"name": name}, "remoteKey": name})).collect();
+
     pushing.apply("bundle", object).await;
     let message = message(&pushing.world, PUSHES, "bundle").await;
     assert!(message.contains("synced successfully"), "{message}");
@@ -288,9 +317,11 @@ async fn a_plan_fetches_and_renders_with_one_budget() {
     fake_store(&world, "s", ["k1", "k2"].map(|key| (key.to_owned(), "v".to_owned())));
     let transform = json!([{"transform": {"template": expensive() + "{{ .value }}"}}]);
     world.api.put(ES, "ns", "both", templated(find(transform), 2, &expensive()));
+
     let mut config = world.config("plan");
     config.providers = vec![fake()];
     let report = coffer_operator::plan::run(config, world.options.clone()).await.unwrap();
+
     let text = json!(report).to_string();
     assert_eq!(report.items[0].verdict.to_string(), "unknown", "{text}");
     assert!(text.contains("exceeded the limit of 5000000 steps"), "{text}");

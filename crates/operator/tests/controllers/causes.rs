@@ -2,11 +2,13 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::world::{ES, STORES, World, external_secret, ready, seconds, with};
+use crate::world::{DataEntry, ES, STORES, World, external_secret, ready, remote_key, seconds, with};
 
 const VALUE: &str = "marked0value";
 const NO_DATA: &str = "could not get secret data from provider";
 
+/// Creates a world with the SecretStore `store` and the ClusterSecretStore `shared`, which both have the key
+/// `db`.
 fn world() -> World {
     let world = World::new();
     let content = json!({"password": VALUE}).to_string();
@@ -21,7 +23,7 @@ fn message(world: &World, plural: &str, name: &str) -> String {
     object["status"]["conditions"][0]["message"].as_str().unwrap().to_owned()
 }
 
-fn reading(entries: &[&str]) -> Json {
+fn reading(entries: &[DataEntry<'_>]) -> Json {
     external_secret("store", "1h", entries)
 }
 
@@ -30,11 +32,21 @@ async fn ready_names_the_entry_and_the_cause_of_a_common_mistake() {
     let extract = json!([{"extract": {"key": "bd"}}]);
     let template = json!({"template": {"data": {"url": "{{ .pasword }}"}}});
     let cases = [
-        ("key", reading(&["a=db", "b=bd"]), NO_DATA, r#"spec.data[1]: the store has no key "bd""#),
-        ("version", reading(&["a=db@7"]), NO_DATA, r#"the store has no key "db" in version "7""#),
+        (
+            "key",
+            reading(&[remote_key("db").as_key("a"), remote_key("bd").as_key("b")]),
+            NO_DATA,
+            r#"spec.data[1]: the store has no key "bd""#,
+        ),
+        (
+            "version",
+            reading(&[remote_key("db").version("7").as_key("a")]),
+            NO_DATA,
+            r#"the store has no key "db" in version "7""#,
+        ),
         (
             "property",
-            reading(&["a=db#pasword"]),
+            reading(&[remote_key("db").property("pasword").as_key("a")]),
             NO_DATA,
             r#"key "db" exists, but has no property "pasword""#,
         ),
@@ -46,13 +58,28 @@ async fn ready_names_the_entry_and_the_cause_of_a_common_mistake() {
         ),
         (
             "several",
-            reading(&["a=bd", "b=db#pasword"]),
+            reading(&[remote_key("bd").as_key("a"), remote_key("db").property("pasword").as_key("b")]),
             NO_DATA,
             "not found: spec.data[0] (key: bd), spec.data[1] (key: db, property: pasword)",
         ),
-        ("store", external_secret("stroe", "1h", &["a=db"]), NO_DATA, r#""stroe" not found"#),
-        ("kind", external_secret("shared", "1h", &["a=db"]), NO_DATA, "set kind: ClusterSecretStore"),
-        ("template", with(reading(&["a=db"]), "target", template), "could not update secret", "pasword"),
+        (
+            "store",
+            external_secret("stroe", "1h", &[remote_key("db").as_key("a")]),
+            NO_DATA,
+            r#""stroe" not found"#,
+        ),
+        (
+            "kind",
+            external_secret("shared", "1h", &[remote_key("db").as_key("a")]),
+            NO_DATA,
+            "set kind: ClusterSecretStore",
+        ),
+        (
+            "template",
+            with(reading(&[remote_key("db").as_key("a")]), "target", template),
+            "could not update secret",
+            "pasword",
+        ),
     ];
     let world = world();
     for (name, object, ..) in &cases {
@@ -78,9 +105,10 @@ async fn ready_names_the_entry_and_the_cause_of_a_common_mistake() {
 #[tokio::test]
 async fn a_cause_is_bounded() {
     let world = world();
-    let entries = Vec::from_iter((0..30).map(|index| format!("a{index}=missing{index}")));
-    world.api.put(ES, "ns", "many", reading(&Vec::from_iter(entries.iter().map(String::as_str))));
-    world.api.put(ES, "ns", "long", reading(&[&format!("a={}", "é".repeat(5000))]));
+    let names = Vec::from_iter((0..30).map(|index| (format!("missing{index}"), format!("a{index}"))));
+    let entries = Vec::from_iter(names.iter().map(|(remote, key)| remote_key(remote).as_key(key)));
+    world.api.put(ES, "ns", "many", reading(&entries));
+    world.api.put(ES, "ns", "long", reading(&[remote_key(&"é".repeat(5000)).as_key("a")]));
 
     let _operator = world.start("operator", |config| config.providers = coffer_providers::all()).await;
     world.pass(seconds(2)).await;

@@ -16,7 +16,8 @@ pub(crate) const CLUSTER_GENERATORS: &str = "clustergenerators";
 /// A change of a manifest.
 pub(crate) type Edit = fn(&mut Json);
 
-/// A ClusterGenerator for the namespaces with the label `registry`, whose login is the Secret `aws` in `logins`.
+/// Builds a ClusterGenerator for the namespaces with the label `registry`, whose login is the Secret `aws` in
+/// the namespace `logins`.
 pub(crate) fn ecr_generator() -> Json {
     let key = json!({
         "accessKeyIDSecretRef": {"name": "aws", "key": "id"},
@@ -33,6 +34,7 @@ pub(crate) fn ecr_generator() -> Json {
     })
 }
 
+/// Creates the Secret `aws` in `namespace`, with an access key of this ID.
 pub(crate) fn put_login(world: &World, namespace: &str, id: &str) {
     world.api.put(
         SECRETS,
@@ -42,7 +44,8 @@ pub(crate) fn put_login(world: &World, namespace: &str, id: &str) {
     );
 }
 
-/// No namespace is trusted. The password of each token is the ID of the key that has signed its request.
+/// Creates a world with a simulated ECR, in which no namespace is trusted. The password of each token is the ID
+/// of the key that has signed its request.
 fn world() -> (World, Service) {
     let mut world = World::new();
     let expires = world.clock.now().as_second() + 12 * 3600;
@@ -53,6 +56,7 @@ fn world() -> (World, Service) {
             json!({"authorizationToken": token, "expiresAt": expires, "proxyEndpoint": "https://ecr"});
         Ok(answer(200, json!({"authorizationData": [entry]})))
     });
+
     world.options.trusted_namespaces = [String::new()].into_iter().collect();
     world.namespace("ns", json!({"registry": "yes"}));
     world.namespace("logins", json!({}));
@@ -75,14 +79,15 @@ async fn the_admitted_namespaces_get_tokens_of_a_login_that_they_neither_see_nor
         world.api.put(ES, namespace, "es", object);
     }
     put_login(&world, "rival", "own");
+
     let _operator = world.start("operator", |_| {}).await;
     world.pass(seconds(2 * 3600)).await;
 
     let passwords = ["ns", "rival", "outside"].map(|namespace| password(&world, namespace));
     assert_eq!(passwords, [Some("central".to_owned()), Some("central".to_owned()), None]);
-    let reads = world.api.take().into_iter().filter(|seen| seen.place.2 == "aws");
+    let reads = world.api.take_requests().into_iter().filter(|request| request.location.name == "aws");
     assert_eq!(
-        std::collections::BTreeSet::from_iter(reads.map(|seen| seen.place.1)),
+        std::collections::BTreeSet::from_iter(reads.map(|request| request.location.namespace)),
         ["logins".to_owned()].into()
     );
     for secret in world.api.all(SECRETS).iter().filter(|it| it["metadata"]["name"] != "aws") {
@@ -106,7 +111,7 @@ async fn a_namespaced_generator_cannot_borrow_the_login() {
     world.api.put(ES, "ns", "es", generated("ECRAuthorizationToken", "ecr", "1h"));
     let _operator = world.start("operator", |_| {}).await;
 
-    assert_eq!((password(&world, "ns"), service.take().len()), (None, 0));
+    assert_eq!((password(&world, "ns"), service.take_requests().len()), (None, 0));
     assert!(world.events("ecr").contains("it belongs in the metadata of a ClusterGenerator"));
 }
 
@@ -126,6 +131,7 @@ async fn the_operator_rejects_what_the_validator_rejects() {
             "is only for the kinds ACRAccessToken,",
         ),
     ];
+
     for (edit, expected) in edits {
         let (world, service) = world();
         let mut generator = ecr_generator();
@@ -136,9 +142,10 @@ async fn the_operator_rejects_what_the_validator_rejects() {
         put_login(&world, "ns", "own");
         world.api.put(CLUSTER_GENERATORS, "", "ecr", generator);
         world.api.put(ES, "ns", "es", generated("ClusterGenerator", "ecr", "1h"));
+
         let _operator = world.start("operator", |_| {}).await;
         assert!(message(&world, "es").ends_with(&problem), "{}", message(&world, "es"));
-        assert_eq!((password(&world, "ns"), service.take().len()), (None, 0));
+        assert_eq!((password(&world, "ns"), service.take_requests().len()), (None, 0));
     }
 }
 

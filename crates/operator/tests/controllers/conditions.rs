@@ -3,9 +3,11 @@
 use serde_json::{Value as Json, json};
 
 use crate::target_world::{
-    FAILED, MISSING, SYNCED, hand_made, message, object, once, password, reading, setting, state,
+    FAILED, MISSING, SYNCED, fixture, hand_made, message, object, once, password, reading, state,
 };
-use crate::world::{ES, SECRETS, World, encode, external_secret, seconds, shown, with};
+use crate::world::{
+    DataEntry, ES, SECRETS, World, contents, encode, external_secret, remote_key, seconds, with,
+};
 
 fn refresh_time(world: &World) -> Json {
     object(world, "es")["status"]["refreshTime"].clone()
@@ -13,21 +15,25 @@ fn refresh_time(world: &World) -> Json {
 
 #[tokio::test]
 async fn a_deleted_orphan_target_is_reported_until_the_next_refresh() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": "Orphan"})));
     let operator = world.start("operator", |_| {}).await;
-    let (time, calls) = (refresh_time(&world), world.remote.calls());
+    let time = refresh_time(&world);
+    let calls = world.remote.calls();
     world.pass(seconds(1800)).await;
+
     world.api.delete_object(SECRETS, "ns", "es");
     world.settle().await;
     assert_eq!(state(&world, "es"), MISSING);
     assert!(message(&world, "es").contains("force-sync"), "{}", message(&world, "es"));
-    world.api.take();
+
+    world.api.take_requests();
     world.pass(seconds(1200)).await;
-    assert!(world.api.take().iter().all(|seen| seen.place.2 != "es"));
+    assert!(world.api.take_requests().iter().all(|request| request.location.name != "es"));
     assert_eq!((refresh_time(&world), world.remote.calls()), (time, calls));
+
     world.pass(seconds(601)).await;
-    assert_eq!((state(&world, "es").as_str(), shown(world.secret("es")).as_str()), (SYNCED, "k=v"));
+    assert_eq!((state(&world, "es").as_str(), contents(world.secret("es")).as_str()), (SYNCED, "k=v"));
     operator.end().await;
 }
 
@@ -35,13 +41,16 @@ async fn a_deleted_orphan_target_is_reported_until_the_next_refresh() {
 async fn a_restored_orphan_target_is_ready_without_a_refresh() {
     let target = json!({"creationPolicy": "Orphan"});
     for es in [reading(target.clone()), password(target)] {
-        let world = setting();
+        let world = fixture();
         world.api.put(ES, "ns", "es", es);
         let operator = world.start("operator", |_| {}).await;
-        let (time, backup) = (refresh_time(&world), world.api.get(SECRETS, "ns", "es").unwrap());
+        let time = refresh_time(&world);
+        let backup = world.api.get(SECRETS, "ns", "es").unwrap();
+
         world.api.delete_object(SECRETS, "ns", "es");
         world.pass(seconds(60)).await;
         assert_eq!(state(&world, "es"), MISSING);
+
         world.api.put(SECRETS, "ns", "es", backup);
         world.settle().await;
         assert_eq!((state(&world, "es").as_str(), refresh_time(&world)), (SYNCED, time));
@@ -56,15 +65,18 @@ async fn a_condition_recovers_when_no_refresh_is_due() {
         ("target", json!({"name": "other"})),
         ("refreshInterval", json!("soon")),
     ] {
-        let world = setting();
+        let world = fixture();
         let es = once(reading(json!({"creationPolicy": "CreateOrMerge"})));
         world.api.put(ES, "ns", "other", reading(json!({})));
         world.api.put(ES, "ns", "es", es.clone());
         let operator = world.start("operator", |_| {}).await;
+
         world.api.edit(ES, "ns", "es", |object| object["spec"][field] = mistake.clone());
         world.pass(seconds(60)).await;
         assert_ne!(state(&world, "es"), SYNCED, "{mistake}");
-        let (time, calls) = (refresh_time(&world), world.remote.calls());
+
+        let time = refresh_time(&world);
+        let calls = world.remote.calls();
         world.api.edit(ES, "ns", "es", |object| object["spec"] = es["spec"].clone());
         world.settle().await;
         assert_eq!(state(&world, "es"), SYNCED, "{mistake}");
@@ -75,40 +87,54 @@ async fn a_condition_recovers_when_no_refresh_is_due() {
 
 #[tokio::test]
 async fn an_immutable_secret_with_other_values_says_so() {
-    let world = setting();
-    let es = |entry: &str| with(external_secret("s", "1m", &[entry]), "target", json!({"immutable": true}));
+    let world = fixture();
+    let es = |entry: DataEntry<'_>| {
+        with(external_secret("s", "1m", &[entry]), "target", json!({"immutable": true}))
+    };
     let versions = || object(&world, "es")["metadata"]["annotations"]["coffer.dev/source-versions"].clone();
-    world.api.put(ES, "ns", "es", es("k=k@1"));
+    world.api.put(ES, "ns", "es", es(remote_key("k").version("1")));
     let operator = world.start("operator", |_| {}).await;
     world.pass(seconds(130)).await;
     assert_eq!(message(&world, "es"), "secret synced");
+
     world.remote.set("k", "new");
-    world.api.edit(ES, "ns", "es", |object| object["spec"] = es("k=k@2")["spec"].clone());
+    world
+        .api
+        .edit(ES, "ns", "es", |object| object["spec"] = es(remote_key("k").version("2"))["spec"].clone());
     for _ in 0..3 {
         world.pass(seconds(61)).await;
         assert_eq!((state(&world, "es").as_str(), versions()), (SYNCED, json!(r#"{"k":"1"}"#)));
         assert!(message(&world, "es").contains("keeps other values"), "{}", message(&world, "es"));
     }
+
     let mut warnings = world.api.all("events");
     warnings.retain(|event| event["type"] == "Warning" && event["reason"] == "ImmutableSecretKept");
     assert_eq!((warnings.len(), warnings[0]["count"].as_u64().unwrap_or(1)), (1, 1));
+
     world.api.delete_object(SECRETS, "ns", "es");
     world.settle().await;
-    assert_eq!((shown(world.secret("es")).as_str(), versions()), ("k=new", json!(r#"{"k":"2"}"#)));
+    assert_eq!((contents(world.secret("es")).as_str(), versions()), ("k=new", json!(r#"{"k":"2"}"#)));
     assert_eq!(message(&world, "es"), "secret synced");
     operator.end().await;
 }
 
 #[tokio::test]
 async fn a_merge_target_that_appears_later_is_written() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", once(reading(json!({"name": "shared", "creationPolicy": "Merge"}))));
     let operator = world.start("operator", |_| {}).await;
+
     let target = json!({"creationPolicy": "CreateOrMerge"});
-    world.api.put(ES, "ns", "shared", with(external_secret("s", "1h", &["other=k"]), "target", target));
+    world.api.put(
+        ES,
+        "ns",
+        "shared",
+        with(external_secret("s", "1h", &[remote_key("k").as_key("other")]), "target", target),
+    );
     world.pass(seconds(5)).await;
+
     assert_eq!(
-        (shown(world.secret("shared")).as_str(), state(&world, "es").as_str()),
+        (contents(world.secret("shared")).as_str(), state(&world, "es").as_str()),
         ("k=v other=v", SYNCED)
     );
     operator.end().await;
@@ -117,12 +143,17 @@ async fn a_merge_target_that_appears_later_is_written() {
 #[tokio::test]
 async fn a_merge_restores_its_keys_in_a_target_that_was_created_again() {
     for case in ["by hand", "refreshed", "refreshed while down"] {
-        let world = setting();
-        let other = with(external_secret("s", "1h", &["a=k"]), "target", json!({"creationPolicy": "Orphan"}));
+        let world = fixture();
+        let other = with(
+            external_secret("s", "1h", &[remote_key("k").as_key("a")]),
+            "target",
+            json!({"creationPolicy": "Orphan"}),
+        );
         world.api.put(ES, "ns", "shared", other);
         let mut operator = world.start("operator", |_| {}).await;
         world.api.put(ES, "ns", "es", reading(json!({"name": "shared", "creationPolicy": "Merge"})));
         world.settle().await;
+
         match case {
             "by hand" => {
                 world.api.delete_object(SECRETS, "ns", "shared");
@@ -144,25 +175,28 @@ async fn a_merge_restores_its_keys_in_a_target_that_was_created_again() {
                 operator = world.start("operator", |_| {}).await;
             }
         }
+
         world.pass(seconds(5)).await;
-        assert!(shown(world.secret("shared")).ends_with(" k=v"), "{case}");
+        assert!(contents(world.secret("shared")).ends_with(" k=v"), "{case}");
         operator.end().await;
     }
 }
 
 #[tokio::test]
 async fn neither_a_plan_nor_a_condition_takes_an_absent_target_for_success() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", password(json!({"creationPolicy": "Orphan"})));
     world.api.put(ES, "ns", "moved", reading(json!({"deletionPolicy": "Delete"})));
     let operator = world.start("operator", |_| {}).await;
+
     world.api.delete_object(SECRETS, "ns", "es");
     world.api.edit(ES, "ns", "moved", |es| {
         es["spec"]["target"]["name"] = "new".into();
         es["spec"]["data"][0]["remoteRef"]["key"] = "typo".into();
     });
     world.settle().await;
-    assert_eq!((state(&world, "moved").as_str(), shown(world.secret("moved")).as_str()), (FAILED, "k=v"));
+
+    assert_eq!((state(&world, "moved").as_str(), contents(world.secret("moved")).as_str()), (FAILED, "k=v"));
     let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert_eq!(report.items[0].verdict.to_string(), "unknown");
     operator.end().await;
@@ -170,9 +204,10 @@ async fn neither_a_plan_nor_a_condition_takes_an_absent_target_for_success() {
 
 #[tokio::test]
 async fn an_orphan_that_lost_a_key_is_not_ready() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", once(reading(json!({"creationPolicy": "Orphan"}))));
     let operator = world.start("operator", |_| {}).await;
+
     for (data, expected, verdict) in
         [(json!({}), MISSING, "unknown"), (json!({"k": encode("v")}), SYNCED, "unchanged")]
     {
@@ -189,10 +224,11 @@ async fn an_orphan_that_lost_a_key_is_not_ready() {
 async fn a_plan_says_that_a_merge_target_does_not_exist() {
     let merging = reading(json!({"creationPolicy": "Merge"}));
     for es in [merging.clone(), once(merging)] {
-        let world = setting();
+        let world = fixture();
         hand_made(&world, "es", &["a"]);
         world.api.put(ES, "ns", "es", es);
         world.start("operator", |_| {}).await.end().await;
+
         world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "typo".into());
         let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
         assert!(report.is_unchanged());

@@ -1,4 +1,4 @@
-//! A request that the API server denies shows on the object that it holds up.
+//! When the API server denies a request, the object that is held up by it reports that.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use serde_json::{Value as Json, json};
 
 use crate::api::{Fault, Interceptor};
 use crate::generators::{STATES, Tokens};
-use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::world::{ES, Operator, SECRETS, STORES, generated, ready, seconds, with};
 
 const PARENTS: &str = "clusterexternalsecrets";
-/// The message of the server of these tests.
+/// The message with which the simulated API server rejects a request.
 const DENIAL: &str = "the request was rejected";
 
-/// An operator whose role can lose one verb on one resource.
+/// A running operator whose role can lose one verb on one resource.
 struct Cluster {
     test: Pushing,
     denied: Arc<Mutex<Option<(Method, &'static str)>>>,
@@ -27,13 +27,14 @@ impl Cluster {
         Self::denying_with(403).await
     }
 
+    /// Starts an operator whose denied requests get this HTTP status.
     async fn denying_with(code: u16) -> Self {
         let mut test = Pushing::new();
         Tokens::install(&mut test.world);
         let denied: Arc<Mutex<Option<(Method, &'static str)>>> = Arc::default();
         let current = denied.clone();
-        let role: Interceptor = Arc::new(move |method, place, _| match &*current.lock() {
-            Some((verb, plural)) if verb == method && *plural == place.0 => Fault::Reject(code),
+        let role: Interceptor = Arc::new(move |method, location, _| match &*current.lock() {
+            Some((verb, plural)) if verb == method && *plural == location.plural => Fault::Reject(code),
             _ => Fault::None,
         });
         let mut restricted = test.config("operator");
@@ -46,7 +47,7 @@ impl Cluster {
         *self.denied.lock() = Some((method, plural));
     }
 
-    /// Waits for longer than the longest back-off.
+    /// Ends the denial, and waits for longer than the longest backoff.
     async fn allow(&self) {
         *self.denied.lock() = None;
         self.pass(600).await;
@@ -61,12 +62,13 @@ impl Cluster {
         self.pass(5).await;
     }
 
+    /// Returns the only object of a resource.
     fn only(&self, plural: &str) -> Json {
         let [object] = self.test.world.api.all(plural).try_into().unwrap();
         object
     }
 
-    /// `kubectl describe` selects events by the UID.
+    /// Asserts that `object` has a warning about the denial. It compares UIDs, as `kubectl describe` does.
     #[track_caller]
     fn expect_event_on(&self, object: &Json) {
         let events = self.test.world.api.all("events");
@@ -94,10 +96,11 @@ fn token() -> Json {
 
 #[tokio::test]
 async fn a_held_deletion_is_not_ready_and_ends_when_the_request_is_allowed() {
-    // A role, a webhook and an admission policy.
+    // These are the statuses with which a role, a webhook and an admission policy deny a request.
     for code in [403, 400, 422] {
         let cluster = Cluster::denying_with(code).await;
         cluster.put(ES, "ns", with(token(), "target", json!({"deletionPolicy": "Delete"}))).await;
+
         cluster.deny(Method::DELETE, SECRETS);
         cluster.test.world.api.delete_object(ES, "ns", "app");
         cluster.pass(5).await;
@@ -115,6 +118,7 @@ async fn a_held_rotation_is_ready_again_with_the_same_value() {
     object["metadata"]["annotations"]["coffer.dev/retire"] = "when-unused".into();
     cluster.put(ES, "ns", object).await;
     let before = cluster.test.world.secret("app").unwrap();
+
     cluster.deny(Method::GET, SECRETS);
     cluster.test.world.api.edit(SECRETS, "ns", "app", |it| it["metadata"]["labels"]["team"] = "shop".into());
     cluster.pass(5).await;
@@ -131,7 +135,7 @@ async fn an_object_whose_status_cannot_be_written_gets_an_event() {
     let parent = json!({"spec": {"namespaces": ["ns"], "externalSecretSpec": token()["spec"]}});
     for (plural, namespace, object) in [
         (ES, "ns", token()),
-        (PUSHES, "ns", push_secret(&["a>k"])),
+        (PUSHES, "ns", push_secret(&[source_key("a").to("k")])),
         (STORES, "ns", store),
         (PARENTS, "", parent),
     ] {
@@ -146,6 +150,7 @@ async fn an_object_whose_status_cannot_be_written_gets_an_event() {
 async fn a_generator_state_whose_finalizer_cannot_be_removed_gets_an_event() {
     let cluster = Cluster::start().await;
     cluster.put(ES, "ns", token()).await;
+
     cluster.deny(Method::PATCH, STATES);
     cluster.test.world.api.delete_object(ES, "ns", "app");
     cluster.pass(5).await;
@@ -157,6 +162,7 @@ async fn a_parent_that_cannot_delete_its_child_gets_an_event() {
     let cluster = Cluster::start().await;
     let parent = json!({"spec": {"namespaces": ["ns"], "externalSecretSpec": token()["spec"]}});
     cluster.put(PARENTS, "", parent).await;
+
     cluster.deny(Method::DELETE, ES);
     cluster.test.world.api.delete_object(PARENTS, "", "app");
     cluster.pass(5).await;

@@ -15,7 +15,7 @@ use crate::world::{ES, World, generated, seconds};
 pub(crate) const WEBHOOKS: &str = "webhooks";
 const LIFETIME: i64 = 900;
 
-/// A generator that sends a token of the ServiceAccount `shop` to `host`.
+/// Builds a Webhook generator that sends a token of the ServiceAccount `shop` to `host`.
 pub(crate) fn exchanging(host: &str) -> Json {
     json!({
         "kind": "Webhook",
@@ -29,12 +29,13 @@ pub(crate) fn exchanging(host: &str) -> Json {
     })
 }
 
+/// Creates the ServiceAccount `shop`, with the label that lets a webhook use it.
 pub(crate) fn put_account(world: &World, namespace: &str) {
     let metadata = json!({"labels": {"external-secrets.io/type": "webhook"}});
     world.api.put("serviceaccounts", namespace, "shop", json!({"metadata": metadata}));
 }
 
-/// Issues tokens that are the Unix time of their expiry.
+/// Returns a handler that issues tokens. The value of each is the Unix time of its expiry.
 fn broker(clock: &SimClock) -> impl Fn(&Request) -> Response + Send + use<> {
     let clock = clock.clone();
     move |_| {
@@ -43,6 +44,7 @@ fn broker(clock: &SimClock) -> impl Fn(&Request) -> Response + Send + use<> {
     }
 }
 
+/// Creates a world with a broker, the Webhook `generator`, and the ExternalSecret `es` that uses it.
 fn world(generator: Json) -> (World, Service) {
     let mut world = World::new();
     let broker = broker(&world.clock);
@@ -53,10 +55,12 @@ fn world(generator: Json) -> (World, Service) {
     (world, service)
 }
 
+/// Returns the remaining lifetime of the token in the target.
 fn seconds_left(world: &World) -> i64 {
     world.secret("es").unwrap()["token"].parse::<i64>().unwrap() - world.clock.now().as_second()
 }
 
+/// Decodes the claims of the ServiceAccount token that is the body of `request`.
 fn claims(request: &Request) -> Json {
     let payload = request.body().split(|byte| *byte == b'.').nth(1).unwrap();
     serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(payload).unwrap()).unwrap()
@@ -71,16 +75,17 @@ async fn the_target_has_a_valid_token_across_expiries_an_outage_and_a_restart() 
             assert!(0 < seconds_left(&world));
         }
     };
+
     let operator = world.start("operator", |_| {}).await;
     let expected = json!({"sub": "ns:shop", "aud": ["broker"], "seconds": 600});
-    assert_eq!(Vec::from_iter(service.take().iter().map(claims)), [expected]);
+    assert_eq!(Vec::from_iter(service.take_requests().iter().map(claims)), [expected]);
 
     pass_with_valid_token(3030).await;
-    assert_eq!(service.take().len(), 5);
+    assert_eq!(service.take_requests().len(), 5);
 
     operator.kill().await;
     let _operator = world.start("operator", |_| {}).await;
-    assert_eq!(service.take().len(), 0);
+    assert_eq!(service.take_requests().len(), 0);
 
     service.respond_with(|_| Ok(answer(503, "")));
     let expiry = world.clock.now() + seconds(seconds_left(&world).unsigned_abs());
@@ -114,7 +119,7 @@ async fn no_token_is_sent_without_the_label_or_for_the_api_server() {
         let _operator = world.start("operator", |_| {}).await;
 
         assert!(message(&world, "es").contains(expected), "{}", message(&world, "es"));
-        assert_eq!((world.secret("es"), service.take().len()), (None, 0), "{identity}");
+        assert_eq!((world.secret("es"), service.take_requests().len()), (None, 0), "{identity}");
     }
 }
 
@@ -129,7 +134,10 @@ async fn no_redirect_is_followed_with_the_token() {
     let _operator = world.start("operator", |_| {}).await;
 
     assert!(message(&world, "es").contains("307"), "{}", message(&world, "es"));
-    assert_eq!(Vec::from_iter(service.take().iter().map(|it| it.uri().path().to_owned())), ["/login"]);
+    assert_eq!(
+        Vec::from_iter(service.take_requests().iter().map(|it| it.uri().path().to_owned())),
+        ["/login"]
+    );
 }
 
 #[tokio::test]
@@ -169,16 +177,17 @@ async fn an_expiry_is_a_lifetime_or_a_time_and_has_to_lie_ahead() {
 async fn an_edit_of_the_annotations_replaces_no_token() {
     let (world, service) = world(exchanging("broker.test"));
     let _operator = world.start("operator", |_| {}).await;
-    service.take();
+    service.take_requests();
 
     world.api.edit(WEBHOOKS, "ns", "login", |it| {
         it["metadata"]["annotations"]["coffer.dev/identity"] = "shop audience=next".into();
     });
     world.api.edit(ES, "ns", "es", |es| es["metadata"]["labels"] = json!({"causes": "a-refresh"}));
     world.pass(seconds(60)).await;
-    assert_eq!(service.take().len(), 0);
+    assert_eq!(service.take_requests().len(), 0);
+
     world.pass(seconds(600)).await;
-    assert_eq!(claims(&service.take()[0])["aud"], json!(["next"]));
+    assert_eq!(claims(&service.take_requests()[0])["aud"], json!(["next"]));
 }
 
 #[tokio::test]
@@ -195,7 +204,7 @@ async fn a_cluster_generator_uses_the_account_of_each_namespace() {
     }
     let _operator = world.start("operator", |_| {}).await;
 
-    let mut subjects = Vec::from_iter(service.take().iter().map(|it| claims(it)["sub"].to_string()));
+    let mut subjects = Vec::from_iter(service.take_requests().iter().map(|it| claims(it)["sub"].to_string()));
     subjects.sort();
     assert_eq!(subjects, [r#""ns:shop""#, r#""other:shop""#]);
 }
@@ -209,6 +218,7 @@ fn the_validator_names_a_setting_that_cannot_work() {
         (|it| it["kind"] = "Password".into(), "it belongs in the metadata of a Webhook generator"),
         (|it| it["kind"] = "ClusterGenerator".into(), "it needs the kind Webhook"),
     ];
+
     assert_eq!(check_names(&exchanging("broker.test")), []);
     for (edit, expected) in edits {
         let mut generator = exchanging("broker.test");

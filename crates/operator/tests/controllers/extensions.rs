@@ -6,12 +6,12 @@ use serde_json::json;
 use crate::central_login::{CLUSTER_GENERATORS, ecr_generator};
 use crate::exchange::{WEBHOOKS, exchanging};
 use crate::optional::optional;
-use crate::target_world::{reading, setting};
+use crate::target_world::{fixture, reading};
 use crate::world::{ES, generated};
 
 #[tokio::test]
 async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "optional", optional(reading(json!({})), "k"));
     world.api.put(ES, "ns", "plain", reading(json!({})));
     // The generators come later, so that none of them runs.

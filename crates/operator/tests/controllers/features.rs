@@ -1,4 +1,4 @@
-//! Builds that lack a provider.
+//! What a store reports when the operator was built without its provider.
 
 use serde_json::json;
 
@@ -10,7 +10,9 @@ async fn the_condition_of_a_store_names_the_feature_that_the_build_lacks() {
     for (name, provider) in [("known", "vault"), ("unknown", "acme")] {
         world.api.put(STORES, "ns", name, json!({"spec": {"provider": {provider: {}}}}));
     }
+
     world.start("operator", |_| {}).await.end().await;
+
     let message =
         |name| world.api.get(STORES, "ns", name).unwrap()["status"]["conditions"][0]["message"].clone();
     assert_eq!(

@@ -1,36 +1,41 @@
-//! `managedFields` of a Secret's keys, labels and annotations, as an update changes them.
+//! Maintains the `managedFields` of a Secret's keys, labels and annotations, as kube-apiserver does for an
+//! update.
 
 use serde_json::{Value as Json, json};
 
-/// `manager` takes the fields that it adds or changes. A removed field has no manager.
+/// Sets the `managedFields` of `new`. `manager` owns the fields that it adds or changes, and nobody owns a
+/// removed one.
 pub(crate) fn track(old: Option<&Json>, new: &mut Json, manager: &str) {
     let old = old.unwrap_or(&Json::Null);
     let mut entries = old["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
-    // A test adds such an entry in place of a server-side apply.
+
+    // A test imitates a server-side apply by adding an entry with the operation `Apply`, which is kept.
     let applied = new["metadata"]["managedFields"]
         .as_array()
         .into_iter()
         .flatten()
         .filter(|it| it["operation"] == "Apply");
-    entries.extend(Vec::from_iter(
-        applied.filter(|it| entries.iter().all(|known| known["manager"] != it["manager"])).cloned(),
-    ));
+    let is_new = |entry: &&Json| entries.iter().all(|known| known["manager"] != entry["manager"]);
+    let newly_applied = Vec::from_iter(applied.filter(is_new).cloned());
+    entries.extend(newly_applied);
     if !entries.iter().any(|entry| entry["manager"] == manager) {
         entries.push(
             json!({"manager": manager, "operation": "Update", "fieldsType": "FieldsV1", "fieldsV1": {}}),
         );
     }
+
     for path in [&["data"][..], &["metadata", "labels"], &["metadata", "annotations"]] {
-        let at = |object: &Json| path.iter().fold(object, |object, step| &object[step]).clone();
-        let (before, after) = (at(old), at(new));
+        let map_of = |object: &Json| path.iter().fold(object, |object, step| &object[step]).clone();
+        let before = map_of(old);
+        let after = map_of(new);
         for entry in &mut entries {
             let is_writer = entry["manager"] == manager;
             let owned =
                 path.iter().fold(&mut entry["fieldsV1"], |fields, step| &mut fields[format!("f:{step}")]);
-            let keeps = |key: &&String| {
+            let is_owned = |key: &&String| {
                 if before[key] == after[key] { !owned[format!("f:{key}")].is_null() } else { is_writer }
             };
-            let keys = after.as_object().into_iter().flat_map(|map| map.keys()).filter(keeps);
+            let keys = after.as_object().into_iter().flat_map(|map| map.keys()).filter(is_owned);
             *owned = keys.map(|key| (format!("f:{key}"), json!({}))).collect();
         }
     }

@@ -8,22 +8,25 @@ use coffer_providers::contract::{Generated, Generator, Issued, Lifetime, Provide
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::world::{ES, World, generated, ready, seconds, shown, with};
+use crate::world::{ES, World, contents, generated, ready, seconds, with};
 
 pub(crate) const STATES: &str = "generatorstates";
 
-/// Issues numbered tokens that have to be revoked.
+/// A generator of the kind Token, whose tokens are numbered from 1 and stay valid until they are revoked.
 #[derive(Default)]
 pub(crate) struct Tokens(pub(crate) Mutex<Ledger>);
 
+/// What [`Tokens`] has issued, and how it behaves.
 #[derive(Default)]
 pub(crate) struct Ledger {
+    /// The number of the latest token.
     pub(crate) issued: u64,
+    /// The tokens that are not revoked.
     pub(crate) live: Vec<u64>,
     cannot_revoke: bool,
     /// Whether a revocation takes effect, but reports a timeout.
     pub(crate) loses_responses: bool,
-    /// How long the response to a request takes.
+    /// How long it takes to issue a token.
     pub(crate) delay: Duration,
     /// How long a token lasts, if it expires.
     pub(crate) lifetime: Option<Duration>,
@@ -36,6 +39,11 @@ impl Tokens {
         world.options.generators.push(tokens.clone());
         world.api.put("tokens", "ns", "t", json!({"spec": {}}));
         tokens
+    }
+
+    /// Returns the numbers of the tokens that are not revoked.
+    pub(crate) fn live(&self) -> Vec<u64> {
+        self.0.lock().live.clone()
     }
 }
 
@@ -108,6 +116,7 @@ async fn references_resolve_by_kind_namespace_and_class_without_the_state_crd() 
             json!({"spec": {"kind": kind, "generator": {"fakeSpec": spec}}}),
         );
     }
+
     let operator = world.start("operator", |_| {}).await;
     for (kind, name, data, event) in [
         ("Fake", "own", "K=v", "secret created"),
@@ -125,7 +134,7 @@ async fn references_resolve_by_kind_namespace_and_class_without_the_state_crd() 
         object["spec"]["dataFrom"][0]["rewrite"] = json!([{"transform": {"template": "{{ upper .value }}"}}]);
         world.api.put(ES, "ns", name, object);
         world.settle().await;
-        assert_eq!(shown(world.secret(name)), data, "{name}");
+        assert_eq!(contents(world.secret(name)), data, "{name}");
         assert!(world.events(name).contains(event), "{}", world.events(name));
     }
     assert_eq!(ready(&world.api.get(ES, "ns", "class").unwrap()), "- -");
@@ -138,11 +147,13 @@ async fn each_interval_generates_once_and_old_credentials_are_revoked_after_the_
     let tokens = Tokens::install(&mut world);
     world.api.put("tokens", "default", "t", json!({"spec": {}}));
     world.api.put(ES, "default", "my-es", generated("Token", "t", "10m"));
+
     let operator = world.start("operator", |_| {}).await;
     let metadata = &world.api.all(STATES)[0]["metadata"];
     let owner_key = &metadata["labels"]["generators.external-secrets.io/owner-key"];
     assert_eq!(owner_key, "9915f96d753b27b8e9efddd3a0d8653f0950199e3e1da6e83e967b73");
     assert!(metadata["name"].as_str().unwrap().starts_with("gen-externalsecret-my-es-"));
+
     // Each refresh comes up to a tenth of the interval early.
     world.pass(seconds(1080)).await;
     while tokens.0.lock().issued < 3 {
@@ -152,6 +163,7 @@ async fn each_interval_generates_once_and_old_credentials_are_revoked_after_the_
     assert_eq!(tokens.0.lock().live, [1, 2, 3]);
     world.pass(seconds(2)).await;
     assert_eq!(tokens.0.lock().live, [2, 3]);
+
     world.api.delete_namespace("default");
     world.pass(seconds(2)).await;
     assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (0, 0));
@@ -166,9 +178,11 @@ async fn an_unused_credential_is_revoked_even_if_the_first_attempt_fails() {
     let target = json!({"template": {"data": {"k": "{{ .absent }}"}}});
     world.api.put(ES, "ns", "es", with(generated("Token", "t", "1h"), "target", target));
     let operator = world.start("operator", |_| {}).await;
+
     world.api.delete_object(ES, "ns", "es");
     world.pass(seconds(5)).await;
     assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (1, 1));
+
     tokens.0.lock().cannot_revoke = false;
     world.pass(seconds(10)).await;
     assert_eq!((tokens.0.lock().live.len(), world.api.all(STATES).len()), (0, 0));

@@ -3,9 +3,11 @@
 use serde_json::{Value as Json, json};
 use sha3::{Digest as _, Sha3_224};
 
-use crate::world::{ES, SECRETS, World, encode, external_secret, generated, seconds, shown, with};
+use crate::world::{
+    ES, SECRETS, World, contents, encode, external_secret, generated, remote_key, seconds, with,
+};
 
-/// A Secret with the hash that ESO gives its data.
+/// Builds a Secret as ESO writes it, with its label and the hash of its data.
 fn secret_of_eso() -> Json {
     json!({"data": {"foo": encode("value1"), "bar": encode("value2")}, "metadata": {
         "labels": {"reconcile.external-secrets.io/managed": "true"},
@@ -29,10 +31,12 @@ async fn a_takeover_regenerates_no_password() {
         world.api.put(ES, "ns", "es", object.clone());
         world.api.put(SECRETS, "ns", "es", secret_of_eso());
         let before = world.api.get(SECRETS, "ns", "es");
+
         let operator = world.start("operator", |_| {}).await;
         world.pass(seconds(3000)).await;
         assert_eq!(world.api.get(SECRETS, "ns", "es"), before, "{policy} {interval}");
         assert_eq!(world.api.get(ES, "ns", "es").unwrap()["status"], object["status"]);
+
         world.pass(seconds(600)).await;
         assert_eq!(world.secret("es").unwrap().contains_key("password"), interval == "1h");
         operator.end().await;
@@ -44,10 +48,12 @@ async fn the_synced_version_covers_the_source_versions_as_eso_expects() {
     let world = World::new();
     world.remote.set("k", "v");
     world.store("s", json!({}));
-    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k@7"]));
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &[remote_key("k").version("7")]));
+
     for _ in 0..2 {
         world.start("operator", |_| {}).await.end().await;
     }
+
     let hash = Sha3_224::digest(r#"{annotations:map[coffer.dev/source-versions:{"k":"7"}] labels:map[]}"#);
     let synced = format!("1-{}", data_encoding::HEXLOWER.encode(&hash));
     assert_eq!(world.api.get(ES, "ns", "es").unwrap()["status"]["syncedResourceVersion"], synced);
@@ -56,7 +62,8 @@ async fn the_synced_version_covers_the_source_versions_as_eso_expects() {
 
 #[tokio::test]
 async fn a_secret_keeps_the_unhashed_field_manager_of_eso_0_16() {
-    let (world, name) = (World::new(), "a".repeat(28));
+    let world = World::new();
+    let name = "a".repeat(28);
     world.remote.set("k", "v");
     world.store("s", json!({}));
     let mut secret = secret_of_eso();
@@ -68,10 +75,16 @@ async fn a_secret_keeps_the_unhashed_field_manager_of_eso_0_16() {
         ES,
         "ns",
         &name,
-        with(external_secret("s", "1h", &["k=k"]), "target", json!({"creationPolicy": "Merge"})),
+        with(external_secret("s", "1h", &[remote_key("k")]), "target", json!({"creationPolicy": "Merge"})),
     );
+
     world.start("operator", |_| {}).await.end().await;
-    assert_eq!(shown(world.secret(&name)), "bar=value2 k=v");
-    let write = world.api.take().into_iter().find(|seen| seen.writes() && seen.place.0 == SECRETS).unwrap();
+    assert_eq!(contents(world.secret(&name)), "bar=value2 k=v");
+    let write = world
+        .api
+        .take_requests()
+        .into_iter()
+        .find(|request| request.writes() && request.location.plural == SECRETS)
+        .unwrap();
     assert!(write.query.ends_with(&name), "{}", write.query);
 }

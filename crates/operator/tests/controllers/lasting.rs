@@ -5,9 +5,9 @@ use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
 use crate::target_world::{
-    SYNCED, config_map, delete_orphaning, message, object, once, password, reading, rotating, setting, state,
+    SYNCED, config_map, delete_orphaning, fixture, message, object, once, password, reading, rotating, state,
 };
-use crate::world::{ES, SECRETS, encode, generated, seconds, shown, with};
+use crate::world::{ES, SECRETS, contents, encode, generated, seconds, with};
 
 #[tokio::test]
 async fn a_repair_does_not_replace_a_password_that_upstream_generated() {
@@ -18,14 +18,16 @@ async fn a_repair_does_not_replace_a_password_that_upstream_generated() {
         (|secret| secret["data"] = json!({}), SYNCED, false),
     ];
     for (edit, expected, kept) in edits {
-        let world = setting();
+        let world = fixture();
         let template = json!({"mergePolicy": "Merge", "data": {"user": "app"}});
         world.api.put(ES, "ns", "es", password(json!({"template": template})));
         world.start("operator", |_| {}).await.end().await;
         let before = world.secret("es").unwrap()["password"].clone();
+
         crate::target_world::strip_records(&world, "es");
         world.api.edit(SECRETS, "ns", "es", edit);
         world.start("operator", |_| {}).await.end().await;
+
         let after = world.secret("es").unwrap()["password"].clone();
         assert_eq!((state(&world, "es").as_str(), after == before, after.len()), (expected, kept, 24));
     }
@@ -44,14 +46,16 @@ async fn a_password_stays_with_its_key_when_entries_move() {
         (&["admin"], "es.replaced", "db"),
         (&["database", "admin"], "es", "database"),
     ] {
-        let world = setting();
+        let world = fixture();
         let object = password(json!({"template": {"mergePolicy": "Merge", "data": {"user": "app"}}}));
         world.api.put(ES, "ns", "es", with(object, "dataFrom", entries(&["db", "admin"])));
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("es").unwrap();
+
         world.api.edit(ES, "ns", "es", |es| es["spec"]["dataFrom"] = entries(edited));
         world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["user"] = encode("x").into());
         world.pass(seconds(5)).await;
+
         let after = world.secret("es").unwrap();
         assert!(after["admin"] == before["admin"], "{edited:?}");
         assert!(world.secret(holder).unwrap()[key] == before["db"], "{edited:?}");
@@ -62,16 +66,18 @@ async fn a_password_stays_with_its_key_when_entries_move() {
 
 #[tokio::test]
 async fn a_random_value_of_a_template_lasts_like_a_generated_one() {
-    let world = setting();
+    let world = fixture();
     let template = json!({"mergePolicy": "Merge", "data": {"salt": "{{ randAlphaNum 16 }}"}});
     let object = once(reading(json!({"template": template})));
     world.api.put(ES, "ns", "es", object.clone());
     let operator = world.start("operator", |_| {}).await;
     let before = world.secret("es").unwrap()["salt"].clone();
+
     delete_orphaning(&world, "es", "es").await;
     world.api.put(ES, "ns", "es", object);
     world.pass(seconds(5)).await;
     assert_eq!(state(&world, "es"), SYNCED);
+
     world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
     world.pass(seconds(5)).await;
     assert!(world.secret("es").unwrap()["salt"] == before);
@@ -82,7 +88,7 @@ async fn a_random_value_of_a_template_lasts_like_a_generated_one() {
 #[tokio::test]
 async fn a_backup_does_not_bring_back_a_revoked_token() {
     for creation in ["Owner", "Orphan"] {
-        let mut world = setting();
+        let mut world = fixture();
         let tokens = Tokens::install(&mut world);
         world.api.put(
             ES,
@@ -93,11 +99,13 @@ async fn a_backup_does_not_bring_back_a_revoked_token() {
         let operator = world.start("operator", |_| {}).await;
         let backup = world.api.get(SECRETS, "ns", "es").unwrap();
         world.pass(seconds(3 * 3600 + 600)).await;
+
         world.api.edit(SECRETS, "ns", "es", |secret| {
             secret["data"] = backup["data"].clone();
             secret["metadata"]["annotations"] = backup["metadata"]["annotations"].clone();
         });
         world.settle().await;
+
         let token: u64 = world.secret("es").unwrap()["token"].parse().unwrap();
         assert!(tokens.0.lock().live.contains(&token), "{creation} {token}");
         operator.end().await;
@@ -106,11 +114,12 @@ async fn a_backup_does_not_bring_back_a_revoked_token() {
 
 #[tokio::test]
 async fn a_random_value_of_a_template_outlasts_the_loss_of_the_metadata() {
-    let world = setting();
+    let world = fixture();
     let template = json!({"data": {"salt": "{{ randAlphaNum 16 }}"}});
     world.api.put(ES, "ns", "es", once(reading(json!({"template": template}))));
     let operator = world.start("operator", |_| {}).await;
     let before = world.secret("es");
+
     world.api.edit(SECRETS, "ns", "es", |secret| {
         secret["metadata"]["labels"] = json!({});
         secret["metadata"]["annotations"] = json!({});
@@ -123,7 +132,7 @@ async fn a_random_value_of_a_template_outlasts_the_loss_of_the_metadata() {
 
 #[tokio::test]
 async fn a_removed_generator_loses_no_password_at_a_later_repair() {
-    let world = setting();
+    let world = fixture();
     let plain = once(reading(json!({})));
     world.api.put(
         ES,
@@ -133,18 +142,19 @@ async fn a_removed_generator_loses_no_password_at_a_later_repair() {
     );
     let operator = world.start("operator", |_| {}).await;
     let before = world.secret("es").unwrap()["password"].clone();
+
     world.api.edit(ES, "ns", "es", |es| es["spec"] = plain["spec"].clone());
     world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
     world.pass(seconds(5)).await;
     assert!(world.secret("es.replaced").unwrap()["password"] == before);
-    assert_eq!((shown(world.secret("es")).as_str(), state(&world, "es").as_str()), ("k=v", SYNCED));
+    assert_eq!((contents(world.secret("es")).as_str(), state(&world, "es").as_str()), ("k=v", SYNCED));
     operator.end().await;
 }
 
 #[tokio::test]
 async fn a_generic_target_keeps_a_lasting_password_after_an_edit_or_a_lost_status() {
     for creation in ["Owner", "Orphan"] {
-        let mut world = setting();
+        let mut world = fixture();
         world.options.generic_targets = true;
         world.api.put(
             ES,
@@ -156,6 +166,7 @@ async fn a_generic_target_keeps_a_lasting_password_after_an_edit_or_a_lost_statu
         let value = || world.api.get("configmaps", "ns", "es").unwrap()["data"]["password"].clone();
         let before = value();
         assert!(before.is_string());
+
         if creation == "Owner" {
             world.api.edit("configmaps", "ns", "es", |target| target["data"]["user"] = "app".into());
         } else {
@@ -174,23 +185,28 @@ async fn a_generic_target_keeps_a_lasting_password_after_an_edit_or_a_lost_statu
 #[tokio::test]
 async fn a_restored_status_of_a_later_generation_is_no_edit() {
     for policy in ["OnChange", "Periodic"] {
-        let world = setting();
+        let world = fixture();
         world.api.put(ES, "ns", "es", with(rotating(json!({})), "refreshPolicy", json!(policy)));
         let operator = world.start("operator", |_| {}).await;
         world.api.edit(ES, "ns", "es", |es| es["spec"]["refreshInterval"] = "2h".into());
         world.pass(seconds(5)).await;
-        let (before, backup) = (world.secret("es"), object(&world, "es"));
+
+        let before = world.secret("es");
+        let backup = object(&world, "es");
         let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;
         operator.end().await;
+
         secret["metadata"]["ownerReferences"] = Json::Null;
         world.api.put(SECRETS, "ns", "es", secret);
         world.api.put(ES, "ns", "es", backup);
         let operator = world.start("operator", |_| {}).await;
         world.pass(seconds(5)).await;
+
         assert!(world.secret("es") == before, "{policy}");
         assert_eq!(state(&world, "es"), SYNCED, "{policy}");
+
         world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
         world.pass(seconds(5)).await;
         assert!(world.secret("es") != before, "{policy}");
@@ -201,7 +217,7 @@ async fn a_restored_status_of_a_later_generation_is_no_edit() {
 #[tokio::test]
 async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
     for policy in ["Periodic", "CreatedOnce"] {
-        let mut world = setting();
+        let mut world = fixture();
         let tokens = Tokens::install(&mut world);
         let mut es = with(generated("Token", "t", "1h"), "refreshPolicy", json!(policy));
         es["spec"]["dataFrom"]
@@ -213,17 +229,21 @@ async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
         }
         world.api.put(ES, "ns", "es", es);
         let operator = world.start("operator", |_| {}).await;
-        let (before, backup) = (world.secret("es").unwrap(), object(&world, "es"));
+
+        let before = world.secret("es").unwrap();
+        let backup = object(&world, "es");
         let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(61)).await;
         operator.end().await;
         assert!(tokens.0.lock().live.is_empty(), "{policy}");
+
         secret["metadata"]["ownerReferences"] = Json::Null;
         world.api.put(SECRETS, "ns", "es", secret);
         world.api.put(ES, "ns", "es", backup);
         let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
         assert!(!report.is_unchanged(), "{policy}");
+
         let operator = world.start("operator", |_| {}).await;
         world.pass(seconds(5)).await;
         let after = world.secret("es").unwrap();
@@ -233,7 +253,7 @@ async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
     }
 }
 
-/// Each with a token that no refresh replaces.
+/// Builds ExternalSecrets whose token no refresh can replace, because their target is immutable.
 fn with_irreplaceable_token() -> Vec<Json> {
     let immutable = with(generated("Token", "t", "24h"), "target", json!({"immutable": true}));
     ["Periodic", "CreatedOnce"].map(|it| with(immutable.clone(), "refreshPolicy", json!(it))).into()
@@ -243,23 +263,29 @@ fn with_irreplaceable_token() -> Vec<Json> {
 async fn a_restored_token_that_cannot_be_replaced_is_not_ready() {
     for (index, es) in with_irreplaceable_token().into_iter().enumerate() {
         for (has_status, is_vouched_for) in [(false, false), (false, true), (true, false), (true, true)] {
-            let (mut world, case) = (setting(), format!("{index} {has_status} {is_vouched_for}"));
+            let mut world = fixture();
+            let case = format!("{index} {has_status} {is_vouched_for}");
             Tokens::install(&mut world);
             world.api.put(ES, "ns", "es", es.clone());
             let mut operator = world.start("operator", |_| {}).await;
-            let (before, backup) = (world.secret("es"), object(&world, "es"));
+
+            let before = world.secret("es");
+            let backup = object(&world, "es");
             let mut secret = world.api.get(SECRETS, "ns", "es").unwrap();
             world.api.delete_object(ES, "ns", "es");
             world.pass_collecting(seconds(61)).await;
+
             secret["metadata"]["ownerReferences"] = Json::Null;
             world.api.put(SECRETS, "ns", "es", secret);
             world.api.put(ES, "ns", "es", if has_status { backup } else { es.clone() });
+
             for _ in 0..2 {
                 world.pass(seconds(600)).await;
                 assert_eq!(state(&world, "es"), "False TokenUnverified", "{case}");
                 operator.end().await;
                 operator = world.start("operator", |_| {}).await;
             }
+
             let uid = object(&world, "es")["metadata"]["uid"].clone();
             match is_vouched_for {
                 true => world.api.edit(SECRETS, "ns", "es", |it| {
@@ -278,19 +304,22 @@ async fn a_restored_token_that_cannot_be_replaced_is_not_ready() {
 #[tokio::test]
 async fn the_token_of_a_predecessor_is_ready_while_its_generator_state_exists() {
     for (index, mut es) in with_irreplaceable_token().into_iter().enumerate() {
-        let mut world = setting();
+        let mut world = fixture();
         let tokens = Tokens::install(&mut world);
         es["spec"]["target"]["creationPolicy"] = "Orphan".into();
         world.api.put(ES, "ns", "es", es.clone());
         let operator = world.start("operator", |_| {}).await;
+
         let outdated = json!({"entries": {"0": {"since": "2001-01-01T00:00:00Z", "state": "revoked"}}});
         world.api.edit(SECRETS, "ns", "es", |it| {
             it["metadata"]["annotations"][credentials::annotation("former")] = outdated.to_string().into();
         });
+
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(61)).await;
         world.api.put(ES, "ns", "es", es);
         world.pass(seconds(600)).await;
+
         assert_eq!(state(&world, "es"), SYNCED, "{index}");
         assert!(!message(&world, "es").contains("backup") && tokens.0.lock().live.contains(&1), "{index}");
         operator.end().await;
@@ -301,11 +330,12 @@ async fn the_token_of_a_predecessor_is_ready_while_its_generator_state_exists() 
 async fn an_edit_of_the_target_policies_keeps_a_password() {
     for policy in ["OnChange", "Periodic"] {
         for template in [Json::Null, json!({"data": {"encoded": "{{ b64enc .password }}"}})] {
-            let world = setting();
+            let world = fixture();
             let es = with(rotating(json!({"template": template})), "refreshPolicy", json!(policy));
             world.api.put(ES, "ns", "es", es);
             let operator = world.start("operator", |_| {}).await;
             let before = world.secret("es");
+
             for (field, value) in [
                 ("creationPolicy", "Orphan"),
                 ("creationPolicy", "None"),
@@ -324,6 +354,7 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
                 assert!(world.secret("es") == before, "{policy} {template} {value}");
                 assert_eq!(state(&world, "es"), SYNCED, "{policy} {template} {value}");
             }
+
             for name in
                 ["argocd.argoproj.io/tracking-id", "meta.helm.sh/release-name", "helm.sh/resource-policy"]
             {
@@ -331,6 +362,7 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
                 world.pass(seconds(5)).await;
                 assert!(world.secret("es") == before, "{policy} {template} {name}");
             }
+
             world.api.edit(ES, "ns", "es", |es| es["metadata"]["annotations"] = json!({"force-sync": "1"}));
             world.settle().await;
             assert!(world.secret("es") != before, "{policy} {template}");
@@ -341,7 +373,7 @@ async fn an_edit_of_the_target_policies_keeps_a_password() {
 
 #[tokio::test]
 async fn dropping_the_defaults_of_an_older_crd_keeps_a_password() {
-    let world = setting();
+    let world = fixture();
     world.store("s", json!({}));
     world.remote.set("k", "v");
     let entry = |remote: Json| json!([{"secretKey": "k", "remoteRef": remote}]);
@@ -350,6 +382,7 @@ async fn dropping_the_defaults_of_an_older_crd_keeps_a_password() {
     world.api.put(ES, "ns", "es", with(es, "secretStoreRef", json!({"name": "s"})));
     let operator = world.start("operator", |_| {}).await;
     let before = world.secret("es");
+
     world.api.edit(ES, "ns", "es", |es| es["spec"]["data"] = entry(json!({"key": "k"})));
     world.pass(seconds(5)).await;
     assert!(before.is_some() && world.secret("es") == before);
@@ -359,9 +392,10 @@ async fn dropping_the_defaults_of_an_older_crd_keeps_a_password() {
 
 #[tokio::test]
 async fn the_plan_shows_a_release_and_a_deletion() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", password(json!({})));
     world.start("operator", |_| {}).await.end().await;
+
     let plan = async || {
         let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
         json!([plan.items[0].verdict, plan.items[0].keys])
@@ -369,6 +403,7 @@ async fn the_plan_shows_a_release_and_a_deletion() {
     let policy = |name: &str| {
         world.api.edit(ES, "ns", "es", |it| it["spec"]["target"]["creationPolicy"] = name.into())
     };
+
     policy("Orphan");
     assert_eq!(plan().await, json!(["wouldChange", ["/ownerReferences"]]));
     policy("Owner");
@@ -379,14 +414,15 @@ async fn the_plan_shows_a_release_and_a_deletion() {
 
 #[tokio::test]
 async fn undoing_a_typo_in_the_name_of_the_target_revokes_no_token() {
-    let mut world = setting();
+    let mut world = fixture();
     let tokens = Tokens::install(&mut world);
     world.api.put(ES, "ns", "es", once(generated("Token", "t", "1h")));
     let operator = world.start("operator", |_| {}).await;
+
     for name in ["typo", "es"] {
         world.api.edit(ES, "ns", "es", |it| it["spec"]["target"] = json!({"name": name}));
         world.pass_collecting(seconds(600)).await;
     }
-    assert_eq!((tokens.0.lock().live.clone(), state(&world, "es").as_str()), (vec![1, 2, 3], SYNCED));
+    assert_eq!((tokens.live(), state(&world, "es").as_str()), (vec![1, 2, 3], SYNCED));
     operator.end().await;
 }

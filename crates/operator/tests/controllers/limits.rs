@@ -13,14 +13,17 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::lead::election;
-use crate::push_world::{PUSHES, Pushing, push_secret};
-use crate::world::{CLUSTER_STORES, ES, SECRETS, STORES, World, external_secret, seconds, shown, with};
+use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
+use crate::world::{
+    CLUSTER_STORES, ES, SECRETS, STORES, World, contents, external_secret, remote_key, seconds, with,
+};
 
-/// A store and an ExternalSecret, both called `name`, that read the key `k`.
+/// Creates a namespace with a store and an ExternalSecret, both called `name`, that read the key `k`. `remote`
+/// is the spec of the store's provider.
 fn tenant(world: &World, namespace: &str, name: &str, remote: serde_json::Value) {
     world.namespace(namespace, json!({}));
     world.api.put(STORES, namespace, name, json!({"spec": {"provider": {"remote": remote}}}));
-    world.api.put(ES, namespace, name, external_secret(name, "1h", &["k=k"]));
+    world.api.put(ES, namespace, name, external_secret(name, "1h", &[remote_key("k")]));
 }
 
 #[tokio::test]
@@ -28,12 +31,19 @@ async fn a_thousand_failing_objects_delay_no_retry_of_another_store() {
     let world = World::new();
     world.store("broken", json!({}));
     for index in 0..1000 {
-        world.api.put(ES, "ns", &format!("f{index}"), external_secret("broken", "1h", &["k=missing"]));
+        world.api.put(
+            ES,
+            "ns",
+            &format!("f{index}"),
+            external_secret("broken", "1h", &[remote_key("missing").as_key("k")]),
+        );
     }
     let operator = world.start("operator", |config| config.concurrent = 16).await;
+
     tenant(&world, "other", "late", json!({}));
     world.settle().await;
     assert_eq!(world.api.count(SECRETS, "other"), 0);
+
     world.remote.set("k", "v");
     world.pass(seconds(3)).await;
     assert_eq!(world.api.count(SECRETS, "other"), 1);
@@ -49,6 +59,7 @@ async fn calls_in_flight_are_limited_over_all_stores() {
         for index in 0..150 {
             tenant(&world, &format!("team-{index}"), "own", json!({"delay": 1}));
         }
+
         let operator = world.start("operator", |_| {}).await;
         assert_eq!(world.remote.calls(), expected);
         world.pass(seconds(15)).await;
@@ -64,11 +75,13 @@ async fn hundreds_of_dead_stores_in_a_few_namespaces_do_not_delay_another_namesp
     for index in 0..300 {
         tenant(&world, &format!("dead-{}", index % 3), &format!("s{index}"), json!({"hangs": true}));
     }
+
     let operator = world.start("operator", |_| {}).await;
     assert_eq!(world.remote.calls(), 64 + 32 + 3);
+
     tenant(&world, "ns", "alive", json!({}));
     world.settle().await;
-    assert_eq!(shown(world.secret("alive")), "k=v");
+    assert_eq!(contents(world.secret("alive")), "k=v");
     operator.end().await;
 }
 
@@ -80,11 +93,12 @@ async fn stores_that_are_known_to_be_slow_do_not_delay_a_healthy_one_in_any_numb
     }
     let operator = world.start("operator", |_| {}).await;
     world.pass(seconds(70)).await;
+
     world.store("alive", json!({}));
     world.remote.set("other", "v");
-    world.api.put(ES, "ns", "alive", external_secret("alive", "1h", &["k=other"]));
+    world.api.put(ES, "ns", "alive", external_secret("alive", "1h", &[remote_key("other").as_key("k")]));
     world.settle().await;
-    assert_eq!(shown(world.secret("alive")), "k=v");
+    assert_eq!(contents(world.secret("alive")), "k=v");
     crate::lead::stop(&world, operator).await;
 }
 
@@ -96,15 +110,20 @@ async fn client_qps_limits_requests_but_not_watches_or_the_lease() {
     for index in 0..50 {
         tenant(&world, &format!("team-{index}"), "own", json!({}));
     }
+
     let operator = world.start("operator", |config| config.leader_election = election("one")).await;
     assert!(operator.synced.is_cancelled());
     world.pass(seconds(20)).await;
-    let seen = world.api.take().into_iter();
-    let (lease, rest): (Vec<_>, Vec<_>) = seen.partition(|seen| seen.place.0 == "leases");
-    let renewals = lease.iter().filter(|seen| seen.method == Method::PUT).map(|seen| seen.at.as_secs());
+
+    let requests = world.api.take_requests().into_iter();
+    let (lease, rest): (Vec<_>, Vec<_>) = requests.partition(|request| request.location.plural == "leases");
+    let renewals =
+        lease.iter().filter(|request| request.method == Method::PUT).map(|request| request.at.as_secs());
     assert!(renewals.eq((2..=20).step_by(2)));
-    let limited = rest.iter().filter(|seen| seen.method != Method::GET || !seen.place.2.is_empty());
+    let limited =
+        rest.iter().filter(|request| request.method != Method::GET || !request.location.name.is_empty());
     assert_eq!(limited.count(), 10 + 5 * 20);
+
     world.pass(seconds(120)).await;
     assert_eq!(world.api.all(SECRETS).len(), 50);
     operator.end().await;
@@ -116,9 +135,11 @@ async fn intervals_below_a_second_count_as_a_second() {
     world.remote.set("k", "v");
     let store = json!({"spec": {"refreshInterval": "1ms", "provider": {"remote": {}}}});
     world.api.put(STORES, "ns", "s", store);
-    world.api.put(ES, "ns", "es", external_secret("s", "1ns", &["k=k"]));
+    world.api.put(ES, "ns", "es", external_secret("s", "1ns", &[remote_key("k")]));
+
     let operator = world.start("operator", |_| {}).await;
     world.pass(Duration::from_millis(10_500)).await;
+
     assert_eq!(world.remote.calls(), 11);
     let events = world.api.all("events");
     let validated = events.iter().find(|event| event["message"] == "store validated").unwrap();
@@ -132,20 +153,22 @@ async fn objects_that_were_created_together_refresh_apart_and_a_restart_refreshe
     world.store("s", json!({}));
     for index in 0..100 {
         world.remote.set(&format!("k{index}"), "v");
-        let object = external_secret("s", "1000s", &[&format!("k=k{index}")]);
+        let object = external_secret("s", "1000s", &[remote_key(&format!("k{index}")).as_key("k")]);
         world.api.put(ES, "ns", &format!("es-{index}"), object);
     }
+
     let first = world.start("first", |_| {}).await;
-    world.remote.take();
+    world.remote.take_calls();
     world.pass(seconds(899)).await;
     first.end().await;
     let second = world.start("second", |_| {}).await;
     world.pass(seconds(1)).await;
-    assert_eq!(world.remote.take(), []);
+    assert_eq!(world.remote.take_calls(), []);
+
     let mut reads = Vec::new();
     for _ in 0..10 {
         world.pass(Duration::from_millis(10_001)).await;
-        reads.push(world.remote.take().len());
+        reads.push(world.remote.take_calls().len());
     }
     assert!(reads.iter().sum::<usize>() == 100 && reads.iter().all(|count| *count < 25), "{reads:?}");
     second.end().await;
@@ -156,18 +179,20 @@ async fn pushes_have_the_same_floor_and_spread() {
     let pushing = Pushing::new();
     let world = &pushing.world;
     let every = |interval: &str, key: &str| {
-        with(push_secret(&[&format!("a>{key}")]), "refreshInterval", json!(interval))
+        with(push_secret(&[source_key("a").to(key)]), "refreshInterval", json!(interval))
     };
     for index in 0..20 {
         pushing.apply(&format!("p{index}"), every("1000s", &format!("k{index}"))).await;
     }
     pushing.apply("hot", every("1ns", "hot")).await;
+
     let (stop, task) = pushing.start().await;
     world.pass(Duration::from_millis(10_500)).await;
     let events = world.api.all("events");
     let synced =
         events.iter().find(|event| event["involvedObject"]["name"] == "hot" && event["reason"] == "Synced");
     assert_eq!(synced.unwrap()["count"], 11);
+
     pushing.delete("hot").await;
     let times = || -> BTreeSet<String> {
         world.api.all(PUSHES).iter().map(|object| object["status"]["refreshTime"].to_string()).collect()
@@ -191,8 +216,8 @@ async fn deleted_objects_of_every_kind_leave_no_metric_series() {
     let objects = [
         (STORES, "gone", "doomed", store.clone()),
         (CLUSTER_STORES, "", "doomed", store),
-        (ES, "gone", "doomed", external_secret("doomed", "1h", &["k=k"])),
-        (ES, "gone", "doomed-failing", external_secret("doomed", "1h", &["k=missing"])),
+        (ES, "gone", "doomed", external_secret("doomed", "1h", &[remote_key("k")])),
+        (ES, "gone", "doomed-failing", external_secret("doomed", "1h", &[remote_key("missing").as_key("k")])),
         ("pushsecrets", "gone", "doomed", json!({"spec": push})),
         (
             "clusterexternalsecrets",
@@ -210,6 +235,7 @@ async fn deleted_objects_of_every_kind_leave_no_metric_series() {
     for (plural, namespace, name, object) in objects {
         world.api.put(plural, namespace, name, object);
     }
+
     let metrics = Arc::<Registry>::default();
     let operator = world.start("operator", |config| config.metrics = metrics.clone()).await;
     let families = || {
@@ -220,6 +246,7 @@ async fn deleted_objects_of_every_kind_leave_no_metric_series() {
         families
     };
     assert_eq!(families().len(), 6 * 2 + 2, "{:?}", families());
+
     world.api.delete_namespace("gone");
     world.api.delete_namespace("");
     world.pass(seconds(5)).await;
@@ -238,6 +265,7 @@ async fn record_and_stop(world: &World, count: usize, message: &str) -> String {
             Reference { namespace: "ns".to_owned(), name: format!("es-{index}"), ..Reference::default() };
         recorder.record(&about, Severity::Normal, "Created", message);
     }
+
     let stop = CancellationToken::new();
     stop.cancel();
     let writer = tokio::spawn(writer.run(stop));

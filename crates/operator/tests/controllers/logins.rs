@@ -15,14 +15,15 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use crate::world::{
-    CLUSTER_STORES, ES, Operator, SECRETS, STORES, World, encode, external_secret, ready, seconds, shown,
+    CLUSTER_STORES, ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, ready,
+    remote_key, seconds,
 };
 
 const SYNCED: &str = "True SecretSynced";
 const FAILED: &str = "False SecretSyncedError";
 const VALIDATION_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A KV version 2 server. As in Vault, a token keeps the policies that its role had at the login.
+/// A simulated KV version 2 server. As in Vault, a token keeps the policies that its role had at the login.
 #[derive(Clone)]
 struct Vault {
     clock: SimClock,
@@ -91,13 +92,19 @@ impl Transport for Vault {
             let kind = ErrorKind::Certificate(CertificateFailure::UnknownIssuer);
             return Err(TransportError::new(kind, HttpsError::Unreachable("unknown issuer".to_owned())));
         }
-        let (path, delay) = (request.uri().path(), self.state.lock().delay);
+
+        let path = request.uri().path();
+        let delay = self.state.lock().delay;
         if path.contains("/data/") && !delay.is_zero() {
             self.clock.sleep(delay).await;
         }
-        let (mut state, mut headers) = (self.state.lock(), http::HeaderMap::new());
+
+        let mut state = self.state.lock();
+        let mut headers = http::HeaderMap::new();
         let is_busy = request.uri().host() == Some("busy.invalid");
-        state.busy_requests.extend(is_busy.then(|| self.clock.monotonic()));
+        if is_busy {
+            state.busy_requests.push(self.clock.monotonic());
+        }
         let token = request.headers().get("x-vault-token").map_or("", |token| token.to_str().unwrap());
         let (status, body) = if is_busy && state.throttled {
             headers.insert("retry-after", 30.into());
@@ -109,7 +116,7 @@ impl Transport for Vault {
     }
 }
 
-/// A world with the SecretStore `bao`, whose role may read `plum`.
+/// Creates a world with the SecretStore `bao`, whose role may read the key `plum`.
 fn world() -> (World, Arc<Mutex<State>>) {
     let mut world = World::new();
     let state = Arc::new(Mutex::new(State { role: Some(vec!["plum"]), ..State::default() }));
@@ -129,8 +136,9 @@ fn store(host: &str, auth: Json) -> Json {
     json!({"spec": {"provider": {"vault": spec}}})
 }
 
+/// Builds an ExternalSecret that reads `plum` from the ClusterSecretStore `all`.
 fn from_cluster_store(interval: &str) -> Json {
-    let mut object = external_secret("all", interval, &["k=plum#k"]);
+    let mut object = external_secret("all", interval, &[remote_key("plum").property("k").as_key("k")]);
     object["spec"]["secretStoreRef"]["kind"] = "ClusterSecretStore".into();
     object
 }
@@ -158,9 +166,15 @@ fn status(world: &World, plural: &str, name: &str) -> String {
 async fn a_denied_read_or_an_edit_of_the_store_logs_in_again() {
     let (world, vault) = world();
     for key in ["plum", "pear"] {
-        world.api.put(ES, "ns", key, external_secret("bao", "10s", &[&format!("k={key}#k")]));
+        world.api.put(
+            ES,
+            "ns",
+            key,
+            external_secret("bao", "10s", &[remote_key(key).property("k").as_key("k")]),
+        );
     }
     let operator = start(&world, VALIDATION_INTERVAL).await;
+
     vault.lock().role = Some(vec!["plum", "pear"]);
     world.pass(seconds(269)).await;
     assert_eq!((status(&world, ES, "pear").as_str(), vault.lock().logins), (FAILED, 1));
@@ -174,6 +188,7 @@ async fn a_denied_read_or_an_edit_of_the_store_logs_in_again() {
     assert_eq!(status(&world, STORES, "bao"), "False InvalidProviderConfig");
     world.pass(seconds(11)).await;
     assert_eq!(status(&world, ES, "plum"), FAILED);
+
     operator.end().await;
     assert!(vault.lock().tokens.is_empty(), "no token outlives the operator");
 }
@@ -184,6 +199,7 @@ async fn validations_keep_a_login_until_it_stops_working() {
     let operator = start(&world, VALIDATION_INTERVAL).await;
     world.pass(seconds(2000)).await;
     assert_eq!(vault.lock().logins, 1);
+
     for (role, expected) in [(Some(vec![]), "True Valid"), (None, "False InvalidProviderConfig")] {
         vault.lock().tokens.clear();
         vault.lock().role = role;
@@ -197,13 +213,25 @@ async fn validations_keep_a_login_until_it_stops_working() {
 async fn a_requested_refresh_does_not_wait_for_the_old_status_of_its_store() {
     let (world, vault) = world();
     let operator = start(&world, VALIDATION_INTERVAL).await;
-    world.api.put(ES, "ns", "requested", external_secret("bao", "1h", &["k=plum#k"]));
+    world.api.put(
+        ES,
+        "ns",
+        "requested",
+        external_secret("bao", "1h", &[remote_key("plum").property("k").as_key("k")]),
+    );
     world.settle().await;
+
     let role = vault.lock().role.take();
     force_sync(&world, STORES, "bao");
     world.settle().await;
-    world.api.put(ES, "ns", "waiting", external_secret("bao", "1h", &["k=plum#k"]));
+    world.api.put(
+        ES,
+        "ns",
+        "waiting",
+        external_secret("bao", "1h", &[remote_key("plum").property("k").as_key("k")]),
+    );
     world.pass(seconds(150)).await;
+
     vault.lock().role = role;
     world.api.edit(ES, "ns", "waiting", |object| object["metadata"]["labels"] = json!({"chart": "2"}));
     world.settle().await;
@@ -227,12 +255,18 @@ async fn a_rejected_certificate_makes_the_store_read_its_ca_again() {
         world.api.put("configmaps", "ns", "ca", json!({"data": {"ca": pem}}));
         vault.lock().authority = Some(pem.into_bytes());
     };
+
     renew();
     world.api.edit(STORES, "ns", "bao", |store| {
         store["spec"]["provider"]["vault"]["caProvider"] =
             json!({"type": "ConfigMap", "name": "ca", "key": "ca"});
     });
-    world.api.put(ES, "ns", "plum", external_secret("bao", "10s", &["k=plum#k"]));
+    world.api.put(
+        ES,
+        "ns",
+        "plum",
+        external_secret("bao", "10s", &[remote_key("plum").property("k").as_key("k")]),
+    );
     let operator = start(&world, VALIDATION_INTERVAL).await;
     assert_eq!(status(&world, ES, "plum"), SYNCED);
 
@@ -248,10 +282,16 @@ async fn a_force_sync_logs_in_again_and_many_share_one_login() {
     let (world, vault) = world();
     let names: Vec<_> = (0..200).map(|index| format!("es-{index}")).collect();
     for name in &names {
-        world.api.put(ES, "ns", name, external_secret("bao", "1h", &["k=plum#k"]));
+        world.api.put(
+            ES,
+            "ns",
+            name,
+            external_secret("bao", "1h", &[remote_key("plum").property("k").as_key("k")]),
+        );
     }
     let operator = start(&world, VALIDATION_INTERVAL).await;
     assert_eq!(vault.lock().logins, 1);
+
     for (role, expected, logins) in [(Some(vec!["plum"]), SYNCED, 2), (None, FAILED, 3)] {
         world.pass(seconds(10)).await;
         vault.lock().role = role;
@@ -266,8 +306,14 @@ async fn a_force_sync_logs_in_again_and_many_share_one_login() {
 #[tokio::test]
 async fn a_login_is_replaced_hourly_without_validations() {
     let (world, vault) = world();
-    world.api.put(ES, "ns", "plum", external_secret("bao", "10m", &["k=plum#k"]));
+    world.api.put(
+        ES,
+        "ns",
+        "plum",
+        external_secret("bao", "10m", &[remote_key("plum").property("k").as_key("k")]),
+    );
     let operator = start(&world, seconds(100_000)).await;
+
     vault.lock().role = None;
     world.pass(seconds(3500)).await;
     assert_eq!(status(&world, ES, "plum"), SYNCED);
@@ -285,6 +331,7 @@ async fn a_deleted_service_account_is_noticed_after_ten_minutes() {
     world.api.put(ES, "ns", "es", from_cluster_store("10s"));
     let operator = start(&world, VALIDATION_INTERVAL).await;
     assert_eq!(status(&world, ES, "es"), SYNCED);
+
     let delete = http::Request::delete("/api/v1/namespaces/ns/serviceaccounts/sa").body(b"{}".to_vec());
     world.api.client("person").request_text(delete.unwrap()).await.unwrap();
     world.pass(seconds(630)).await;
@@ -301,6 +348,7 @@ async fn the_login_of_a_namespace_that_no_longer_uses_the_store_is_closed() {
     world.api.put(ES, "other", "es", from_cluster_store("1h"));
     let operator = start(&world, VALIDATION_INTERVAL).await;
     assert_eq!(vault.lock().tokens.len(), 2);
+
     world.api.delete_namespace("other");
     world.pass(seconds(4000)).await;
     assert_eq!(vault.lock().tokens.len(), 1, "only the SecretStore is logged in");
@@ -311,11 +359,24 @@ async fn the_login_of_a_namespace_that_no_longer_uses_the_store_is_closed() {
 async fn a_new_login_during_a_sync_breaks_neither_its_reads_nor_its_source_versions() {
     let (world, vault) = world();
     vault.lock().delay = seconds(100);
-    world.api.put(ES, "ns", "es", external_secret("bao", "1h", &["a=plum#k@1", "b=plum#k"]));
+    world.api.put(
+        ES,
+        "ns",
+        "es",
+        external_secret(
+            "bao",
+            "1h",
+            &[
+                remote_key("plum").property("k").version("1").as_key("a"),
+                remote_key("plum").property("k").as_key("b"),
+            ],
+        ),
+    );
     let operator = start(&world, seconds(100_000)).await;
+
     force_sync(&world, STORES, "bao");
     world.pass(seconds(210)).await;
-    assert_eq!((shown(world.secret("es")).as_str(), vault.lock().logins), ("a=plum b=plum", 2));
+    assert_eq!((contents(world.secret("es")).as_str(), vault.lock().logins), ("a=plum b=plum", 2));
     let annotations = &world.api.get(ES, "ns", "es").unwrap()["metadata"]["annotations"];
     assert_eq!(annotations["coffer.dev/source-versions"], r#"{"plum":"2"}"#);
     operator.end().await;
@@ -326,21 +387,35 @@ async fn retry_after_pauses_one_store_and_no_other() {
     let (world, vault) = world();
     world.api.put(STORES, "ns", "busy", store("busy.invalid", app_role()));
     let operator = start(&world, VALIDATION_INTERVAL).await;
+
     vault.lock().throttled = true;
     vault.lock().busy_requests.clear();
     let began = world.clock.monotonic();
     for index in 0..10 {
         let name = format!("k{index}");
-        world.api.put(ES, "ns", &name, external_secret("busy", "1h", &[&format!("k={name}#k")]));
+        world.api.put(
+            ES,
+            "ns",
+            &name,
+            external_secret("busy", "1h", &[remote_key(&name).property("k").as_key("k")]),
+        );
     }
     world.pass(seconds(6)).await;
+
     // Not even a new login ends the pause.
     force_sync(&world, STORES, "busy");
-    world.api.put(ES, "ns", "other", external_secret("bao", "1h", &["k=plum#k"]));
+    world.api.put(
+        ES,
+        "ns",
+        "other",
+        external_secret("bao", "1h", &[remote_key("plum").property("k").as_key("k")]),
+    );
     world.settle().await;
     assert_eq!(status(&world, ES, "other"), SYNCED);
+
     world.pass(seconds(23)).await;
     assert_eq!(vault.lock().busy_requests, [began]);
+
     vault.lock().throttled = false;
     world.pass(seconds(60)).await;
     assert_eq!(status(&world, STORES, "busy"), "True Valid");
@@ -370,10 +445,12 @@ async fn retry_after_pauses_one_namespace_of_a_cluster_store_and_no_other() {
     world.api.put(SECRETS, "other", "login", json!({"data": {"token": encode("secret-id")}}));
     world.api.put(CLUSTER_STORES, "", "all", store("busy.invalid", app_role()));
     let operator = start(&world, VALIDATION_INTERVAL).await;
+
     vault.lock().throttled = true;
     world.api.put(ES, "other", "es", from_cluster_store("1h"));
     world.settle().await;
     assert!(!vault.lock().busy_requests.is_empty());
+
     vault.lock().throttled = false;
     world.api.put(ES, "ns", "es", from_cluster_store("1h"));
     world.settle().await;

@@ -3,9 +3,10 @@
 use serde_json::{Value as Json, json};
 
 use crate::successors::replace_old;
-use crate::target_world::{SYNCED, config_map, delete_orphaning, once, owners, setting, state};
-use crate::world::{ES, SECRETS, World, encode, external_secret, generated, seconds, with};
+use crate::target_world::{SYNCED, config_map, delete_orphaning, fixture, once, owners, state};
+use crate::world::{ES, SECRETS, World, encode, external_secret, generated, remote_key, seconds, with};
 
+/// Builds an ExternalSecret that generates a password into the Secret `t` once a year.
 fn yearly(generator: &str) -> Json {
     with(generated("Password", generator, "8760h"), "target", json!({"name": "t"}))
 }
@@ -14,11 +15,13 @@ fn on_change(object: Json) -> Json {
     with(object, "refreshPolicy", json!("OnChange"))
 }
 
+/// Sets one field of an ExternalSecret's `spec.target`.
 fn targeting(mut object: Json, field: &str, value: Json) -> Json {
     object["spec"]["target"][field] = value;
     object
 }
 
+/// Gives an ExternalSecret a template that delivers the password only in base64.
 fn encoding(object: Json) -> Json {
     targeting(object, "template", json!({"data": {"auth": "{{ b64enc .password }}"}}))
 }
@@ -32,7 +35,7 @@ async fn force_sync(world: &World, value: &str) {
     edit(world, |es| es["metadata"]["annotations"]["force-sync"] = value.into()).await;
 }
 
-/// What `kubectl apply` does with `backup`.
+/// Applies `backup` over the Secret `t`, as `kubectl apply` does.
 async fn restore(world: &World, backup: &Json) {
     world.api.edit(SECRETS, "ns", "t", |secret| {
         secret["data"] = backup["data"].clone();
@@ -43,7 +46,8 @@ async fn restore(world: &World, backup: &Json) {
     world.pass(seconds(5)).await;
 }
 
-/// Only the `force-sync` at the end may change the values.
+/// Asserts that edits of labels, tracking annotations and the creation policy keep the values of `t`, and that
+/// a `force-sync` replaces them.
 async fn outlasts_harmless_edits(world: &World, case: &str) {
     let before = world.secret("t");
     let edits: [fn(&mut Json); 3] = [
@@ -51,6 +55,7 @@ async fn outlasts_harmless_edits(world: &World, case: &str) {
         |es| es["metadata"]["annotations"]["argocd.argoproj.io/tracking-id"] = "x".into(),
         |es| es["spec"]["target"]["creationPolicy"] = "Orphan".into(),
     ];
+
     for (index, change) in edits.into_iter().enumerate() {
         edit(world, change).await;
         assert_eq!(
@@ -59,6 +64,7 @@ async fn outlasts_harmless_edits(world: &World, case: &str) {
             "{case} {index}"
         );
     }
+
     force_sync(world, "last").await;
     assert!(world.secret("t") != before, "{case}");
 }
@@ -71,13 +77,16 @@ async fn a_restored_password_outlasts_harmless_edits() {
             if loss == "due" && es["spec"]["refreshPolicy"] == "OnChange" {
                 continue;
             }
-            let (world, case) = (setting(), format!("{loss} {es}"));
+            let world = fixture();
+            let case = format!("{loss} {es}");
             let name = if loss == "rename" { "old" } else { "es" };
             let interval = if loss == "due" { "2h" } else { "8760h" };
             world.api.put(ES, "ns", name, with(es.clone(), "refreshInterval", json!(interval)));
             let operator = world.start("operator", |_| {}).await;
-            let (before, backup) = (world.secret("t"), world.api.get(SECRETS, "ns", "t").unwrap());
+            let before = world.secret("t");
+            let backup = world.api.get(SECRETS, "ns", "t").unwrap();
             world.pass(seconds(60)).await;
+
             match loss {
                 "force-sync" => force_sync(&world, "first").await,
                 "due" => world.pass(seconds(7200)).await,
@@ -96,10 +105,12 @@ async fn a_restored_password_outlasts_harmless_edits() {
                 }
             }
             assert!(world.secret("t") != before, "{case}");
+
             restore(&world, &backup).await;
             operator.end().await;
             let operator = world.start("operator", |_| {}).await;
             assert!(world.secret("t") == before, "{case}");
+
             outlasts_harmless_edits(&world, &case).await;
             operator.end().await;
         }
@@ -109,14 +120,17 @@ async fn a_restored_password_outlasts_harmless_edits() {
 #[tokio::test]
 async fn a_restored_password_outlasts_undoing_the_edit_that_replaced_it() {
     for es in [yearly("p"), on_change(yearly("p"))] {
-        let world = setting();
+        let world = fixture();
         world.api.put(ES, "ns", "es", es.clone());
         let operator = world.start("operator", |_| {}).await;
-        let (before, backup) = (world.secret("t"), world.api.get(SECRETS, "ns", "t").unwrap());
+        let before = world.secret("t");
+        let backup = world.api.get(SECRETS, "ns", "t").unwrap();
+
         edit(&world, |es| es["spec"]["target"]["template"] = json!({"data": {"pw": "{{ .password }}"}}))
             .await;
         restore(&world, &backup).await;
         edit(&world, |it| it["spec"] = es["spec"].clone()).await;
+
         assert!(world.secret("t") == before, "{es}");
         outlasts_harmless_edits(&world, &es.to_string()).await;
         operator.end().await;
@@ -126,14 +140,17 @@ async fn a_restored_password_outlasts_undoing_the_edit_that_replaced_it() {
 #[tokio::test]
 async fn an_inherited_encoded_password_outlasts_harmless_edits() {
     for name in ["es", "old"] {
-        let (world, es) = (setting(), encoding(targeting(yearly("p"), "creationPolicy", json!("Orphan"))));
+        let world = fixture();
+        let es = encoding(targeting(yearly("p"), "creationPolicy", json!("Orphan")));
         world.api.put(ES, "ns", name, es.clone());
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("t");
+
         delete_orphaning(&world, name, "t").await;
         world.api.put(ES, "ns", "es", es);
         world.pass(seconds(5)).await;
         assert!(world.secret("t") == before, "{name}");
+
         outlasts_harmless_edits(&world, name).await;
         operator.end().await;
     }
@@ -142,7 +159,11 @@ async fn an_inherited_encoded_password_outlasts_harmless_edits() {
 #[tokio::test]
 async fn a_hand_over_keeps_or_copies_a_password() {
     let typed = |object| targeting(object, "template", json!({"type": "kubernetes.io/basic-auth"}));
-    let stored = with(external_secret("s", "1h", &["password=k"]), "target", json!({"name": "t"}));
+    let stored = with(
+        external_secret("s", "1h", &[remote_key("k").as_key("password")]),
+        "target",
+        json!({"name": "t"}),
+    );
     for (new, holder) in [
         (yearly("p"), "t"),
         (once(yearly("p")), "t"),
@@ -154,11 +175,12 @@ async fn a_hand_over_keeps_or_copies_a_password() {
         (targeting(yearly("q"), "creationPolicy", json!("CreateOrMerge")), "t.replaced"),
         (stored, "t.replaced"),
     ] {
-        let world = setting();
+        let world = fixture();
         world.api.put("passwords", "ns", "q", json!({"spec": {"length": 24}}));
         world.api.put(ES, "ns", "old", yearly("p"));
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("t");
+
         replace_old(&world, new.clone()).await;
         assert_eq!((state(&world, "es").as_str(), world.secret(holder) == before), (SYNCED, true), "{new}");
         if new == yearly("p") {
@@ -172,15 +194,17 @@ async fn a_hand_over_keeps_or_copies_a_password() {
 #[tokio::test]
 async fn an_edit_of_the_sync_windows_replaces_no_password() {
     for es in [yearly("p"), encoding(yearly("p"))] {
-        let world = setting();
+        let world = fixture();
         world.api.put(ES, "ns", "es", es.clone());
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("t");
+
         let windows = |it: &str| json!({"kind": "allow", "windows": [{"schedule": it, "duration": "1h"}]});
         for windows in [windows("0 3 * * *"), windows("0 9 * * *"), Json::Null] {
             edit(&world, |es| es["spec"]["syncWindows"] = windows).await;
             assert_eq!((state(&world, "es").as_str(), world.secret("t") == before), (SYNCED, true), "{es}");
         }
+
         outlasts_harmless_edits(&world, &es.to_string()).await;
         operator.end().await;
     }
@@ -196,10 +220,11 @@ async fn the_metadata_of_a_template_is_applied_without_a_new_password() {
         on_change(encoding(yearly("p"))),
         merging,
     ] {
-        let world = setting();
+        let world = fixture();
         world.api.put(ES, "ns", "es", es.clone());
         let operator = world.start("operator", |_| {}).await;
         let before = world.secret("t");
+
         world.api.edit(SECRETS, "ns", "t", |it| it["metadata"]["labels"]["foreign"] = "x".into());
         for version in [Some("app-1.0.0"), Some("app-1.0.1"), None, Some("app-2")] {
             let mut spec = es["spec"].clone();
@@ -214,6 +239,7 @@ async fn the_metadata_of_a_template_is_applied_without_a_new_password() {
             let shown = ["labels", "annotations"].map(|it| metadata[it]["helm.sh/chart"].as_str());
             assert_eq!((shown, metadata["labels"]["foreign"].as_str()), ([version; 2], Some("x")), "{case}");
         }
+
         outlasts_harmless_edits(&world, &es.to_string()).await;
         operator.end().await;
     }
@@ -221,14 +247,17 @@ async fn the_metadata_of_a_template_is_applied_without_a_new_password() {
 
 #[tokio::test]
 async fn an_annotation_that_is_rendered_from_an_encoded_password_stays_true() {
-    let (world, mut es) = (setting(), encoding(yearly("p")));
+    let world = fixture();
+    let mut es = encoding(yearly("p"));
     es["spec"]["target"]["template"]["metadata"]["annotations"] = json!({"length": "{{ len .password }}"});
     world.api.put(ES, "ns", "es", es);
     let operator = world.start("operator", |_| {}).await;
     let length = || world.api.get(SECRETS, "ns", "t").unwrap()["metadata"]["annotations"]["length"].clone();
     let before = (world.secret("t"), length());
+
     edit(&world, |es| es["spec"]["target"]["template"]["metadata"]["labels"] = json!({"chart": "2"})).await;
     assert!((world.secret("t"), length()) == before);
+
     edit(&world, |es| {
         es["spec"]["target"]["template"]["metadata"]["annotations"]["length"] = "{{ len .password }}!".into();
     })
@@ -240,11 +269,12 @@ async fn an_annotation_that_is_rendered_from_an_encoded_password_stays_true() {
 #[tokio::test]
 async fn a_corrected_target_name_brings_no_stray_password() {
     for is_handed_over in [true, false] {
-        let world = setting();
+        let world = fixture();
         world.api.put(ES, "ns", "old", yearly("p"));
         world.api.put(ES, "ns", "es", targeting(yearly("p"), "name", json!("stray")));
         let operator = world.start("operator", |_| {}).await;
         let before = (world.secret("t"), world.secret("stray"));
+
         if !is_handed_over {
             delete_orphaning(&world, "old", "t").await;
         }
@@ -253,6 +283,7 @@ async fn a_corrected_target_name_brings_no_stray_password() {
             world.api.delete_object(ES, "ns", "old");
         }
         world.pass_collecting(seconds(600)).await;
+
         assert!((world.secret("t"), world.secret("stray.replaced")) == before, "{is_handed_over}");
         assert_eq!(state(&world, "es"), SYNCED);
         operator.end().await;
@@ -262,7 +293,7 @@ async fn a_corrected_target_name_brings_no_stray_password() {
 #[tokio::test]
 async fn an_edited_password_stays_until_a_new_one_is_requested() {
     for target in [json!({"name": "t"}), json!({"name": "t", "manifest": config_map()})] {
-        let mut world = setting();
+        let mut world = fixture();
         world.options.generic_targets = true;
         let (plural, text) = if target["manifest"].is_null() {
             (SECRETS, encode("restored"))
@@ -272,12 +303,15 @@ async fn an_edited_password_stays_until_a_new_one_is_requested() {
         world.api.put(ES, "ns", "es", with(yearly("p"), "target", target));
         let operator = world.start("operator", |_| {}).await;
         let value = || world.api.get(plural, "ns", "t").unwrap()["data"]["password"].clone();
-        let (generated, is_ready) = (value(), || state(&world, "es").starts_with("True"));
+        let generated = value();
+        let is_ready = || state(&world, "es").starts_with("True");
+
         for edited in [json!(text), generated, json!(text)] {
             world.api.edit(plural, "ns", "t", |it| it["data"]["password"] = edited.clone());
             world.pass(seconds(600)).await;
             assert_eq!((is_ready(), value() == edited), (true, true), "{plural}");
         }
+
         force_sync(&world, "1").await;
         assert_eq!((is_ready(), value() == text), (true, false), "{plural}");
         operator.end().await;
@@ -292,12 +326,13 @@ async fn a_manifest_that_drops_or_replaces_a_password_brings_no_new_one() {
         it["metadata"]["annotations"] = json!({});
     };
     for (change, is_put_back) in [(drop, true), (replace, false)] {
-        let world = setting();
+        let world = fixture();
 
         world.api.put(ES, "ns", "es", yearly("p"));
         let operator = world.start("operator", |_| {}).await;
         let password = || world.secret("t").unwrap().remove("password");
         let kept = if is_put_back { password() } else { Some("restored".to_owned()) };
+
         world.api.edit(SECRETS, "ns", "t", change);
         world.pass(seconds(600)).await;
         assert_eq!((state(&world, "es").as_str(), password() == kept), (SYNCED, true));
@@ -307,15 +342,18 @@ async fn a_manifest_that_drops_or_replaces_a_password_brings_no_new_one() {
 
 #[tokio::test]
 async fn a_merge_target_that_is_created_again_gets_a_new_password() {
-    let (world, theirs) = (setting(), json!({"data": {"other": encode("x")}}));
+    let world = fixture();
+    let theirs = json!({"data": {"other": encode("x")}});
     world.api.put(SECRETS, "ns", "t", theirs.clone());
     world.api.put(ES, "ns", "es", targeting(yearly("p"), "creationPolicy", json!("Merge")));
     let operator = world.start("operator", |_| {}).await;
     world.pass(seconds(600)).await;
+
     world.api.delete_object(SECRETS, "ns", "t");
     world.pass(seconds(5)).await;
     world.api.put(SECRETS, "ns", "t", theirs);
     world.pass(seconds(60)).await;
+
     assert_eq!((state(&world, "es").as_str(), world.secret("t").unwrap().len()), (SYNCED, 2));
     operator.end().await;
 }

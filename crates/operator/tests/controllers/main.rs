@@ -1,6 +1,12 @@
-//! What hurt users of the original, one test for each row, on an injected clock and without any peer.
+//! Tests the operator's controllers against a simulated cluster, on a simulated clock and without other
+//! programs.
+//!
+//! Start with `world`, which connects real operators to the API server of `api` and the secret store of
+//! `remote`. `target_world`, `push_world` and `rotation::site` extend it for ExternalSecrets, PushSecrets and
+//! rotations. `simulation` plays random scenarios on the same parts. ESO stands for the upstream External
+//! Secrets Operator.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails at that place")]
+#![expect(clippy::unwrap_used, reason = "a test that cannot continue fails at that line")]
 
 mod access;
 mod agreement;

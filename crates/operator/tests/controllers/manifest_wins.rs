@@ -1,9 +1,9 @@
-//! Edits that arrive under ESO arrive here too, and replace no more than they have to.
+//! An edit that ESO would apply is applied here too, and replaces no more values than it has to.
 
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::world::{ES, World, external_secret, generated, seconds, with};
+use crate::world::{ES, World, external_secret, generated, remote_key, seconds, with};
 
 fn templated(object: Json, data: Json) -> Json {
     with(object, "target", json!({"deletionPolicy": "Merge", "template": {"data": data}}))
@@ -25,6 +25,7 @@ async fn only_an_edited_generator_issues_again_at_the_next_refresh() {
 
     edit_template(&world, json!({"b": "{{ .token }}"})).await;
     assert_eq!(world.secret("app").unwrap()["b"], first);
+
     world.api.put("tokens", "ns", "g", json!({"spec": {"server": "other"}}));
     edit_template(&world, json!({"c": "{{ .token }}"})).await;
     assert_ne!(world.secret("app").unwrap()["c"], first);
@@ -49,7 +50,11 @@ async fn a_source_that_never_existed_holds_no_edit_of_the_template() {
     let world = World::new();
     world.store("store", json!({}));
     world.remote.set("key", "one");
-    let object = external_secret("store", "1h", &["password=key", "optional=absent"]);
+    let object = external_secret(
+        "store",
+        "1h",
+        &[remote_key("key").as_key("password"), remote_key("absent").as_key("optional")],
+    );
     world.api.put(ES, "ns", "app", templated(object, json!({"url": "{{ .password }}@postgres", "old": "x"})));
     let _operator = world.start("operator", |_| {}).await;
 
@@ -63,7 +68,12 @@ async fn a_salted_hash_stays_while_its_password_does() {
     world.store("store", json!({}));
     world.remote.set("key", "one");
     let data = json!({"auth": r#"{{ htpasswd "admin" .password }}"#, "hash": "{{ bcrypt .password }}"});
-    world.api.put(ES, "ns", "app", templated(external_secret("store", "1m", &["password=key"]), data));
+    world.api.put(
+        ES,
+        "ns",
+        "app",
+        templated(external_secret("store", "1m", &[remote_key("key").as_key("password")]), data),
+    );
     let _operator = world.start("operator", |_| {}).await;
     // The hashes are computed on another thread.
     let refreshed_after = async |earlier: Json| loop {
@@ -78,6 +88,7 @@ async fn a_salted_hash_stays_while_its_password_does() {
     world.pass(seconds(61)).await;
     let (time, second) = refreshed_after(time).await;
     assert_eq!(second, first);
+
     world.remote.set("key", "two");
     world.pass(seconds(61)).await;
     let (_, third) = refreshed_after(time).await;

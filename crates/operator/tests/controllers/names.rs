@@ -11,16 +11,18 @@ use coffer_runtime::serve::Handler as _;
 use http_body_util::BodyExt as _;
 use serde_json::{Value as Json, json};
 
-use crate::target_world::{SYNCED, message, object, reading, rotating, setting, state};
+use crate::target_world::{SYNCED, fixture, message, object, reading, rotating, state};
 use crate::world::{ES, SECRETS, World, data, seconds};
 
 const DOMAIN: &str = "coffer.dev/";
 
-/// `name` with each letter left out, doubled, replaced, swapped with the next and in the other case.
+/// Returns the variants of `name` in which one letter is left out, doubled, replaced, swapped with the next, or
+/// capitalized.
 fn by_one_letter(name: &str) -> Vec<String> {
     let mut variants = Vec::new();
     for (index, letter) in name.char_indices() {
-        let (before, after) = (&name[..index], &name[index + 1..]);
+        let before = &name[..index];
+        let after = &name[index + 1..];
         let (next, rest) = after.split_at(after.len().min(1));
         variants.extend([
             format!("{before}{after}"),
@@ -34,7 +36,7 @@ fn by_one_letter(name: &str) -> Vec<String> {
     variants
 }
 
-/// `name` in capitals, in camel case, and with its words rotated and reversed.
+/// Returns the variants of `name` in capitals, in camel case, and with its words rotated and reversed.
 fn by_case_and_order(name: &str) -> Vec<String> {
     let mut words = Vec::from_iter(name[DOMAIN.len()..].split('-'));
     let capitalized = words.iter().map(|word| word[..1].to_uppercase() + &word[1..]);
@@ -50,6 +52,7 @@ fn by_case_and_order(name: &str) -> Vec<String> {
     variants
 }
 
+/// Returns the stored ExternalSecret `name` with its `kind`, which the validator and the webhook need.
 fn manifest_of(world: &World, name: &str) -> Json {
     let mut manifest = object(world, name);
     manifest["kind"] = "ExternalSecret".into();
@@ -61,6 +64,7 @@ async fn annotate(world: &World, name: &str, annotations: Json) {
     world.pass(seconds(5)).await;
 }
 
+/// Returns the warnings with which the admission webhook allows `object`.
 async fn webhook_warnings(object: &Json) -> Vec<String> {
     let review = json!({"kind": "AdmissionReview", "request": {"operation": "CREATE", "object": object}});
     let request = http::Request::post("/validate-external-secrets-io-v1-externalsecret");
@@ -93,7 +97,7 @@ fn no_misspelling_of_a_setting_requests_a_value_and_each_gets_the_right_name() {
 
 #[tokio::test]
 async fn a_mistyped_setting_keeps_the_password_and_gets_one_warning() {
-    let world = setting();
+    let world = fixture();
     let _operator = world.start("operator", |_| {}).await;
     for (index, setting) in names::settings().iter().enumerate() {
         let name = format!("es-{index}");
@@ -122,7 +126,7 @@ async fn a_mistyped_setting_keeps_the_password_and_gets_one_warning() {
 
 #[tokio::test]
 async fn the_event_names_the_annotation_that_has_requested_a_value() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", rotating(json!({})));
     let _operator = world.start("operator", |_| {}).await;
     annotate(&world, "es", json!({"team": "a"})).await;
@@ -136,7 +140,7 @@ async fn the_event_names_the_annotation_that_has_requested_a_value() {
 
 #[tokio::test]
 async fn an_upgrade_keeps_a_value_that_a_mistyped_name_has_requested() {
-    let world = setting();
+    let world = fixture();
     let mut manifest = rotating(json!({}));
     manifest["metadata"]["annotations"] = json!({"coffer.dev/pause": "true", "team": "a"});
     world.api.put(ES, "ns", "es", manifest);
@@ -149,6 +153,7 @@ async fn an_upgrade_keeps_a_value_that_a_mistyped_name_has_requested() {
         requests.push(hash::text_hash("coffer.dev/pause=true")[..16].into());
         secret["data"]["v1.json"] = STANDARD.encode(record.to_string()).into();
     });
+
     world.api.edit(ES, "ns", "es", |es| es["metadata"]["labels"] = json!({"chart": "2"}));
     let _operator = world.start("operator", |_| {}).await;
     annotate(&world, "es", json!({"coffer.dev/paused": "false", "team": "a"})).await;
@@ -157,7 +162,8 @@ async fn an_upgrade_keeps_a_value_that_a_mistyped_name_has_requested() {
 
 #[tokio::test]
 async fn the_operator_the_webhook_and_the_plan_say_what_the_validator_says() {
-    let (error, warning) = (Some(Severity::Error), Some(Severity::Warning));
+    let error = Some(Severity::Error);
+    let warning = Some(Severity::Warning);
     let template = json!({"template": {"data": {"a": "b"}}});
     for (annotations, target, expected) in [
         (json!({"coffer.dev/keep-for": "7d", "coffer.dev/retire-after": "7d12h"}), json!({}), None),
@@ -175,10 +181,11 @@ async fn the_operator_the_webhook_and_the_plan_say_what_the_validator_says() {
         (json!({"coffer.dev/paused": "yes"}), json!({}), error),
         (json!({"coffer.dev/check-login": "db:5432"}), json!({}), error),
     ] {
-        let world = setting();
+        let world = fixture();
         let mut manifest = reading(target);
         manifest["metadata"]["annotations"] = annotations.clone();
         world.api.put(ES, "ns", "es", manifest);
+
         let problems = check_names(&manifest_of(&world, "es"));
         assert_eq!(problems.first().map(|it| it.severity), expected, "{annotations}: {problems:?}");
         let said = Vec::from_iter(problems.iter().map(ToString::to_string));

@@ -10,7 +10,9 @@ use coffer_types::time::Clock as _;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::world::{ES, SECRETS, STORES, World, encode, external_secret, ready, seconds, shown, with};
+use crate::world::{
+    ES, SECRETS, STORES, World, contents, encode, external_secret, ready, remote_key, seconds, with,
+};
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -33,7 +35,7 @@ const FAULTS: [Fault; 11] = [
     Fault::Respond(200, r#"{"data":{"data":{"k":"hunter2"#),
 ];
 
-/// A KV version 2 server with the one secret `db`. No request leaves the process.
+/// A simulated KV version 2 server with the one secret `db`. No request leaves the process.
 #[derive(Clone)]
 struct Vault {
     clock: SimClock,
@@ -67,13 +69,17 @@ impl Transport for Vault {
     }
 }
 
-/// Every way of reading, under every deletion policy.
+/// Builds a named ExternalSecret for each way of reading from a store, under each deletion policy.
 fn readers() -> Vec<(String, Json)> {
     let from = |entry: Json| with(external_secret("vault", "1m", &[]), "dataFrom", json!([entry]));
-    let mut mixed = external_secret("healthy", "1m", &["a=fixed", "k=db#k"]);
+    let mut mixed = external_secret(
+        "healthy",
+        "1m",
+        &[remote_key("fixed").as_key("a"), remote_key("db").property("k").as_key("k")],
+    );
     mixed["spec"]["data"][1]["sourceRef"] = json!({"storeRef": {"name": "vault"}});
     let shapes = [
-        ("data", external_secret("vault", "1m", &["k=db#k"])),
+        ("data", external_secret("vault", "1m", &[remote_key("db").property("k").as_key("k")])),
         ("extract", from(json!({"extract": {"key": "db"}}))),
         ("find", from(json!({"find": {"name": {"regexp": ".*"}}}))),
         ("mixed", mixed),
@@ -86,11 +92,14 @@ fn readers() -> Vec<(String, Json)> {
     shapes.into_iter().flat_map(under).collect()
 }
 
+/// Takes a store of `provider` through `fault` and back. Asserts that no Secret changes, no other store waits,
+/// and no value is reported.
 async fn survive(provider: &str, fault: Fault) {
     let mut world = World::new();
     let vault = Vault { clock: world.clock.clone(), fault: Arc::default() };
     let environment = Arc::new(StaticEnvironment::default());
     world.options.ambient = Some(Ambient { network: Arc::new(vault.clone()), environment });
+
     world.api.put(SECRETS, "ns", "token", json!({"data": {"token": encode("hunter2-token")}}));
     let auth = json!({"tokenSecretRef": {"name": "token", "key": "token"}});
     let spec = json!({"server": "http://vault.invalid", "path": "secret", "version": "v2", "auth": auth});
@@ -101,12 +110,14 @@ async fn survive(provider: &str, fault: Fault) {
     for (name, object) in &readers {
         world.api.put(ES, "ns", name, object.clone());
     }
+
     let metrics = Arc::<coffer_runtime::metrics::Registry>::default();
     let operator = world.start("operator", |config| {
         config.providers.extend(coffer_providers::all());
         config.metrics = metrics.clone();
     });
     let operator = operator.await;
+
     let secrets = || readers.iter().map(|(name, _)| world.api.get(SECRETS, "ns", name)).collect::<Vec<_>>();
     let all_are = |expected: &str| {
         for (name, _) in &readers {
@@ -119,15 +130,22 @@ async fn survive(provider: &str, fault: Fault) {
             );
         }
     };
+
     all_are("True SecretSynced");
     let before = secrets();
     assert!(before.iter().all(Option::is_some));
 
     *vault.fault.lock() = Some(fault);
     world.pass(seconds(61)).await;
-    world.api.put(ES, "ns", "bystander", external_secret("healthy", "1h", &["k=fixed"]));
+    world.api.put(
+        ES,
+        "ns",
+        "bystander",
+        external_secret("healthy", "1h", &[remote_key("fixed").as_key("k")]),
+    );
     world.settle().await;
-    assert_eq!(shown(world.secret("bystander")), "k=x", "{provider} {fault:?} delays another store");
+    assert_eq!(contents(world.secret("bystander")), "k=x", "{provider} {fault:?} delays another store");
+
     let takes_time = matches!(fault, Fault::Slow | Fault::Respond(429, _));
     world.pass(seconds(if takes_time { 1200 } else { 30 })).await;
     all_are("False SecretSyncedError");
@@ -136,8 +154,10 @@ async fn survive(provider: &str, fault: Fault) {
     world.pass(seconds(if takes_time { 900 } else { 100 })).await;
     all_are("True SecretSynced");
     assert_eq!(secrets(), before, "{provider} {fault:?}");
-    let told = json!([world.api.all("events"), world.api.all(ES), world.api.all(STORES), metrics.render()]);
-    assert!(!told.to_string().contains("hunter2"), "{provider} {fault:?}");
+
+    let reported =
+        json!([world.api.all("events"), world.api.all(ES), world.api.all(STORES), metrics.render()]);
+    assert!(!reported.to_string().contains("hunter2"), "{provider} {fault:?}");
     operator.end().await;
 }
 

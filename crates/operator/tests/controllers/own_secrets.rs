@@ -1,4 +1,4 @@
-//! The operator's own Secrets beside policies, quotas and restores.
+//! The Secrets that the operator keeps for itself, under admission policies and quotas, and after restores.
 
 use std::sync::Arc;
 
@@ -7,18 +7,21 @@ use http::Method;
 use serde_json::json;
 
 use crate::api::{Fault, Interceptor};
-use crate::world::{ES, SECRETS, World, encode, external_secret, generated, seconds};
+use crate::world::{ES, SECRETS, World, encode, external_secret, generated, remote_key, seconds};
 
-/// A policy denies each new Secret that lacks the label `team`.
+/// Returns the configuration of an operator under a policy that denies each new Secret without the label
+/// `team`.
 fn under_policy(world: &World) -> OperatorConfig {
-    let policy: Interceptor = Arc::new(|method, place, body| {
-        let is_denied =
-            method == Method::POST && place.0 == SECRETS && body["metadata"]["labels"]["team"].is_null();
+    let policy: Interceptor = Arc::new(|method, location, body| {
+        let is_denied = method == Method::POST
+            && location.plural == SECRETS
+            && body["metadata"]["labels"]["team"].is_null();
         if is_denied { Fault::Reject(422) } else { Fault::None }
     });
     OperatorConfig { client: world.api.intercepted_client("operator", policy), ..world.config("operator") }
 }
 
+/// Creates a world with the labelled ExternalSecret `app`, which generates a password.
 fn with_password() -> World {
     let world = World::new();
     let mut object = generated("Password", "p", "24h");
@@ -28,6 +31,7 @@ fn with_password() -> World {
     world
 }
 
+/// Returns what a plan says would keep the operator from writing its own Secrets.
 async fn obstacles(world: &World, config: OperatorConfig) -> String {
     let report = plan::run(config, world.options.clone()).await.unwrap();
     report.own_secrets.into_iter().map(|it| it.detail).collect()
@@ -68,8 +72,9 @@ async fn a_plan_that_cannot_try_a_copy_is_no_success() {
     let world = World::new();
     world.store("store", json!({}));
     world.remote.set("key", "stored");
-    world.api.put(ES, "ns", "app", external_secret("store", "1h", &["a=key"]));
+    world.api.put(ES, "ns", "app", external_secret("store", "1h", &[remote_key("key").as_key("a")]));
     let _operator = world.start("operator", |_| {}).await;
+
     for can_try in [true, false] {
         let fault: Interceptor =
             Arc::new(
@@ -91,7 +96,8 @@ async fn only_the_setting_lets_a_write_go_without_its_copy() {
         world.store("store", json!({}));
         world.remote.set("key", "stored");
         world.api.put(SECRETS, "ns", "app", json!({"data": {"a": encode("by hand")}}));
-        world.api.put(ES, "ns", "app", external_secret("store", "1h", &["a=key"]));
+        world.api.put(ES, "ns", "app", external_secret("store", "1h", &[remote_key("key").as_key("a")]));
+
         let _operator = world.start("operator", |config| *config = under_policy(&world)).await;
         assert_eq!(world.secret("app").unwrap()["a"], expected);
         assert_eq!(world.events("app").contains("There is no copy"), is_optional);

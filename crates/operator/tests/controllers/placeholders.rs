@@ -7,11 +7,11 @@ use http::Method;
 use serde_json::{Value as Json, json};
 
 use crate::api::{Fault, Interceptor};
-use crate::target_world::{SYNCED, message, once, password, reading, rotating, setting, state};
+use crate::target_world::{SYNCED, fixture, message, once, password, reading, rotating, state};
 use crate::world::{ES, SECRETS, World, seconds};
 
-/// What `kubectl apply` does with a key that is no longer in the manifest and with an empty one, and `kubectl replace`
-/// with and without one.
+/// The ways in which a manifest wipes the password: `kubectl apply` without the key and with an empty one, and
+/// `kubectl replace` with an empty one and without.
 const WIPES: [fn(&mut Json); 4] = [
     |secret| drop(secret["data"].as_object_mut().unwrap().remove("password")),
     |secret| secret["data"]["password"] = "".into(),
@@ -19,6 +19,8 @@ const WIPES: [fn(&mut Json); 4] = [
     |secret| *secret = json!({}),
 ];
 
+/// Builds ExternalSecrets with this creation policy that each put a value that is generated once into the key
+/// `password`.
 fn objects(creation: &str) -> [Json; 3] {
     let rendering = |text| json!({"creationPolicy": creation, "template": {"data": {"password": text}}});
     [
@@ -28,9 +30,10 @@ fn objects(creation: &str) -> [Json; 3] {
     ]
 }
 
-/// Merges the password of `object` into a placeholder, and returns it. No operator runs afterwards.
+/// Lets `object` write its password into a Secret that has an empty placeholder. Returns the world, in which no
+/// operator runs any more, and that password.
 async fn merged(object: &Json) -> (World, String) {
-    let world = setting();
+    let world = fixture();
     world.api.put(SECRETS, "ns", "es", json!({"data": {"password": ""}}));
     world.api.put(ES, "ns", "es", object.clone());
     world.start("first", |_| {}).await.end().await;
@@ -49,11 +52,13 @@ async fn a_password_that_a_placeholder_wiped_is_put_back() {
     for object in ["Merge", "Owner", "Orphan"].into_iter().flat_map(objects) {
         for (index, wipe) in WIPES.into_iter().enumerate() {
             let (world, before) = merged(&object).await;
+
             world.api.edit(SECRETS, "ns", "es", wipe);
             world
                 .api
                 .edit(SECRETS, "ns", "es", |secret| secret["metadata"]["labels"]["later"] = "edit".into());
             world.api.compact();
+
             let operator = world.start("second", |_| {}).await;
             for round in 0..2 {
                 world.pass(seconds(5)).await;
@@ -67,16 +72,16 @@ async fn a_password_that_a_placeholder_wiped_is_put_back() {
     }
 }
 
-/// Like [`merged`], with an ExternalSecret that merges the key `k`. While the flag is set, a write of a password
-/// meets a conflict.
+/// Like [`merged`], with a second ExternalSecret that merges the key `k`. It also returns an interceptor that
+/// gives each write of a password a conflict, and the flag that switches that on.
 async fn shared(object: &Json) -> (World, String, Arc<AtomicBool>, Interceptor) {
     let (world, value) = merged(object).await;
     world.api.put(ES, "ns", "neighbour", reading(json!({"name": "es", "creationPolicy": "Merge"})));
     let loses = Arc::new(AtomicBool::new(false));
     let flag = loses.clone();
-    let race: Interceptor = Arc::new(move |method, place, body| {
+    let race: Interceptor = Arc::new(move |method, location, body| {
         let has_password = body["data"]["password"].as_str().is_some_and(|it| !it.is_empty());
-        let is_late = method == Method::PUT && place.0 == SECRETS && has_password;
+        let is_late = method == Method::PUT && location.plural == SECRETS && has_password;
         if is_late && flag.load(Ordering::Relaxed) { Fault::Reject(409) } else { Fault::None }
     });
     (world, value, loses, race)
@@ -95,6 +100,7 @@ async fn a_password_is_put_back_after_a_neighbour_has_repaired_its_own_key() {
                 let start =
                     || world.start("", |it| it.client = world.api.intercepted_client("", race.clone()));
                 let mut operator = start().await;
+
                 loses.store(true, Ordering::Relaxed);
                 world.api.edit(SECRETS, "ns", "es", |secret| {
                     secret["data"]["k"] = "".into();
@@ -107,6 +113,7 @@ async fn a_password_is_put_back_after_a_neighbour_has_repaired_its_own_key() {
                     "{index} {object} {}",
                     message(&world, "neighbour")
                 );
+
                 if restarts {
                     operator.end().await;
                     operator = start().await;
@@ -131,6 +138,7 @@ async fn a_shared_secret_that_is_created_again_gets_a_new_password() {
         for is_missed in [false, true] {
             let (world, before, loses, race) = shared(&password(json!({"creationPolicy": "Merge"}))).await;
             let operator = world.start("", |it| it.client = world.api.intercepted_client("", race)).await;
+
             loses.store(true, Ordering::Relaxed);
             world.api.delete_object(SECRETS, "ns", "es");
             if is_missed {
@@ -138,6 +146,7 @@ async fn a_shared_secret_that_is_created_again_gets_a_new_password() {
             }
             world.api.put(SECRETS, "ns", "es", json!({"data": data}));
             world.pass(seconds(2)).await;
+
             loses.store(false, Ordering::Relaxed);
             world.pass(seconds(60)).await;
             assert!(value(&world).len() == 24 && value(&world) != before, "{data} {is_missed}");

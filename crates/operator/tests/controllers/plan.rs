@@ -1,12 +1,14 @@
-//! The read-only rehearsal.
+//! `coffer operator plan`, which predicts what the operator would do without writing anything.
 
 use coffer_operator::plan;
 use http::Method;
 use serde_json::json;
 
 use crate::generators::Tokens;
-use crate::target_world::{reading, setting};
-use crate::world::{ES, SECRETS, STORES, World, encode, external_secret, generated, seconds, with};
+use crate::target_world::{fixture, reading};
+use crate::world::{
+    ES, SECRETS, STORES, World, encode, external_secret, generated, remote_key, seconds, with,
+};
 
 #[tokio::test]
 async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
@@ -16,7 +18,13 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
     for key in ["same", "rotated", "gone"] {
         world.remote.set(key, r#"{"p":"hunter2"}"#);
     }
-    let reading = |key: &str| external_secret("s", "1h", &["a=same#p", &format!("k={key}#p")]);
+    let reading = |key: &str| {
+        external_secret(
+            "s",
+            "1h",
+            &[remote_key("same").property("p").as_key("a"), remote_key(key).property("p").as_key("k")],
+        )
+    };
     let template =
         json!({"template": {"data": {"url": "db://{{ .k }}"}, "metadata": {"labels": {"l": "{{ .k }}"}}}});
     for (name, object) in [
@@ -27,13 +35,18 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
         ("failing", reading("gone")),
         (
             "deleted",
-            with(external_secret("s", "1h", &["k=gone#p"]), "target", json!({"deletionPolicy": "Delete"})),
+            with(
+                external_secret("s", "1h", &[remote_key("gone").property("p").as_key("k")]),
+                "target",
+                json!({"deletionPolicy": "Delete"}),
+            ),
         ),
         ("generated", generated("Token", "t", "1h")),
         ("regenerated", generated("Token", "t", "1h")),
     ] {
         world.api.put(ES, "ns", name, object);
     }
+
     world.start("operator", |_| {}).await.end().await;
     let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert!(run().await.is_unchanged());
@@ -42,9 +55,10 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
     world.remote.set("gone", "{}");
     world.api.edit(ES, "ns", "regenerated", |object| object["metadata"]["labels"] = json!({"edited": "yes"}));
     world.api.put(STORES, "ns", "other", json!({"spec": {"provider": {"acme": {}}}}));
-    world.api.put(ES, "ns", "provider", external_secret("other", "1h", &["k=k"]));
+    world.api.put(ES, "ns", "provider", external_secret("other", "1h", &[remote_key("k")]));
     world.api.put(ES, "ns", "kind", generated("Acme", "g", "1h"));
     world.api.put(ES, "ns", "new", reading("same"));
+
     let report = run().await;
     let lines: Vec<String> = report
         .items
@@ -66,16 +80,13 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
     ];
     assert_eq!(lines, expected);
     assert!(!report.is_unchanged());
+
     let text = json!(report).to_string();
     assert!(!text.contains("hunter") && !text.contains(&encode("hunter")), "{text}");
     world.settle().await;
-    assert!(
-        world
-            .api
-            .take()
-            .iter()
-            .all(|seen| seen.client != "plan" || seen.method == Method::GET || seen.query == "dryRun=All")
-    );
+    assert!(world.api.take_requests().iter().all(|request| request.client != "plan"
+        || request.method == Method::GET
+        || request.query == "dryRun=All"));
     assert_eq!(tokens.0.lock().issued, 2, "only the operator ran a generator");
 }
 
@@ -87,20 +98,24 @@ async fn a_template_that_mixes_stored_and_generated_values_is_rendered_from_the_
     world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24}}));
     let template = |text: &str| json!({"template": {"data": {"url": text}}});
     let pure = with(generated("Password", "p", "1h"), "target", template("{{ .password }}"));
-    let mixed = with(external_secret("s", "1h", &["k=k"]), "dataFrom", pure["spec"]["dataFrom"].clone());
+    let mixed =
+        with(external_secret("s", "1h", &[remote_key("k")]), "dataFrom", pure["spec"]["dataFrom"].clone());
     let mut target = template("{{ .k }}:{{ .password }}");
     target["deletionPolicy"] = "Delete".into();
     world.api.put(ES, "ns", "mixed", with(mixed.clone(), "target", target));
     world.api.put(ES, "ns", "plain", with(mixed, "target", json!({"deletionPolicy": "Delete"})));
     world.api.put(ES, "ns", "pure", pure);
+
     world.start("operator", |_| {}).await.end().await;
     let verdicts = async || {
         let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
         Vec::from_iter(report.items.iter().map(|entry| entry.verdict.to_string()))
     };
     assert_eq!(verdicts().await, ["unchanged"; 3]);
+
     world.remote.remove("k");
     assert_eq!(verdicts().await, ["unknown", "would change", "unchanged"]);
+
     world.api.edit(ES, "ns", "pure", |object| object["status"]["conditions"][0]["status"] = "False".into());
     assert_eq!(verdicts().await[2], "unknown");
 }
@@ -115,10 +130,11 @@ async fn a_plan_fails_if_it_cannot_list() {
 
 #[tokio::test]
 async fn a_plan_shows_a_new_owner_and_the_other_values_of_an_immutable_secret() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "frozen", reading(json!({"immutable": true})));
     world.api.put(ES, "ns", "unowned", reading(json!({})));
     world.start("operator", |_| {}).await.end().await;
+
     world.api.edit(SECRETS, "ns", "unowned", |secret| secret["metadata"]["ownerReferences"] = json!([]));
     let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap().items;
     let items = run().await;
@@ -126,13 +142,14 @@ async fn a_plan_shows_a_new_owner_and_the_other_values_of_an_immutable_secret() 
         (items[0].detail.as_str(), items[1].keys.join(" ").as_str()),
         ("immutable", "/ownerReferences")
     );
+
     world.remote.set("k", "new");
     assert!(run().await[0].detail.contains("keeps other values"));
 }
 
 #[tokio::test]
 async fn a_template_with_a_generator_is_unknown_when_its_store_gives_nothing() {
-    let world = setting();
+    let world = fixture();
     let template =
         json!({"template": {"data": {"url": "{{ .k }}:{{ .password }}"}}, "deletionPolicy": "Merge"});
     let mut object = with(generated("Password", "p", "1h"), "target", template);
@@ -140,6 +157,7 @@ async fn a_template_with_a_generator_is_unknown_when_its_store_gives_nothing() {
     object["spec"]["dataFrom"] = json!([{"find": {"path": "k"}}, object["spec"]["dataFrom"][0]]);
     world.api.put(ES, "ns", "es", object);
     world.start("operator", |_| {}).await.end().await;
+
     world.remote.remove("k");
     let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
@@ -153,6 +171,7 @@ async fn an_expired_credential_is_not_unchanged() {
     let operator = world.start("operator", |_| {}).await;
     let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert!(run().await.is_unchanged());
+
     world.pass(seconds(30)).await;
     operator.end().await;
     let report = run().await;
@@ -163,12 +182,13 @@ async fn an_expired_credential_is_not_unchanged() {
 async fn a_key_that_was_added_beside_generated_ones_would_be_dropped() {
     for policy in ["Owner", "Orphan", "CreateOrMerge"] {
         for template in [json!(null), json!({"data": {"url": "x:{{ .password }}"}})] {
-            let world = setting();
+            let world = fixture();
             let target = json!({"creationPolicy": policy, "template": template});
             world.api.put(ES, "ns", "es", with(generated("Password", "p", "1h"), "target", target));
             world.start("operator", |_| {}).await.end().await;
             let run = async || plan::run(world.config("plan"), world.options.clone()).await.unwrap();
             assert!(run().await.is_unchanged());
+
             world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["added"] = "eA==".into());
             let entry = run().await.items.remove(0);
             if policy == "CreateOrMerge" {
@@ -185,10 +205,11 @@ async fn a_key_that_was_added_beside_generated_ones_would_be_dropped() {
 
 #[tokio::test]
 async fn a_constant_of_a_template_is_not_foreign_although_another_manager_has_it() {
-    let world = setting();
+    let world = fixture();
     let target = json!({"template": {"data": {"url": "x:{{ .password }}"}}});
     world.api.put(ES, "ns", "es", with(generated("Password", "p", "1h"), "target", target));
     world.start("operator", |_| {}).await.end().await;
+
     world.api.edit(SECRETS, "ns", "es", |secret| {
         secret["data"]["user"] = "eA==".into();
         secret["metadata"]["annotations"]
@@ -197,6 +218,7 @@ async fn a_constant_of_a_template_is_not_foreign_although_another_manager_has_it
             .retain(|key, _| !key.starts_with("coffer.dev/"));
     });
     world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["template"]["data"]["user"] = "x".into());
+
     let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
     assert_eq!(report.items[0].keys, [""; 0]);
 }

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::lead::election;
-use crate::world::{ES, Operator, World, external_secret, seconds, with};
+use crate::world::{ES, Operator, World, external_secret, remote_key, seconds, with};
 
-/// A status that makes the client panic instead.
+/// A pseudo status that makes the client panic instead of responding.
 const PANIC: u16 = 0;
 
 /// An operator with leader election, whose requests can be made to fail.
@@ -20,18 +20,22 @@ struct Probed {
     operator: Operator,
     health: Arc<Health>,
     metrics: Arc<Registry>,
-    /// Requests whose path ends with the string get the status.
+    /// The end of the URL paths that fail, and the HTTP status that they get.
     fault: Arc<Mutex<Option<(&'static str, u16)>>>,
 }
 
 impl Probed {
     async fn start(world: &mut World, name: &'static str, fault: Option<(&'static str, u16)>) -> Self {
-        let (health, metrics) = (Arc::<Health>::default(), Arc::<Registry>::default());
+        let health = Arc::<Health>::default();
+        let metrics = Arc::<Registry>::default();
         let fault = Arc::new(Mutex::new(fault));
         world.options.health = Some(health.clone());
-        let (client, faults) = (world.api.client(name), fault.clone());
+
+        let client = world.api.client(name);
+        let faults = fault.clone();
         let send = move |request: http::Request<Body>| {
-            let (client, fault) = (client.clone(), *faults.lock());
+            let client = client.clone();
+            let fault = *faults.lock();
             async move {
                 let Some((_, code)) = fault.filter(|(ending, _)| request.uri().path().ends_with(ending))
                 else {
@@ -46,6 +50,7 @@ impl Probed {
                     .unwrap())
             }
         };
+
         let operator = world.start(name, |config| {
             config.client = kube::Client::new(tower::service_fn(send), "default");
             config.metrics = metrics.clone();
@@ -55,7 +60,8 @@ impl Probed {
         Self { operator, health, metrics, fault }
     }
 
-    /// `CHECK PROBE` of each failing check, from the metric, which must agree with the probes.
+    /// Returns `CHECK PROBE` for each failing check according to the metric, after asserting that the probes
+    /// agree.
     fn failing(&self) -> Vec<String> {
         let metrics = self.metrics.render();
         let series = metrics.lines().filter_map(|line| {
@@ -74,6 +80,7 @@ async fn a_forbidden_lease_fails_readiness_until_it_is_granted() {
     let probed = Probed::start(&mut world, "one", Some(("/leases/operator", 403))).await;
     world.pass(seconds(10)).await;
     assert_eq!(probed.failing(), ["lease readiness"]);
+
     *probed.fault.lock() = None;
     world.pass(seconds(2)).await;
     assert_eq!(probed.failing(), [""; 0]);
@@ -87,8 +94,10 @@ async fn a_watch_that_keeps_failing_fails_readiness_and_never_liveness() {
         let probed = Probed::start(&mut world, "one", Some(("/pushsecrets", code))).await;
         world.pass(seconds(55)).await;
         assert_eq!(probed.failing(), [""; 0], "a short outage");
+
         world.pass(seconds(300)).await;
         assert_eq!(probed.failing(), ["watch/pushsecrets readiness"]);
+
         *probed.fault.lock() = None;
         world.pass(seconds(31)).await;
         assert_eq!(probed.failing(), [""; 0]);
@@ -101,7 +110,8 @@ async fn a_failing_write_has_a_series_until_it_succeeds() {
     let mut world = World::new();
     world.remote.set("k", "v");
     world.store("s", json!({}));
-    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &[remote_key("k")]));
+
     let probed = Probed::start(&mut world, "one", Some(("/es/status", 500))).await;
     world.pass(seconds(90)).await;
     let series = r#"{activity="update",subject="ExternalSecret/ns/es",cause="server-error"}"#;
@@ -119,10 +129,15 @@ async fn without_the_watch_of_secrets_syncs_continue_and_only_the_deletion_of_a_
     let world = World::new();
     world.store("s", json!({}));
     let operator = world.start("operator", |_| {}).await;
+
     world.api.break_watches(Some("secrets"));
     world.remote.set("k", "1");
     for (name, policy) in [("owned", "Owner"), ("kept", "Orphan")] {
-        let object = with(external_secret("s", "10s", &["k=k"]), "target", json!({"creationPolicy": policy}));
+        let object = with(
+            external_secret("s", "10s", &[remote_key("k")]),
+            "target",
+            json!({"creationPolicy": policy}),
+        );
         world.api.put(ES, "ns", name, object);
     }
     world.pass(seconds(15)).await;
@@ -135,6 +150,7 @@ async fn without_the_watch_of_secrets_syncs_continue_and_only_the_deletion_of_a_
     world.api.delete_object(ES, "ns", "kept");
     world.pass(seconds(30)).await;
     assert_eq!(exist(), [true, false]);
+
     world.api.break_watches(None);
     world.pass(seconds(60)).await;
     assert_eq!(exist(), [false, false]);
@@ -158,15 +174,22 @@ async fn tenants_faults_and_optional_crds_fail_no_probe_of_the_leader_or_the_sta
     world.store("alive", json!({}));
     let target =
         json!({"template": {"templateFrom": [{"configMap": {"name": "c", "items": [{"key": "k"}]}}]}});
-    world.api.put(ES, "ns", "templated", with(external_secret("alive", "1h", &["k=k"]), "target", target));
+    world.api.put(
+        ES,
+        "ns",
+        "templated",
+        with(external_secret("alive", "1h", &[remote_key("k")]), "target", target),
+    );
     world.store("dead", json!({"hangs": true}));
     for index in 0..5 {
-        world.api.put(ES, "ns", &format!("es-{index}"), external_secret("dead", "1h", &["k=k"]));
+        world.api.put(ES, "ns", &format!("es-{index}"), external_secret("dead", "1h", &[remote_key("k")]));
     }
+
     let leader = Probed::start(&mut world, "leader", Some(("/configmaps", 403))).await;
     let standby = Probed::start(&mut world, "standby", None).await;
     world.pass(seconds(200)).await;
     assert_eq!([leader.failing(), standby.failing()].concat(), [""; 0]);
+
     let depth = |count: u8| {
         format!("workqueue_depth{{name=\"externalsecret\",controller=\"externalsecret\"}} {count}\n")
     };

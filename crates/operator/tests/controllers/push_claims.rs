@@ -2,11 +2,12 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::world::{SECRETS, STORES, encode, seconds};
 use crate::writable::Fault;
 
-/// Adds the PushSecret `claim` for the key `k` in another namespace, whose store is called `theirs`.
+/// Adds a PushSecret in another namespace that also wants the remote key `k`. Its store `theirs` has this
+/// `provider`.
 async fn claim(test: &Pushing, provider: Json, has_source: bool) {
     let api = &test.world.api;
     test.world.namespace("other", json!({}));
@@ -14,7 +15,7 @@ async fn claim(test: &Pushing, provider: Json, has_source: bool) {
     if has_source {
         api.put(SECRETS, "other", "source", json!({"data": {"a": encode("other")}}));
     }
-    let mut object = push_secret(&["a>k"]);
+    let mut object = push_secret(&[source_key("a").to("k")]);
     object["spec"]["secretStoreRefs"] = json!([{"name": "theirs"}]);
     api.put(PUSHES, "other", "claim", object);
     test.world.settle().await;
@@ -34,32 +35,34 @@ async fn a_claim_from_another_namespace_counts_only_if_its_store_reaches_the_add
         (json!({}), hangs, true, ""),
         (json!({"backend": "elsewhere", "alias": "main"}), Fault::None, false, ""),
     ];
+
     for (store, fault, has_source, expected) in cases {
         let test = Pushing::new();
         test.backends.fail(move |call| if call.store == "theirs" { fault } else { Fault::None });
         let _operator = test.start().await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
         claim(&test, json!({"memory": store}), has_source).await;
 
         test.delete("p").await;
         if fault == hangs || fault == Fault::Unavailable {
             test.world.pass(seconds(200)).await;
-            assert_eq!(test.backends.shown(), "main/k=1", "{store} {fault:?}");
+            assert_eq!(test.backends.contents(), "main/k=1", "{store} {fault:?}");
             test.world.pass(seconds(600)).await;
         }
-        assert_eq!((test.get("p"), &*test.backends.shown()), (Json::Null, expected), "{store} {fault:?}");
+        assert_eq!((test.get("p"), &*test.backends.contents()), (Json::Null, expected), "{store} {fault:?}");
+
         if expected.is_empty() {
             test.source("2");
-            test.apply("p", push_secret(&["a>k"])).await;
+            test.apply("p", push_secret(&[source_key("a").to("k")])).await;
             if fault == hangs {
                 test.world.pass(seconds(60)).await;
             }
-            assert_eq!(test.backends.shown(), "main/k=2", "{store} {fault:?}");
+            assert_eq!(test.backends.contents(), "main/k=2", "{store} {fault:?}");
         }
     }
 }
 
-/// An operator whose provider `aws` keeps its values in memory.
+/// Starts an operator in which the simulated writable provider has the name `aws`.
 async fn start_aws(test: &Pushing) -> crate::world::Operator {
     test.world.start("operator", |config| config.providers = vec![test.backends.provider("aws")]).await
 }
@@ -81,11 +84,12 @@ async fn a_receipt_without_an_account_stays_valid_unless_its_store_has_moved() {
         (Some(store("one", "1", 1)), "", ""),
         (Some(store("two", "2", 1)), "one/k=1 two/k=foreign", "its store now leads elsewhere"),
     ];
+
     for (edited, expected, event) in cases {
         let test = Pushing::new();
         test.provider("aws", store("one", "1", 0));
         let operator = start_aws(&test).await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
         operator.end().await;
 
         forget_account(&test);
@@ -95,11 +99,13 @@ async fn a_receipt_without_an_account_stays_valid_unless_its_store_has_moved() {
         if !expected.is_empty() {
             test.backends.set("two/k", "", "foreign");
         }
+
         test.delete("p").await;
         // The name of an event comes from the time.
         test.world.clock.advance(seconds(1));
         let _operator = start_aws(&test).await;
-        assert_eq!((test.get("p"), &*test.backends.shown()), (Json::Null, expected));
+
+        assert_eq!((test.get("p"), &*test.backends.contents()), (Json::Null, expected));
         test.expect_event("p", event);
     }
 }
@@ -109,7 +115,7 @@ async fn a_push_gives_an_earlier_receipt_its_account_and_keeps_its_standing() {
     let test = Pushing::new();
     test.provider("aws", json!({"account": "1", "marker": true}));
     let operator = start_aws(&test).await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
     operator.end().await;
 
     forget_account(&test);

@@ -9,16 +9,18 @@ use coffer_template::Engine;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-/// `KEY#PROPERTY=VALUE` of each write, or the error.
+/// Renders a PushSecret's `spec` for a fixed source. Returns `KEY#PROPERTY=VALUE` for each write, or the error.
 fn render(mut spec: Json) -> String {
     spec["secretStoreRefs"] = json!([{"name": "s"}]);
     spec["selector"] = json!({"secret": {"name": "source"}});
     for rule in spec.get_mut("dataTo").and_then(Json::as_array_mut).into_iter().flatten() {
         rule.as_object_mut().unwrap().entry("storeRef").or_insert(json!({"name": "s"}));
     }
+
     let data = [("db-host", "<h>"), ("db-user", "u"), ("x_U002f_y", "z")];
     let data = data.map(|(key, value)| (key.to_owned(), SecretBytes::new(value.into()))).into();
     let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+
     let line = |write: &push_secret::Rendered| {
         format!("{}#{}={}", write.remote_key, write.property, String::from_utf8_lossy(write.value.expose()))
     };

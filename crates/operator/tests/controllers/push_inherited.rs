@@ -1,14 +1,15 @@
-//! A value that upstream has pushed is as safe as one with a receipt.
+//! A value that ESO has pushed is as safe as one with a receipt.
 
 use coffer_operator::plan;
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
-use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret, source_key};
 use crate::world::{ready, seconds, with};
 
 type Edit = fn(&mut Json);
 
+/// Edits of a PushSecret that request no new value.
 const HARMLESS: [Edit; 4] = [
     |_| {},
     |it| it["spec"]["deletionPolicy"] = "None".into(),
@@ -17,15 +18,20 @@ const HARMLESS: [Edit; 4] = [
 ];
 
 fn copied() -> Json {
-    with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))
+    with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"))
 }
 
 fn generated(interval: &str) -> Json {
     let generator = json!({"generatorRef": {"kind": "Token", "name": "t"}});
-    with(with(push_secret(&["token>k"]), "selector", generator), "refreshInterval", json!(interval))
+    with(
+        with(push_secret(&[source_key("token").to("k")]), "selector", generator),
+        "refreshInterval",
+        json!(interval),
+    )
 }
 
-/// Upstream has pushed `object` as `p`, and `k` now has `value`. No operator runs.
+/// Creates a world as ESO leaves it after pushing `object` as `p`. The remote key `k` now has `value`, and no
+/// operator runs.
 async fn inherited(object: Json, value: &str) -> Pushing {
     let mut test = Pushing::new();
     Tokens::install(&mut test.world);
@@ -34,6 +40,7 @@ async fn inherited(object: Json, value: &str) -> Pushing {
     let (_, operator) = test.start().await;
     test.apply("p", object.clone()).await;
     operator.abort();
+
     let entries = legacy(object)["status"]["syncedPushSecrets"].take();
     edit(&test, |it| {
         it["status"]["syncedPushSecrets"] = entries;
@@ -53,6 +60,7 @@ fn force(object: &mut Json) {
     object["metadata"]["annotations"]["force-sync"] = "new".into();
 }
 
+/// Returns the first action that a plan predicts for the next push.
 async fn planned(test: &Pushing) -> String {
     let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
     report.push_secrets[0].push[0].action.to_string()
@@ -66,21 +74,23 @@ async fn only_a_request_replaces_an_inherited_value() {
         object["metadata"]["annotations"] = json!({"force-sync": "old"});
         for (index, change) in HARMLESS.into_iter().enumerate() {
             for &is_running in cases {
-                let (test, case) =
-                    (inherited(object.clone(), "kept").await, format!("{object} {index} {is_running}"));
+                let test = inherited(object.clone(), "kept").await;
+                let case = format!("{object} {index} {is_running}");
                 if is_running {
                     test.start().await;
                 }
+
                 edit(&test, change).await;
                 assert_eq!(planned(&test).await, "skip", "{case}");
                 if !is_running {
                     test.start().await;
                 }
                 test.world.pass(seconds(60)).await;
-                assert_eq!(test.backends.shown(), "main/k=kept", "{case}");
+                assert_eq!(test.backends.contents(), "main/k=kept", "{case}");
                 assert_eq!(ready(&test.get("p")), "True Synced", "{case}");
+
                 edit(&test, force).await;
-                assert_ne!(test.backends.shown(), "main/k=kept", "{case}");
+                assert_ne!(test.backends.contents(), "main/k=kept", "{case}");
             }
         }
     }
@@ -93,7 +103,7 @@ async fn a_request_that_is_certainly_newer_than_the_push_of_upstream_counts() {
         edit(&test, force).await;
         assert_eq!(planned(&test).await, "overwrite", "{object}");
         test.start().await;
-        assert_ne!(test.backends.shown(), "main/k=old", "{object}");
+        assert_ne!(test.backends.contents(), "main/k=old", "{object}");
     }
 }
 
@@ -102,12 +112,12 @@ async fn an_inherited_periodic_value_is_replaced_when_it_is_due_and_copied_to_a_
     let test = inherited(generated("1h"), "old").await;
     test.start().await;
     test.world.pass(seconds(3600)).await;
-    assert_eq!(test.backends.shown(), "main/k=2");
+    assert_eq!(test.backends.contents(), "main/k=2");
 
     let test = inherited(generated("720h"), "old").await;
-    test.edit("p", "data", entries(&["token>k", "token>l"])).await;
+    test.edit("p", "data", entries(&[source_key("token").to("k"), source_key("token").to("l")])).await;
     test.start().await;
-    assert_eq!(test.backends.shown(), "main/k=old main/l=old");
+    assert_eq!(test.backends.contents(), "main/k=old main/l=old");
 }
 
 #[tokio::test]
@@ -115,8 +125,8 @@ async fn a_move_deletes_an_inherited_value_only_if_it_is_unchanged() {
     for (value, expected) in [("rotated", "main/k=rotated main/l=1"), ("1", "main/l=1")] {
         let test = inherited(copied(), value).await;
         test.start().await;
-        test.edit("p", "data", entries(&["a>l"])).await;
-        assert_eq!(test.backends.shown(), expected);
+        test.edit("p", "data", entries(&[source_key("a").to("l")])).await;
+        assert_eq!(test.backends.contents(), expected);
     }
 }
 
@@ -126,9 +136,9 @@ async fn an_edit_from_before_the_switch_waits_for_the_interval() {
     test.edit("p", "template", json!({"data": {"token": "<{{ .token }}>"}})).await;
     test.start().await;
 
-    assert_eq!(test.backends.shown(), "main/k=old");
+    assert_eq!(test.backends.contents(), "main/k=old");
     test.world.pass(seconds(720 * 3600)).await;
-    assert_eq!(test.backends.shown(), "main/k=<2>");
+    assert_eq!(test.backends.contents(), "main/k=<2>");
 }
 
 #[tokio::test]
@@ -143,14 +153,15 @@ async fn an_edit_after_the_switch_pushes_another_source() {
         if !is_running {
             test.start().await;
         }
-        assert_eq!([test.backends.shown(), test.way_back("p")], ["main/k=new", "1"]);
+        assert_eq!([test.backends.contents(), test.way_back("p")], ["main/k=new", "1"]);
     }
 }
 
-/// Release 9a918bd9 wrote these objects with the `fake` provider.
+/// PushSecrets that a build of commit 9a918bd9 has written with the provider `fake`, one per line.
 const RECORDED: &str = include_str!("push_9a918bd9.jsonl");
 
-/// Makes `p` of a recorded object, with this world's backend, time and source version. Returns its remote key.
+/// Loads one line of [`RECORDED`] as the PushSecret `p`, adjusted to this world's backend, time and source
+/// version. Returns the world and the remote key.
 fn upgraded(line: &str) -> (Pushing, String) {
     let test = Pushing::new();
     let api = &test.world.api;
@@ -163,6 +174,7 @@ fn upgraded(line: &str) -> (Pushing, String) {
     let mut object = line.parse::<Json>().unwrap();
     object["status"]["refreshTime"] = source["creationTimestamp"].clone();
     let name = object["metadata"]["name"].as_str().unwrap().to_owned();
+
     test.provider("readable", json!({}));
     test.backends.set(&format!("main/{name}"), "", "kept");
     api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
@@ -177,20 +189,22 @@ async fn a_changed_source_that_needs_unknown_random_values_is_not_ready_until_a_
         let (test, _) = upgraded(&line.replace("16 }}", "16 }}<{{ .a }}>").replace("720h", "1h"));
         test.start().await;
         assert_eq!(ready(&test.get("p")), "True Synced");
+
         test.source("9");
         test.world.pass(seconds(30)).await;
         assert_eq!(
-            [ready(&test.get("p")), test.backends.shown()],
+            [ready(&test.get("p")), test.backends.contents()],
             ["False Errored", "main/random-periodic=kept"]
         );
         test.expect_message("p", "cannot follow its changed source");
+
         if is_forced {
             edit(&test, force).await;
         } else {
             test.world.pass(seconds(4800)).await;
         }
         assert_eq!(ready(&test.get("p")), "True Synced");
-        assert!(test.backends.shown().ends_with("<9>"));
+        assert!(test.backends.contents().ends_with("<9>"));
     }
 }
 
@@ -198,7 +212,7 @@ async fn a_changed_source_that_needs_unknown_random_values_is_not_ready_until_a_
 async fn the_receipts_of_an_earlier_release_keep_their_passwords_until_a_request() {
     for (line, is_forced_before) in RECORDED.lines().flat_map(|it| [(it, false), (it, true)]) {
         let (test, name) = upgraded(line);
-        let is_kept = || test.backends.shown() == format!("main/{name}=kept");
+        let is_kept = || test.backends.contents() == format!("main/{name}=kept");
         edit(&test, if is_forced_before { force } else { HARMLESS[2] }).await;
         test.start().await;
         if !is_forced_before {
@@ -209,6 +223,7 @@ async fn the_receipts_of_an_earlier_release_keep_their_passwords_until_a_request
             assert!(is_kept() && ready(&test.get("p")) == "True Synced", "{name}");
             edit(&test, force).await;
         }
+
         assert_eq!((ready(&test.get("p")).as_str(), is_kept()), ("True Synced", name == "seed"), "{name}");
         assert_eq!(test.standings("p"), format!("{name}:created"));
     }

@@ -2,12 +2,13 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{Pushing, push_secret};
+use crate::push_world::{Pushing, push_secret, source_key};
 use crate::world::{SECRETS, STORES, seconds, with};
 use crate::writable::{Fault, Verb};
 
 type Edit = fn(&mut Json);
 
+/// Edits that each cause a push. Only the last changes the value, to that of the source's key `b`.
 const EDITS: [Edit; 9] = [
     |it| it["spec"]["secretStoreRefs"] = json!([{"name": "twin"}]),
     |it| it["spec"]["secretStoreRefs"] = json!([{"name": "s"}, {"name": "twin"}]),
@@ -20,6 +21,8 @@ const EDITS: [Edit; 9] = [
     |it| it["spec"]["data"][0]["match"]["secretKey"] = "b".into(),
 ];
 
+/// Creates a running world in which `p` has pushed once to a store with these `versions`. The store `twin` and
+/// the Secret `renamed` are copies of `s` and `source`.
 async fn pushed(versions: &Json) -> Pushing {
     let test = Pushing::new();
     test.provider("readable", json!({"versions": versions}));
@@ -27,8 +30,9 @@ async fn pushed(versions: &Json) -> Pushing {
         |plural, name, field: &str| json!({field: test.world.api.get(plural, "ns", name).unwrap()[field]});
     test.world.api.put(STORES, "ns", "twin", copy(STORES, "s", "spec"));
     test.world.api.put(SECRETS, "ns", "renamed", copy(SECRETS, "source", "data"));
+
     test.start().await;
-    let mut object = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
+    let mut object = with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"));
     object["metadata"]["annotations"] = json!({"force-sync": "1"});
     test.apply("p", object).await;
     test
@@ -45,13 +49,13 @@ async fn an_edit_of_the_value_is_written_over_an_untouched_one() {
         let test = pushed(&versions).await;
         test.source("3");
         edit(&test, |it| it["spec"]["template"] = json!({"data": {"a": "<{{ .a }}>"}})).await;
-        assert_eq!(test.backends.shown(), "main/k=<3>");
+        assert_eq!(test.backends.contents(), "main/k=<3>");
         edit(&test, |it| it["spec"]["selector"]["secret"]["name"] = "renamed".into()).await;
-        assert_eq!(test.backends.shown(), "main/k=<1>");
+        assert_eq!(test.backends.contents(), "main/k=<1>");
     }
 }
 
-/// Each write takes effect and fails, and no read succeeds after the first.
+/// Makes the next write take effect but return an error, and every call after it fail.
 fn lose_a_write(test: &Pushing) {
     let mut has_written = false;
     test.backends.fail(move |call| match call.verb {
@@ -68,12 +72,14 @@ fn lose_a_write(test: &Pushing) {
 async fn undoing_an_edit_whose_write_was_lost_writes_again() {
     for versions in [json!("all"), Json::Null] {
         let test = pushed(&versions).await;
+
         lose_a_write(&test);
         edit(&test, |it| it["spec"]["template"] = json!({"data": {"a": "{{ .a }}x"}})).await;
         edit(&test, |it| drop(it["spec"].as_object_mut().unwrap().remove("template"))).await;
+
         test.backends.fail(|_| Fault::None);
         test.world.pass(seconds(600)).await;
-        assert_eq!(test.backends.shown(), "main/k=1");
+        assert_eq!(test.backends.contents(), "main/k=1");
     }
 }
 
@@ -83,13 +89,15 @@ async fn an_interrupted_first_write_claims_no_value_that_somebody_has_written_si
     test.store("s", json!({"marker": true, "versions": "all"}));
     test.start().await;
     lose_a_write(&test);
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     test.backends.set("main/k", "", "theirs");
     test.backends.fail(|_| Fault::None);
     test.world.pass(seconds(600)).await;
     assert_eq!([test.way_back("p"), test.finalize("p").await], ["theirs", "main/k=1"]);
 }
 
+/// Creates a running world in which `object` has pushed as `p` to a store with these `versions`.
 async fn periodic(versions: &Json, object: Json) -> Pushing {
     let test = Pushing::new();
     test.provider("readable", json!({"versions": versions}));
@@ -102,15 +110,18 @@ async fn periodic(versions: &Json, object: Json) -> Pushing {
 async fn stopping_the_interval_replaces_no_random_value() {
     let random = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
     for (template, versions) in [(&random, json!("all")), (&random, Json::Null)] {
-        let test = periodic(&versions, with(push_secret(&["a>k"]), "template", template.clone())).await;
+        let test =
+            periodic(&versions, with(push_secret(&[source_key("a").to("k")]), "template", template.clone()))
+                .await;
 
-        let before = test.backends.shown();
+        let before = test.backends.contents();
         test.edit("p", "refreshInterval", json!("0s")).await;
         test.world.pass(seconds(7200)).await;
         test.expect_message("p", "PushSecret synced");
-        assert_eq!(test.backends.shown(), before, "{template} {versions}");
+        assert_eq!(test.backends.contents(), before, "{template} {versions}");
+
         edit(&test, |it| it["metadata"]["annotations"] = json!({"force-sync": "1"})).await;
-        assert_ne!(test.backends.shown(), before, "{template} {versions}");
+        assert_ne!(test.backends.contents(), before, "{template} {versions}");
     }
 }
 
@@ -122,14 +133,17 @@ async fn the_edit_that_stops_the_interval_can_ask_for_a_new_value() {
     ];
     for change in edits {
         let template = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
-        let test = periodic(&json!("all"), with(push_secret(&["a>k"]), "template", template)).await;
-        let before = test.backends.shown();
+        let test =
+            periodic(&json!("all"), with(push_secret(&[source_key("a").to("k")]), "template", template))
+                .await;
+        let before = test.backends.contents();
+
         edit(&test, |it| {
             it["spec"]["refreshInterval"] = "0s".into();
             change(it);
         })
         .await;
-        assert_ne!(test.backends.shown(), before);
+        assert_ne!(test.backends.contents(), before);
     }
 }
 
@@ -142,9 +156,19 @@ async fn a_write_of_someone_else_during_a_push_is_not_taken_for_its_own() {
             true => Fault::Slow(seconds(5)),
             false => Fault::None,
         });
+
         test.start().await;
-        test.apply("p", with(push_secret(&["a>k", "b>slow"]), "refreshInterval", json!(interval))).await;
-        assert_eq!(test.backends.shown(), "main/k=1 main/slow=2");
+        test.apply(
+            "p",
+            with(
+                push_secret(&[source_key("a").to("k"), source_key("b").to("slow")]),
+                "refreshInterval",
+                json!(interval),
+            ),
+        )
+        .await;
+        assert_eq!(test.backends.contents(), "main/k=1 main/slow=2");
+
         test.backends.set("main/k", "", "rotated");
         test.world.pass(seconds(10)).await;
         assert_eq!(test.finalize("p").await, "main/k=rotated", "{interval}");
@@ -155,7 +179,11 @@ async fn a_write_of_someone_else_during_a_push_is_not_taken_for_its_own() {
 async fn a_value_that_is_rotated_after_its_interval_was_stopped_is_not_deleted() {
     let random = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
     for template in [Json::Null, random] {
-        let test = periodic(&Json::Null, with(push_secret(&["a>k"]), "template", template.clone())).await;
+        let test = periodic(
+            &Json::Null,
+            with(push_secret(&[source_key("a").to("k")]), "template", template.clone()),
+        )
+        .await;
         test.edit("p", "refreshInterval", json!("0s")).await;
         test.backends.set("main/k", "", "rotated");
         test.source("new");
@@ -166,10 +194,13 @@ async fn a_value_that_is_rotated_after_its_interval_was_stopped_is_not_deleted()
 #[tokio::test]
 async fn stopping_the_interval_after_a_partial_push_keeps_no_different_draws() {
     let template = json!({"data": {"a": "{{ randAlphaNum 24 }}"}});
-    let test = periodic(&Json::Null, with(push_secret(&["a>k"]), "template", template)).await;
+    let test =
+        periodic(&Json::Null, with(push_secret(&[source_key("a").to("k")]), "template", template)).await;
+
     let other = json!({"spec": {"provider": {"readable": {"backend": "other"}}}});
     test.world.api.put(STORES, "ns", "t", other.clone());
     test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}])).await;
+
     let mut broken = other.clone();
     broken["spec"]["provider"]["readable"]["token"] = "missing".into();
     test.world.api.put(STORES, "ns", "t", broken);
@@ -179,6 +210,7 @@ async fn stopping_the_interval_after_a_partial_push_keeps_no_different_draws() {
         objects["main/k"].fields == objects["other/k"].fields
     };
     assert!(!is_equal());
+
     test.edit("p", "refreshInterval", json!("0s")).await;
     test.world.api.put(STORES, "ns", "t", other);
     test.world.pass(seconds(600)).await;
@@ -198,12 +230,14 @@ async fn a_value_that_is_deleted_through_another_store_is_not_left() {
         json!({"spec": {"provider": {"readable": {"versions": "all"}}}}),
     );
     test.world.api.put("passwords", "ns", "g", json!({"spec": {"length": 24}}));
+
     test.start().await;
-    test.apply("p", with(push_secret(&["password>k"]), "selector", selector)).await;
-    let first = test.backends.shown();
+    test.apply("p", with(push_secret(&[source_key("password").to("k")]), "selector", selector)).await;
+    let first = test.backends.contents();
+
     test.edit("p", "secretStoreRefs", json!([{"name": "twin"}, {"name": "missing"}])).await;
     test.world.pass(seconds(5000)).await;
-    assert_ne!(test.backends.shown(), first);
+    assert_ne!(test.backends.contents(), first);
     assert_eq!(test.finalize("p").await, "");
 }
 
@@ -216,7 +250,7 @@ async fn an_edit_writes_over_a_rotated_value_and_keeps_it() {
             edit(&test, change).await;
             let expected = if index == 8 { "main/k=2" } else { "main/k=1" };
             assert_eq!(
-                [test.backends.shown(), test.way_back("p")],
+                [test.backends.contents(), test.way_back("p")],
                 [expected, "rotated"],
                 "{index} {versions}"
             );
@@ -231,9 +265,11 @@ async fn an_upgrade_pushes_nothing_for_an_annotation_that_used_to_be_a_request()
     }
 }
 
+/// Records the annotation `name` as a request, as an earlier release did, and asserts that the next operator
+/// pushes nothing for it.
 async fn upgrade_with_former_request(name: &str) {
     let test = Pushing::new();
-    let mut object = with(push_secret(&["a>k"]), "refreshInterval", json!("0s"));
+    let mut object = with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"));
     object["metadata"]["annotations"] = json!({name: "1"});
     let (stop, task) = test.start().await;
     test.apply("p", object.clone()).await;
@@ -252,5 +288,5 @@ async fn upgrade_with_former_request(name: &str) {
     test.source("3");
     test.start().await;
     test.world.pass(seconds(60)).await;
-    assert_eq!(test.backends.shown(), "main/k=1");
+    assert_eq!(test.backends.contents(), "main/k=1");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{PUSHES, Pushing, push_secret};
+use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::world::seconds;
 
 const OURS: &str = "pushsecret.externalsecrets.io/finalizer";
@@ -15,7 +15,8 @@ async fn the_history_of_the_object_decides_and_without_one_the_value_stays() {
         let test = Pushing::new();
         let api = &test.world.api;
         let (_, operator) = test.start().await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
         operator.abort();
         test.world.pass(seconds(1)).await;
         if orphans {
@@ -27,9 +28,10 @@ async fn the_history_of_the_object_decides_and_without_one_the_value_stays() {
         if is_compacted {
             api.compact();
         }
+
         test.start().await;
         test.world.pass(seconds(60)).await;
-        assert_eq!((test.get("p"), test.backends.shown().as_str()), (Json::Null, left));
+        assert_eq!((test.get("p"), test.backends.contents().as_str()), (Json::Null, left));
         let events = test.world.events("p");
         assert_eq!(events.contains("--cascade=orphan"), is_compacted, "{orphans}: {events}");
     }
@@ -39,9 +41,10 @@ async fn the_history_of_the_object_decides_and_without_one_the_value_stays() {
 async fn a_deletion_that_the_operator_saw_begin_needs_no_history() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     test.world.api.delete_object(PUSHES, "ns", "p");
     test.world.api.compact();
     test.world.pass(seconds(60)).await;
-    assert_eq!((test.get("p"), test.backends.shown().as_str()), (Json::Null, ""));
+    assert_eq!((test.get("p"), test.backends.contents().as_str()), (Json::Null, ""));
 }

@@ -3,10 +3,11 @@
 use coffer_operator::plan;
 use serde_json::json;
 
-use crate::push_world::{PUSHES, Pushing, entries, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
+/// Replaces the source with one whose `keys` all have `value`, and lets a minute pass.
 async fn source(pushing: &Pushing, keys: &[&str], value: &str) {
     let data: serde_json::Value = keys.iter().map(|key| (*key, encode(value))).collect();
     pushing.world.api.put(SECRETS, "ns", "source", json!({"data": data}));
@@ -16,16 +17,39 @@ async fn source(pushing: &Pushing, keys: &[&str], value: &str) {
 #[tokio::test]
 async fn the_properties_of_one_secret_are_written_in_one_request() {
     let pushing = Pushing::new();
-    let writes = || pushing.backends.take().into_iter().filter(|verb| *verb == Verb::Write).count();
+    let writes = || pushing.backends.take_verbs().into_iter().filter(|verb| *verb == Verb::Write).count();
     pushing.store("s", json!({"joins": true}));
     pushing.start().await;
-    pushing.apply("p", push_secret(&["a>tls#a", "a>other#a", "b>tls#b"])).await;
+
+    pushing
+        .apply(
+            "p",
+            push_secret(&[
+                source_key("a").to("tls").property("a"),
+                source_key("a").to("other").property("a"),
+                source_key("b").to("tls").property("b"),
+            ]),
+        )
+        .await;
     assert_eq!(writes(), 2);
+
     source(&pushing, &["a", "b"], "3").await;
     assert_eq!(writes(), 2);
-    pushing.edit("p", "data", entries(&["a>tls#a", "a>other#a", "b>tls#b", "b>tls#c"])).await;
+
+    pushing
+        .edit(
+            "p",
+            "data",
+            entries(&[
+                source_key("a").to("tls").property("a"),
+                source_key("a").to("other").property("a"),
+                source_key("b").to("tls").property("b"),
+                source_key("b").to("tls").property("c"),
+            ]),
+        )
+        .await;
     assert_eq!(writes(), 2, "a new property joins the others");
-    assert_eq!(pushing.backends.shown(), "main/other#a=3 main/tls#a=3 main/tls#b=3 main/tls#c=3");
+    assert_eq!(pushing.backends.contents(), "main/other#a=3 main/tls#a=3 main/tls#b=3 main/tls#c=3");
     assert_eq!(pushing.finalize("p").await, "");
 }
 
@@ -36,7 +60,16 @@ async fn a_failed_request_leaves_records_only_of_properties_that_exist() {
         pushing.store("s", json!({"joins": true}));
         pushing.backends.fail(move |call| if call.verb == Verb::Write { fault } else { Fault::None });
         pushing.start().await;
-        pushing.apply("p", push_secret(&["a>tls#a", "b>tls#b"])).await;
+
+        pushing
+            .apply(
+                "p",
+                push_secret(&[
+                    source_key("a").to("tls").property("a"),
+                    source_key("b").to("tls").property("b"),
+                ]),
+            )
+            .await;
         assert_eq!(pushing.standings("p"), expected);
         assert_eq!(pushing.finalize("p").await, "");
     }
@@ -48,12 +81,23 @@ async fn no_property_is_written_while_the_source_lacks_another_of_that_secret() 
         let pushing = Pushing::new();
         pushing.store("s", json!({"joins": joins}));
         pushing.start().await;
-        pushing.apply("p", push_secret(&["a>tls#a", "b>tls#b", "a>other#a"])).await;
+        pushing
+            .apply(
+                "p",
+                push_secret(&[
+                    source_key("a").to("tls").property("a"),
+                    source_key("b").to("tls").property("b"),
+                    source_key("a").to("other").property("a"),
+                ]),
+            )
+            .await;
+
         source(&pushing, &["a"], "3").await;
-        assert_eq!(pushing.backends.shown(), "main/other#a=3 main/tls#a=1 main/tls#b=2");
+        assert_eq!(pushing.backends.contents(), "main/other#a=3 main/tls#a=1 main/tls#b=2");
         pushing.expect_message("p", "secret key b does not exist");
+
         source(&pushing, &["a", "b"], "4").await;
-        assert_eq!(pushing.backends.shown(), "main/other#a=4 main/tls#a=4 main/tls#b=4");
+        assert_eq!(pushing.backends.contents(), "main/other#a=4 main/tls#a=4 main/tls#b=4");
     }
 }
 
@@ -63,11 +107,22 @@ async fn no_property_is_written_while_another_of_its_request_is_blocked() {
     pushing.store("s", json!({"joins": true}));
     pushing.backends.set("main/tls", "b", "theirs");
     pushing.start().await;
-    pushing.apply("p", push_secret(&["a>tls#a", "b>tls#b", "a>other#a"])).await;
+
+    pushing
+        .apply(
+            "p",
+            push_secret(&[
+                source_key("a").to("tls").property("a"),
+                source_key("b").to("tls").property("b"),
+                source_key("a").to("other").property("a"),
+            ]),
+        )
+        .await;
     pushing.expect_message("p", "was not written by this PushSecret");
-    assert_eq!(pushing.backends.shown(), "main/other#a=1 main/tls#b=theirs");
+    assert_eq!(pushing.backends.contents(), "main/other#a=1 main/tls#b=theirs");
+
     pushing.adopt("p").await;
-    assert_eq!(pushing.backends.shown(), "main/other#a=1 main/tls#a=1 main/tls#b=2");
+    assert_eq!(pushing.backends.contents(), "main/other#a=1 main/tls#a=1 main/tls#b=2");
 }
 
 #[tokio::test]
@@ -76,19 +131,39 @@ async fn no_property_is_removed_from_a_secret_whose_last_one_would_stay() {
         let pushing = Pushing::new();
         pushing.store("s", json!({"joins": joins, "history": true}));
         let (_, operator) = pushing.start().await;
-        pushing.apply("p", push_secret(&["a>db#a", "b>db#b"])).await;
+        pushing
+            .apply(
+                "p",
+                push_secret(&[
+                    source_key("a").to("db").property("a"),
+                    source_key("b").to("db").property("b"),
+                ]),
+            )
+            .await;
+
         operator.abort();
         if is_moved {
-            pushing.edit("p", "data", entries(&["a>new#a", "b>new#b"])).await;
+            pushing
+                .edit(
+                    "p",
+                    "data",
+                    entries(&[
+                        source_key("a").to("new").property("a"),
+                        source_key("b").to("new").property("b"),
+                    ]),
+                )
+                .await;
         } else {
             pushing.world.api.delete_object(SECRETS, "ns", "source");
         }
         let plan = plan::run(pushing.config("plan"), pushing.world.options.clone()).await.unwrap();
+
         pushing.start().await;
         pushing.world.pass(seconds(8000)).await;
-        let shown = pushing.backends.shown();
+        let shown = pushing.backends.contents();
         assert!(shown.starts_with("main/db#a=1 main/db#b=2"), "{shown}");
         assert!(2 <= pushing.world.events("p").matches("for now: its earlier versions").count());
+
         let left = plan.push_secrets[0].push.iter().filter(|it| it.action == plan::Action::Leave);
         assert_eq!(Vec::from_iter(left.map(|it| &it.entry)), ["db/a", "db/b"]);
         assert_eq!(pushing.finalize("p").await, "");
@@ -98,14 +173,30 @@ async fn no_property_is_removed_from_a_secret_whose_last_one_would_stay() {
 #[tokio::test]
 async fn the_properties_of_one_secret_are_removed_in_one_request() {
     let pushing = Pushing::new();
-    let deletions = || pushing.backends.take().into_iter().filter(|verb| *verb == Verb::Delete).count();
+    let deletions = || pushing.backends.take_verbs().into_iter().filter(|verb| *verb == Verb::Delete).count();
     pushing.store("s", json!({"joins": true, "history": true}));
     pushing.backends.set("main/shared", "x", "theirs");
     pushing.start().await;
-    pushing.apply("p", push_secret(&["a>shared#a", "b>shared#b"])).await;
-    pushing.edit("p", "data", entries(&["a>db#a", "b>db#b"])).await;
-    assert_eq!(pushing.backends.shown(), "main/db#a=1 main/db#b=2 main/shared#x=theirs");
+    pushing
+        .apply(
+            "p",
+            push_secret(&[
+                source_key("a").to("shared").property("a"),
+                source_key("b").to("shared").property("b"),
+            ]),
+        )
+        .await;
+
+    pushing
+        .edit(
+            "p",
+            "data",
+            entries(&[source_key("a").to("db").property("a"), source_key("b").to("db").property("b")]),
+        )
+        .await;
+    assert_eq!(pushing.backends.contents(), "main/db#a=1 main/db#b=2 main/shared#x=theirs");
     assert_eq!(deletions(), 1);
+
     assert_eq!(pushing.finalize("p").await, "main/shared#x=theirs");
     assert_eq!(deletions(), 1);
 }
@@ -116,12 +207,26 @@ async fn a_property_that_stays_beside_a_moved_one_does_not_keep_its_store() {
     pushing.store("s", json!({"history": true}));
     pushing.store("t", json!({"backend": "other"}));
     pushing.start().await;
-    pushing.apply("p", with(push_secret(&["a>db#a", "b>db#b"]), "refreshInterval", json!("0s"))).await;
+    pushing
+        .apply(
+            "p",
+            with(
+                push_secret(&[
+                    source_key("a").to("db").property("a"),
+                    source_key("b").to("db").property("b"),
+                ]),
+                "refreshInterval",
+                json!("0s"),
+            ),
+        )
+        .await;
+
     pushing.world.api.edit(PUSHES, "ns", "p", |object| {
         object["spec"]["secretStoreRefs"] = json!([{"name": "t"}]);
-        object["spec"]["data"] = entries(&["a>db#a"]);
+        object["spec"]["data"] = entries(&[source_key("a").to("db").property("a")]);
     });
     pushing.world.settle().await;
+
     pushing.world.api.delete_object(STORES, "ns", "s");
     pushing.world.pass(seconds(60)).await;
     assert!(pushing.world.api.get(STORES, "ns", "s").is_none());
@@ -132,19 +237,21 @@ async fn a_property_that_stays_beside_a_moved_one_does_not_keep_its_store() {
 async fn a_setting_is_withdrawn_once_when_its_entry_no_longer_states_it() {
     let pushing = Pushing::new();
     pushing.start().await;
-    pushing.apply("p", push_secret(&["a>k"])).await;
-    let mut stated = entries(&["a>k"]);
+    pushing.apply("p", push_secret(&[source_key("a").to("k")])).await;
+    let mut stated = entries(&[source_key("a").to("k")]);
     stated[0]["metadata"] = json!({"setting": 1});
     pushing.edit("p", "data", stated).await;
+
     pushing.backends.fail(|call| if call.verb == Verb::Delete { Fault::Rejected } else { Fault::None });
     pushing.edit("p", "updatePolicy", json!("IfNotExists")).await;
-    pushing.edit("p", "data", entries(&["a>k"])).await;
+    pushing.edit("p", "data", entries(&[source_key("a").to("k")])).await;
     pushing.edit("p", "updatePolicy", json!("Replace")).await;
     source(&pushing, &["a"], "2").await;
     pushing.world.pass(seconds(600)).await;
-    assert_eq!(pushing.backends.shown(), "main/k=2", "a refusal holds no value back");
+    assert_eq!(pushing.backends.contents(), "main/k=2", "a refusal holds no value back");
     pushing.expect_message("p", "could not write");
     assert!(pushing.backends.withdrawn.lock().is_empty());
+
     pushing.backends.fail(|_| Fault::None);
     pushing.world.pass(seconds(4 * 3600)).await;
     assert_eq!(*pushing.backends.withdrawn.lock(), ["1"]);

@@ -2,10 +2,11 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret, source_key};
 use crate::world::{STORES, seconds, with};
 use crate::writable::{Fault, Verb};
 
+/// Injects `fault` into each write to `path`.
 fn on_write(test: &Pushing, path: &'static str, fault: Fault) {
     test.backends
         .fail(move |call| if call.verb == Verb::Write && call.path == path { fault } else { Fault::None });
@@ -17,16 +18,22 @@ async fn sigterm_records_the_call_in_flight_and_starts_no_other() {
         let test = Pushing::new();
         on_write(&test, "main/2", Fault::Slow(seconds(takes)));
         let (stop, operator) = test.start().await;
-        test.apply("p", push_secret(&["a>1", "a>2", "a>3"])).await;
-        test.backends.take();
+        test.apply(
+            "p",
+            push_secret(&[source_key("a").to("1"), source_key("a").to("2"), source_key("a").to("3")]),
+        )
+        .await;
+
+        test.backends.take_verbs();
         stop.cancel();
         test.world.pass(seconds(waits)).await;
         assert!(operator.is_finished());
         assert_eq!(test.standings("p"), expected);
-        assert_eq!(test.backends.take(), []);
+        assert_eq!(test.backends.take_verbs(), []);
+
         test.delete("p").await;
         test.start().await;
-        assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, String::new()));
+        assert_eq!((test.get("p"), test.backends.contents()), (Json::Null, String::new()));
     }
 }
 
@@ -35,13 +42,18 @@ async fn after_a_kill_an_intent_deletes_only_our_value() {
     let test = Pushing::new();
     on_write(&test, "main/1", Fault::Slow(seconds(999)));
     let (_, operator) = test.start().await;
-    test.apply("p", push_secret(&["a>1", "a>2", "a>3"])).await;
+    test.apply(
+        "p",
+        push_secret(&[source_key("a").to("1"), source_key("a").to("2"), source_key("a").to("3")]),
+    )
+    .await;
     operator.abort();
     assert_eq!(test.standings("p"), "1:intended 2:intended 3:intended");
+
     test.backends.set("main/2", "", "x");
     test.delete("p").await;
     test.start().await;
-    assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, "main/2=x".to_owned()));
+    assert_eq!((test.get("p"), test.backends.contents()), (Json::Null, "main/2=x".to_owned()));
 }
 
 #[tokio::test]
@@ -49,7 +61,7 @@ async fn a_write_whose_response_was_lost_is_still_cleaned_up() {
     let test = Pushing::new();
     on_write(&test, "main/k", Fault::Lost);
     test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
     test.expect_message("p", "timed out");
     assert_eq!(test.finalize("p").await, "");
 }
@@ -59,7 +71,8 @@ async fn failures_hold_back_deletions_but_no_other_write() {
     let test = Pushing::new();
     test.store("down", json!({"backend": "down"}));
     test.start().await;
-    test.apply("p", push_secret(&["a>old"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("old")])).await;
+
     test.backends.fail(|call| match (call.store.as_str(), call.path.as_str()) {
         ("down", _) => Fault::Unavailable,
         (_, "main/1") => Fault::Rejected,
@@ -67,11 +80,20 @@ async fn failures_hold_back_deletions_but_no_other_write() {
     });
     test.world.api.edit(PUSHES, "ns", "p", |object| {
         object["spec"]["secretStoreRefs"] = json!([{"name": "missing"}, {"name": "down"}, {"name": "s"}]);
-        object["spec"]["data"] = entries(&["a>1", "absent>2", "a>3", "a>4", "a>5", "a>6", "a>7"]);
+        object["spec"]["data"] = entries(&[
+            source_key("a").to("1"),
+            source_key("absent").to("2"),
+            source_key("a").to("3"),
+            source_key("a").to("4"),
+            source_key("a").to("5"),
+            source_key("a").to("6"),
+            source_key("a").to("7"),
+        ]);
     });
     test.world.settle().await;
+
     assert_eq!(test.standings("p"), "3:created 4:created 5:created 6:created 7:created old:created");
-    assert!(test.backends.shown().contains("main/old=1"));
+    assert!(test.backends.contents().contains("main/old=1"));
     assert_eq!(test.backends.calls.lock().iter().filter(|call| call.store == "down").count(), 5);
 }
 
@@ -83,14 +105,16 @@ async fn a_deletion_waits_for_its_store_or_uses_another_with_the_same_address() 
         let test = Pushing::new();
         test.store("t", json!({}));
         test.start().await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
         test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"acme": {}}}}));
         test.world.settle().await;
         test.delete("p").await;
         test.expect_message("p", "k at main: could not get secrets client for store s");
         test.expect_message("p", "set spec.deletionPolicy to None");
+
         test.edit("p", field, value).await;
-        assert_eq!((test.get("p"), test.backends.shown()), (Json::Null, expected.to_owned()));
+        assert_eq!((test.get("p"), test.backends.contents()), (Json::Null, expected.to_owned()));
     }
 }
 
@@ -100,19 +124,29 @@ async fn a_receipt_that_arrives_during_a_push_is_not_lost() {
     test.store("t", json!({}));
     on_write(&test, "main/slow", Fault::Slow(seconds(5)));
     test.start().await;
-    test.apply("old", push_secret(&["a>k"])).await;
-    test.apply("new", with(push_secret(&["a>k", "b>slow"]), "secretStoreRefs", json!([{"name": "t"}]))).await;
+    test.apply("old", push_secret(&[source_key("a").to("k")])).await;
+    test.apply(
+        "new",
+        with(
+            push_secret(&[source_key("a").to("k"), source_key("b").to("slow")]),
+            "secretStoreRefs",
+            json!([{"name": "t"}]),
+        ),
+    )
+    .await;
+
     test.delete("old").await;
     test.world.pass(seconds(5)).await;
-    assert_eq!((test.get("old"), test.backends.shown().as_str()), (Json::Null, "main/k=1 main/slow=2"));
+    assert_eq!((test.get("old"), test.backends.contents().as_str()), (Json::Null, "main/k=1 main/slow=2"));
     assert_eq!(test.standings("new"), "k:created slow:created");
     assert_eq!(test.finalize("new").await, "");
 }
 
-/// Each key takes about 12 KiB with its record, and 8 KiB without.
+/// Builds a PushSecret with `count` very long remote keys. Each takes about 12 KiB of the status with its
+/// receipt, and 8 KiB without.
 fn long_entries(count: usize) -> Json {
-    let data: Vec<String> = (0..count).map(|index| format!("a>{index:04000}")).collect();
-    push_secret(&data.iter().map(String::as_str).collect::<Vec<_>>())
+    let keys = Vec::from_iter((0..count).map(|index| format!("{index:04000}")));
+    push_secret(&Vec::from_iter(keys.iter().map(|key| source_key("a").to(key))))
 }
 
 #[tokio::test]
@@ -140,11 +174,18 @@ async fn a_legacy_status_without_room_for_receipts_keeps_working() {
 #[tokio::test]
 async fn an_invalid_spec_counts_as_an_error() {
     let test = Pushing::new();
-    test.world.api.put(PUSHES, "ns", "p", with(push_secret(&["a>k"]), "refreshInterval", json!("soon")));
+    test.world.api.put(
+        PUSHES,
+        "ns",
+        "p",
+        with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("soon")),
+    );
     let config = test.config("operator");
     let metrics = config.metrics.clone();
     test.world.start("operator", |it| *it = config).await;
-    let (text, series) = (metrics.render(), r#"reconcile_errors_total{controller="pushsecret"} "#);
+
+    let text = metrics.render();
+    let series = r#"reconcile_errors_total{controller="pushsecret"} "#;
     let count = text.lines().find_map(|line| Some(line.split_once(series)?.1));
     assert!(count.is_some_and(|count| count != "0"), "{count:?}");
 }
@@ -155,7 +196,8 @@ async fn a_write_that_ends_after_sigterm_records_which_secret_it_wrote() {
     test.store("s", json!({"identities": true}));
     let (stop, operator) = test.start().await;
     test.backends.fail(|call| if call.verb == Verb::Write { Fault::Slow(seconds(5)) } else { Fault::None });
-    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"))).await;
+
     stop.cancel();
     test.world.pass(seconds(10)).await;
     assert!(operator.is_finished());
@@ -167,11 +209,14 @@ async fn a_write_that_ends_after_sigterm_records_which_secret_it_wrote() {
 async fn a_restored_push_secret_that_fails_does_not_rewrite_its_receipts_at_each_retry() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k"]), "deletionPolicy", json!("None"))).await;
-    let backup = with(test.get("p"), "data", entries(&["a>k", "missing>l"]));
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "deletionPolicy", json!("None"))).await;
+
+    let backup =
+        with(test.get("p"), "data", entries(&[source_key("a").to("k"), source_key("missing").to("l")]));
     test.finalize("p").await;
     test.world.pass(seconds(60)).await;
     test.apply("p", backup).await;
+
     let before = test.get("p");
     test.world.pass(seconds(60)).await;
     assert_eq!(test.get("p"), before);

@@ -6,7 +6,7 @@ use coffer_operator::plan;
 use serde_json::json;
 
 use crate::api::{self, Interceptor};
-use crate::push_world::{PUSHES, Pushing, entries, push_secret};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key, whole_source};
 use crate::world::{SECRETS, STORES, encode, seconds, with};
 use crate::writable::{Fault, Verb};
 
@@ -20,27 +20,28 @@ async fn a_changed_source_is_pushed_ahead_of_the_interval() {
     ] {
         let test = Pushing::new();
         let (_, operator) = test.start().await;
-        test.apply("p", with(push_secret(&["a>k"]), field, value)).await;
+        test.apply("p", with(push_secret(&[source_key("a").to("k")]), field, value)).await;
+
         operator.abort();
-        test.backends.take();
+        test.backends.take_verbs();
         test.start().await;
         test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.take(), [], "a restart pushes nothing");
+        assert_eq!(test.backends.take_verbs(), [], "a restart pushes nothing");
 
         test.backends.fail(|_| Fault::Unavailable);
         test.source("new");
         test.world.pass(seconds(30)).await;
         test.backends.fail(|_| Fault::None);
         test.world.pass(seconds(120)).await;
-        assert_eq!(test.backends.shown(), expected, "{field}");
+        assert_eq!(test.backends.contents(), expected, "{field}");
 
-        test.backends.take();
+        test.backends.take_verbs();
         if field != "selector" {
             test.world.api.put(SECRETS, "ns", "other", json!({"data": {"a": encode("x")}}));
         }
         test.world.api.delete_object(SECRETS, "ns", "source");
         test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.take(), [], "{field}");
+        assert_eq!(test.backends.take_verbs(), [], "{field}");
     }
 }
 
@@ -48,26 +49,32 @@ async fn a_changed_source_is_pushed_ahead_of_the_interval() {
 async fn a_busy_source_is_pushed_once_in_ten_seconds() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
-    test.backends.take();
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
+    test.backends.take_verbs();
     for value in 0..25 {
         test.source(&value.to_string());
         test.world.pass(seconds(1)).await;
     }
+
     test.world.pass(seconds(60)).await;
-    assert_eq!((test.backends.take(), test.backends.shown().as_str()), (vec![Verb::Write; 3], "main/k=24"));
+    assert_eq!(
+        (test.backends.take_verbs(), test.backends.contents().as_str()),
+        (vec![Verb::Write; 3], "main/k=24")
+    );
 }
 
 #[tokio::test]
 async fn a_failing_push_of_a_changed_source_backs_off() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
-    test.backends.take();
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
+    test.backends.take_verbs();
     test.backends.fail(|_| Fault::Rejected);
     test.source("new");
     test.world.pass(seconds(600)).await;
-    let calls = test.backends.take().len();
+    let calls = test.backends.take_verbs().len();
     assert!((2..15).contains(&calls), "{calls} calls");
 }
 
@@ -79,7 +86,7 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
     };
     for (data, field, right, typo, message) in [
         (
-            &["a>a"][..],
+            &[source_key("a").to("a")][..],
             "secretStoreRefs",
             stores("east"),
             stores("eats"),
@@ -97,9 +104,10 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
         );
         test.start().await;
         test.apply("p", with(push_secret(data), field, right)).await;
-        let before = test.backends.shown();
+        let before = test.backends.contents();
+
         test.edit("p", field, typo.clone()).await;
-        assert_eq!((test.backends.shown(), before.split(' ').count()), (before.clone(), 2));
+        assert_eq!((test.backends.contents(), before.split(' ').count()), (before.clone(), 2));
         test.expect_message("p", message);
 
         let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
@@ -107,7 +115,7 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
         assert!(last.action.to_string() == "blocked" && last.detail.contains(message), "{}", last.detail);
 
         test.edit("p", field, json!([typo[0]])).await;
-        assert_eq!(test.backends.shown(), "main/a=1");
+        assert_eq!(test.backends.contents(), "main/a=1");
     }
 }
 
@@ -115,18 +123,25 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
 async fn a_successor_whose_source_cannot_be_read_still_gets_the_value() {
     let test = Pushing::new();
     let (_, operator) = test.start().await;
-    test.apply("old", push_secret(&["a>a"])).await;
+    test.apply("old", push_secret(&[source_key("a").to("a")])).await;
+
     operator.abort();
     let new = with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]));
     test.apply("new", with(new, "selector", json!({"secret": {"name": "other"}}))).await;
     test.delete("old").await;
-    let failing: Interceptor = Arc::new(|_, place, _| {
-        if place.0 == SECRETS && place.2 == "other" { api::Fault::Reject(500) } else { api::Fault::None }
+
+    let failing: Interceptor = Arc::new(|_, location, _| {
+        if location.plural == SECRETS && location.name == "other" {
+            api::Fault::Reject(500)
+        } else {
+            api::Fault::None
+        }
     });
     let mut config = test.config("operator");
     config.client = test.world.api.intercepted_client("operator", failing);
     let operator = test.world.start("operator", |it| *it = config).await;
-    assert_eq!(test.backends.shown(), "main/a=1");
+
+    assert_eq!(test.backends.contents(), "main/a=1");
     assert_eq!(test.standings("new"), "a:created");
     operator.end().await;
 }
@@ -135,15 +150,17 @@ async fn a_successor_whose_source_cannot_be_read_still_gets_the_value() {
 async fn a_failed_push_of_a_changed_source_is_retried_after_a_restart() {
     let test = Pushing::new();
     let (_, operator) = test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     test.backends.fail(|_| Fault::Unavailable);
     test.source("new");
     test.world.pass(seconds(30)).await;
     test.expect_message("p", "unavailable");
+
     operator.abort();
     test.backends.fail(|_| Fault::None);
     test.start().await;
-    assert_eq!(test.backends.shown(), "main/k=new");
+    assert_eq!(test.backends.contents(), "main/k=new");
     test.expect_message("p", "synced successfully");
 }
 
@@ -151,12 +168,14 @@ async fn a_failed_push_of_a_changed_source_is_retried_after_a_restart() {
 async fn a_failed_push_without_an_interval_is_retried_after_its_cause_was_undone() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"))).await;
+
     test.backends.fail(|_| Fault::Unavailable);
     for labels in [json!({"a": "b"}), json!({})] {
         test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["labels"] = labels);
         test.world.settle().await;
     }
+
     test.backends.fail(|_| Fault::None);
     test.world.pass(seconds(60)).await;
     test.expect_message("p", "synced successfully");
@@ -166,17 +185,19 @@ async fn a_failed_push_without_an_interval_is_retried_after_its_cause_was_undone
 async fn a_restored_status_does_not_delete_for_a_source_that_comes_later() {
     let test = Pushing::new();
     let (_, operator) = test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     operator.abort();
     let status = test.get("p")["status"].take();
     test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["finalizers"] = json!([]));
     test.delete("p").await;
     test.world.api.delete_object(SECRETS, "ns", "source");
     test.world.pass(seconds(4000)).await;
-    test.apply("p", push_secret(&["a>k"])).await;
+
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
     test.world.api.edit(PUSHES, "ns", "p", |p| p["status"] = status);
     test.start().await;
-    assert_eq!(test.backends.shown(), "main/k=1");
+    assert_eq!(test.backends.contents(), "main/k=1");
     test.expect_message("p", "nothing is deleted");
     test.expect_event("p", "never pushed");
 }
@@ -186,7 +207,7 @@ async fn an_unreadable_value_with_a_receipt_can_be_deleted() {
     let test = Pushing::new();
     test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
     test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
     test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
     assert_eq!(test.finalize("p").await, "");
 }
@@ -197,11 +218,12 @@ async fn an_expired_login_is_no_proof_that_a_value_is_unchanged() {
         let test = Pushing::new();
         test.provider("readable", json!({"writeOnly": is_write_only}));
         test.start().await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
         test.backends.set("main/k", "", "rotated");
         test.backends.fail(|call| if call.verb == Verb::Read { Fault::Rejected } else { Fault::None });
         test.delete("p").await;
-        assert_eq!(test.backends.shown(), left);
+        assert_eq!(test.backends.contents(), left);
         if !is_write_only {
             test.expect_message("p", "set spec.deletionPolicy to None");
         }
@@ -215,17 +237,23 @@ async fn a_deletion_waits_for_a_successor_whose_address_may_be_mistyped() {
         let store = |backend: &str| test.store("w", json!({"backend": backend}));
         store("typo");
         test.start().await;
-        test.apply("old", push_secret(&["a>k"])).await;
+        test.apply("old", push_secret(&[source_key("a").to("k")])).await;
+
         test.backends
             .fail(|call| if call.path.starts_with("typo/") { Fault::Unavailable } else { Fault::None });
-        test.apply("new", with(push_secret(&["a>k"]), "secretStoreRefs", json!([{"name": "w"}]))).await;
+        test.apply(
+            "new",
+            with(push_secret(&[source_key("a").to("k")]), "secretStoreRefs", json!([{"name": "w"}])),
+        )
+        .await;
         test.delete("old").await;
         test.expect_message("old", "PushSecret new has the same remote key");
-        assert_eq!(test.backends.shown(), "main/k=1");
+        assert_eq!(test.backends.contents(), "main/k=1");
+
         store(corrected);
         test.backends.fail(|_| Fault::None);
         test.world.pass(seconds(600)).await;
-        assert_eq!((test.get("old").is_null(), test.backends.shown()), (true, left.to_owned()));
+        assert_eq!((test.get("old").is_null(), test.backends.contents()), (true, left.to_owned()));
     }
 }
 
@@ -233,12 +261,13 @@ async fn a_deletion_waits_for_a_successor_whose_address_may_be_mistyped() {
 async fn a_source_that_changed_while_no_operator_ran_is_pushed_at_the_start() {
     let test = Pushing::new();
     let (_, operator) = test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     operator.abort();
     test.source("new");
     test.start().await;
     test.world.pass(seconds(1)).await;
-    assert_eq!(test.backends.shown(), "main/k=new");
+    assert_eq!(test.backends.contents(), "main/k=new");
 }
 
 #[tokio::test]
@@ -248,12 +277,13 @@ async fn a_store_that_is_being_deleted_fails_the_push_and_keeps_its_values() {
         test.store("t", json!({"backend": "other"}));
         test.start().await;
         let references = stores.iter().map(|name| json!({"name": name})).collect();
-        test.apply("p", with(push_secret(&["a>k"]), "secretStoreRefs", references)).await;
+        test.apply("p", with(push_secret(&[source_key("a").to("k")]), "secretStoreRefs", references)).await;
+
         test.world.api.delete_object(STORES, "ns", "s");
         test.source("2");
         test.world.pass(seconds(60)).await;
         test.expect_message("p", "SecretStore/s is being deleted");
-        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.backends.contents(), expected);
         assert_eq!(test.finalize("p").await, "");
     }
 }
@@ -265,13 +295,15 @@ async fn a_successor_that_selects_nothing_is_not_ready_and_still_gets_the_value(
         let test = Pushing::new();
         test.start().await;
         test.apply("old", with(push_secret(&[]), "dataTo", rule(key, "^a"))).await;
-        let before = test.backends.shown();
+        let before = test.backends.contents();
+
         let new = with(push_secret(&[]), "dataTo", rule(key, regexp));
         test.apply("new", with(new, "selector", json!({"secret": {"name": source}}))).await;
         assert_eq!(crate::world::ready(&test.get("new")), "False Errored");
+
         assert_eq!(test.finalize("old").await, before, "{key} {regexp}");
         test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.shown(), before, "{key} {regexp}");
+        assert_eq!(test.backends.contents(), before, "{key} {regexp}");
         assert_eq!(test.finalize("new").await, "");
     }
 }
@@ -282,12 +314,14 @@ async fn a_secret_with_versions_of_an_earlier_writer_is_deleted_only_if_adopted(
         let test = Pushing::new();
         test.world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"vault": {"marker": true}}}}));
         test.start().await;
-        test.apply("theirs", with(push_secret(&["a>k"]), "deletionPolicy", json!("None"))).await;
+        test.apply("theirs", with(push_secret(&[source_key("a").to("k")]), "deletionPolicy", json!("None")))
+            .await;
         test.finalize("theirs").await;
-        let mut successor = push_secret(&["a>k"]);
+
+        let mut successor = push_secret(&[source_key("a").to("k")]);
         successor["metadata"]["annotations"] = json!({"coffer.dev/adopt": adopt});
         test.apply("p", successor).await;
-        test.edit("p", "data", entries(&["b>k"])).await;
+        test.edit("p", "data", entries(&[source_key("b").to("k")])).await;
         assert_eq!(test.finalize("p").await, left);
         assert_eq!(test.world.events("p").contains("existed before"), !left.is_empty());
     }
@@ -297,10 +331,12 @@ async fn a_secret_with_versions_of_an_earlier_writer_is_deleted_only_if_adopted(
 async fn a_new_match_of_a_label_selector_is_pushed_ahead_of_the_interval() {
     for is_running in [true, false] {
         let test = Pushing::new();
-        let (api, by_label) = (&test.world.api, json!({"secret": {"selector": {"matchLabels": {}}}}));
+        let api = &test.world.api;
+        let by_label = json!({"secret": {"selector": {"matchLabels": {}}}});
         let (_, operator) = test.start().await;
-        test.apply("p", with(push_secret(&["a>k"]), "selector", by_label)).await;
+        test.apply("p", with(push_secret(&[source_key("a").to("k")]), "selector", by_label)).await;
         test.world.pass(seconds(60)).await;
+
         if !is_running {
             operator.abort();
             test.world.settle().await;
@@ -310,25 +346,29 @@ async fn a_new_match_of_a_label_selector_is_pushed_ahead_of_the_interval() {
         if !is_running {
             test.start().await;
         }
+
         test.world.pass(seconds(30)).await;
-        assert_eq!(test.backends.shown(), "main/k=new");
+        assert_eq!(test.backends.contents(), "main/k=new");
     }
 }
 
 #[tokio::test]
 async fn a_busy_secret_causes_few_searches_for_new_matches() {
     let test = Pushing::new();
-    let (api, by_label) = (&test.world.api, json!({"secret": {"selector": {"matchLabels": {}}}}));
+    let api = &test.world.api;
+    let by_label = json!({"secret": {"selector": {"matchLabels": {}}}});
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k"]), "selector", by_label)).await;
-    api.take();
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "selector", by_label)).await;
+
+    api.take_requests();
     for _ in 0..30 {
         // An empty selector matches all, so the Secret is gone before it could match.
         api.put(SECRETS, "ns", "busy", json!({}));
         api.delete_object(SECRETS, "ns", "busy");
         test.world.pass(seconds(1)).await;
     }
-    let lists = api.take().iter().filter(|seen| seen.query.contains("labelSelector")).count();
+
+    let lists = api.take_requests().iter().filter(|request| request.query.contains("labelSelector")).count();
     assert!((1..=4).contains(&lists), "{lists}");
 }
 
@@ -337,14 +377,17 @@ async fn the_remaining_writer_of_an_address_pushes_when_the_other_is_gone() {
     for policy in ["Delete", "None"] {
         let test = Pushing::new();
         test.start().await;
-        test.apply("old", with(push_secret(&["a>k"]), "deletionPolicy", json!(policy))).await;
-        test.apply("new", push_secret(&["b>k"])).await;
+        test.apply("old", with(push_secret(&[source_key("a").to("k")]), "deletionPolicy", json!(policy)))
+            .await;
+        test.apply("new", push_secret(&[source_key("b").to("k")])).await;
+
         test.adopt("new").await;
         test.adopt("old").await;
-        assert_eq!(test.backends.shown(), "main/k=1");
+        assert_eq!(test.backends.contents(), "main/k=1");
+
         test.delete("old").await;
         test.world.pass(seconds(30)).await;
-        assert_eq!(test.backends.shown(), "main/k=2", "{policy}");
+        assert_eq!(test.backends.contents(), "main/k=2", "{policy}");
     }
 }
 
@@ -353,29 +396,35 @@ async fn a_push_secret_that_found_its_value_is_not_ready_once_another_has_change
     let test = Pushing::new();
     test.world.api.put(SECRETS, "ns", "copy", json!({"data": {"a": encode("1")}}));
     test.start().await;
-    test.apply("first", push_secret(&["a>k"])).await;
-    test.apply("second", with(push_secret(&["a>k"]), "selector", json!({"secret": {"name": "copy"}}))).await;
+    test.apply("first", push_secret(&[source_key("a").to("k")])).await;
+    test.apply(
+        "second",
+        with(push_secret(&[source_key("a").to("k")]), "selector", json!({"secret": {"name": "copy"}})),
+    )
+    .await;
+
     test.source("new");
     test.world.pass(seconds(60)).await;
     test.expect_message("second", "holds a different value");
-    assert_eq!(test.backends.shown(), "main/k=new");
+    assert_eq!(test.backends.contents(), "main/k=new");
 }
 
 #[tokio::test]
 async fn a_property_that_a_whole_push_would_erase_is_rejected() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("both", push_secret(&[">k", "a>k#extra"])).await;
+    test.apply("both", push_secret(&[whole_source().to("k"), source_key("a").to("k").property("extra")]))
+        .await;
     test.expect_message("both", "would erase");
-    assert_eq!(test.backends.shown(), "");
+    assert_eq!(test.backends.contents(), "");
 }
 
-/// Pushes the keys of all Secrets, of which there are now `source` and `second`.
+/// Adds the Secret `second`, and lets `p` push all keys of all Secrets.
 async fn push_selected(test: &Pushing) {
     test.world.api.put(SECRETS, "ns", "second", json!({"data": {"c": encode("3")}}));
     let selected = with(push_secret(&[]), "selector", json!({"secret": {"selector": {"matchLabels": {}}}}));
     test.apply("p", with(selected, "dataTo", json!([{"storeRef": {"name": "s"}}]))).await;
-    assert_eq!(test.backends.shown(), "main/a=1 main/b=2 main/c=3");
+    assert_eq!(test.backends.contents(), "main/a=1 main/b=2 main/c=3");
 }
 
 #[tokio::test]
@@ -384,12 +433,14 @@ async fn a_secret_that_is_no_longer_selected_keeps_its_values_until_it_is_delete
     test.world.api.edit(SECRETS, "ns", "source", |secret| secret["metadata"]["labels"] = json!({"x": "z"}));
     test.start().await;
     push_selected(&test).await;
+
     test.edit("p", "selector", json!({"secret": {"selector": {"matchLabels": {"x": "z"}}}})).await;
-    assert_eq!(test.backends.shown(), "main/a=1 main/b=2 main/c=3");
+    assert_eq!(test.backends.contents(), "main/a=1 main/b=2 main/c=3");
     test.expect_event("p", "is no longer selected");
+
     test.world.api.delete_object(SECRETS, "ns", "second");
     test.world.pass(seconds(3600)).await;
-    assert_eq!(test.backends.shown(), "main/a=1 main/b=2");
+    assert_eq!(test.backends.contents(), "main/a=1 main/b=2");
 }
 
 #[tokio::test]
@@ -397,8 +448,10 @@ async fn a_restored_status_deletes_no_value_whose_source_is_not_back() {
     let test = Pushing::new();
     let (_, operator) = test.start().await;
     push_selected(&test).await;
+
     operator.abort();
-    let (api, backup) = (&test.world.api, test.get("p"));
+    let api = &test.world.api;
+    let backup = test.get("p");
     api.edit(PUSHES, "ns", "p", |object| object["metadata"]["finalizers"] = json!([]));
     api.delete_object(PUSHES, "ns", "p");
     api.delete_object(SECRETS, "ns", "second");
@@ -411,7 +464,7 @@ async fn a_restored_status_deletes_no_value_whose_source_is_not_back() {
     test.source("newer");
     test.world.pass(seconds(3600)).await;
     test.expect_message("p", "synced successfully");
-    assert_eq!(test.backends.shown(), "main/a=newer main/b=2 main/c=3");
+    assert_eq!(test.backends.contents(), "main/a=newer main/b=2 main/c=3");
     assert_eq!(test.finalize("p").await, "main/c=3");
 }
 
@@ -419,14 +472,16 @@ async fn a_restored_status_deletes_no_value_whose_source_is_not_back() {
 async fn a_store_that_leads_elsewhere_causes_a_push() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"))).await;
+
     test.source("later");
     test.store("s", json!({"unrelated": true}));
     test.world.pass(seconds(60)).await;
-    assert_eq!(test.backends.shown(), "main/k=1");
+    assert_eq!(test.backends.contents(), "main/k=1");
+
     test.store("s", json!({"backend": "other"}));
     test.world.pass(seconds(60)).await;
-    assert_eq!(test.backends.shown(), "main/k=1 other/k=later");
+    assert_eq!(test.backends.contents(), "main/k=1 other/k=later");
 
     test.store("t", json!({"backend": "third"}));
     test.edit("p", "secretStoreRefs", json!([{"name": "s"}, {"name": "t"}])).await;
@@ -436,9 +491,10 @@ async fn a_store_that_leads_elsewhere_causes_a_push() {
         test.store("t", json!({"backend": backend}));
         test.world.pass(seconds(60)).await;
     }
+
     test.backends.fail(|_| Fault::None);
     test.world.pass(seconds(600)).await;
-    assert_eq!(test.backends.shown(), "main/k=1 other/k=rotated third/k=later to/k=later");
+    assert_eq!(test.backends.contents(), "main/k=1 other/k=rotated third/k=later to/k=later");
     assert_eq!(test.standings("p"), "k:created k:created");
 }
 
@@ -447,7 +503,15 @@ async fn a_value_that_was_replaced_after_the_only_push_is_not_deleted() {
     let test = Pushing::new();
     test.store("s", json!({"versions": "all"}));
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k#a", "b>k#b"]), "refreshInterval", json!("0s"))).await;
+    test.apply(
+        "p",
+        with(
+            push_secret(&[source_key("a").to("k").property("a"), source_key("b").to("k").property("b")]),
+            "refreshInterval",
+            json!("0s"),
+        ),
+    )
+    .await;
     test.backends.set("main/k", "a", "rotated");
     assert_eq!(test.finalize("p").await, "main/k#a=rotated");
 }
@@ -458,7 +522,8 @@ async fn a_remote_secret_that_someone_created_again_is_foreign() {
         let test = Pushing::new();
         test.store("s", json!({"identities": true}));
         test.start().await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
         test.backends.set("main/k", "", "theirs");
         test.backends.objects.lock().get_mut("main/k").unwrap().identity += 1;
         if pushes {
@@ -476,15 +541,17 @@ async fn the_value_of_a_deselected_secret_does_not_keep_its_store() {
     test.store("t", json!({"backend": "other"}));
     test.start().await;
     push_selected(&test).await;
+
     test.edit("p", "selector", json!({"secret": {"selector": {"matchLabels": {"x": "z"}}}})).await;
     test.world.api.edit(PUSHES, "ns", "p", |object| {
         object["spec"]["secretStoreRefs"][0]["name"] = "t".into();
         object["spec"]["dataTo"][0]["storeRef"]["name"] = "t".into();
     });
     test.world.settle().await;
+
     test.world.api.delete_object(STORES, "ns", "s");
     test.world.pass(seconds(60)).await;
-    assert_eq!(test.backends.shown(), "main/c=3 other/a=1 other/b=2");
+    assert_eq!(test.backends.contents(), "main/c=3 other/a=1 other/b=2");
     assert!(test.world.api.get(STORES, "ns", "s").is_none());
 }
 
@@ -492,31 +559,35 @@ async fn the_value_of_a_deselected_secret_does_not_keep_its_store() {
 async fn a_source_that_returned_while_no_operator_ran_is_pushed_at_the_start() {
     let test = Pushing::new();
     let (_, operator) = test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     test.source("edited");
     test.world.api.delete_object(SECRETS, "ns", "source");
     test.world.pass(seconds(60)).await;
-    assert_eq!(test.backends.shown(), "");
+    assert_eq!(test.backends.contents(), "");
+
     operator.abort();
     test.source("back");
     test.start().await;
-    assert_eq!(test.backends.shown(), "main/k=back");
+    assert_eq!(test.backends.contents(), "main/k=back");
 }
 
 #[tokio::test]
 async fn a_forced_push_that_failed_reaches_its_store_after_the_annotation_is_gone() {
     let test = Pushing::new();
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k"]), "refreshInterval", json!("0s"))).await;
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"))).await;
+
     test.source("new");
     test.backends.fail(|_| Fault::Unavailable);
     for annotations in [json!({"force-sync": "1"}), json!({})] {
         test.world.api.edit(PUSHES, "ns", "p", |p| p["metadata"]["annotations"] = annotations);
         test.world.pass(seconds(5)).await;
     }
+
     test.backends.fail(|_| Fault::None);
     test.world.pass(seconds(600)).await;
-    assert_eq!(test.backends.shown(), "main/k=new");
+    assert_eq!(test.backends.contents(), "main/k=new");
 }
 
 #[tokio::test]
@@ -525,18 +596,20 @@ async fn a_blocked_push_secret_of_another_namespace_does_not_get_the_address() {
     let api = &test.world.api;
     test.world.namespace("other", json!({}));
     test.start().await;
-    test.apply("p", push_secret(&["a>k"])).await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
     api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": {}}}}));
     api.put(SECRETS, "other", "source", json!({"data": {"a": encode("staging")}}));
-    api.put(PUSHES, "other", "copy", push_secret(&["a>k"]));
+    api.put(PUSHES, "other", "copy", push_secret(&[source_key("a").to("k")]));
     api.delete_object(SECRETS, "ns", "source");
     test.world.pass(seconds(3700)).await;
-    assert_eq!(test.backends.shown(), "main/k=1");
+    assert_eq!(test.backends.contents(), "main/k=1");
+
     test.source("rotated");
     test.world.pass(seconds(60)).await;
     assert_eq!(test.finalize("p").await, "main/k=rotated");
     test.world.pass(seconds(3700)).await;
-    assert_eq!(test.backends.shown(), "main/k=rotated");
+    assert_eq!(test.backends.contents(), "main/k=rotated");
 }
 
 #[tokio::test]
@@ -548,15 +621,16 @@ async fn another_namespace_that_takes_over_with_another_value_deletes_it_only_if
         let store = json!({"marker": true, "versions": "all"});
         test.store("s", store.clone());
         test.start().await;
-        test.apply("p", push_secret(&["a>k"])).await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
         api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": store}}}));
         api.put(SECRETS, "other", "source", json!({"data": {"a": encode("moved")}}));
-        api.put(PUSHES, "other", "heir", push_secret(&["a>k"]));
+        api.put(PUSHES, "other", "heir", push_secret(&[source_key("a").to("k")]));
         test.world.settle().await;
 
         test.delete("p").await;
         test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.shown(), "main/k=moved");
+        assert_eq!(test.backends.contents(), "main/k=moved");
         test.expect_event("p", "that one gets no receipt");
 
         api.edit(PUSHES, "other", "heir", |object| {
@@ -565,21 +639,27 @@ async fn another_namespace_that_takes_over_with_another_value_deletes_it_only_if
         test.world.settle().await;
         test.remove("/apis/external-secrets.io/v1alpha1/namespaces/other/pushsecrets/heir").await;
         test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.shown(), expected);
+        assert_eq!(test.backends.contents(), expected);
     }
 }
 
 #[tokio::test]
 async fn a_source_that_is_created_again_keeps_its_address_from_a_blocked_neighbour() {
     let all_keys = with(push_secret(&[]), "dataTo", json!([{"storeRef": {"name": "s"}}]));
-    for (owner, is_partial) in [(push_secret(&["a>a"]), false), (all_keys, true)] {
+    for (owner, is_partial) in [(push_secret(&[source_key("a").to("a")]), false), (all_keys, true)] {
         let test = Pushing::new();
-        let (api, value) = (&test.world.api, || test.backends.objects.lock()["main/a"].fields[""].clone());
+        let api = &test.world.api;
+        let value = || test.backends.objects.lock()["main/a"].fields[""].clone();
         api.put(SECRETS, "ns", "staging", json!({"data": {"a": encode("staging")}}));
         test.start().await;
         test.apply("p", owner).await;
-        test.apply("copy", with(push_secret(&["a>a"]), "selector", json!({"secret": {"name": "staging"}})))
-            .await;
+
+        test.apply(
+            "copy",
+            with(push_secret(&[source_key("a").to("a")]), "selector", json!({"secret": {"name": "staging"}})),
+        )
+        .await;
+
         api.delete_object(SECRETS, "ns", "source");
         if is_partial {
             api.put(SECRETS, "ns", "source", json!({"data": {"b": encode("2")}}));
@@ -587,10 +667,12 @@ async fn a_source_that_is_created_again_keeps_its_address_from_a_blocked_neighbo
         test.world.pass(seconds(4000)).await;
         assert_eq!(value(), "1", "{is_partial}");
         test.expect_event("p", "still needed: PushSecret copy");
+
         test.source("rotated");
         test.world.pass(seconds(60)).await;
         test.expect_message("p", "synced successfully");
         assert_eq!(value(), "rotated");
+
         test.delete("p").await;
         test.world.pass(seconds(60)).await;
         assert_eq!(value(), "staging");
@@ -613,13 +695,15 @@ async fn an_address_passes_to_a_neighbour_when_its_store_is_repointed_or_deselec
                 json!({"metadata": {"labels": {"push": label}}, "spec": spec}),
             );
         };
+
         store("t", "main", "yes");
         store("u", "other", "yes");
         test.start().await;
         let selected = json!([{"labelSelector": {"matchLabels": {"push": "yes"}}}]);
-        test.apply("p", with(push_secret(&["a>k"]), "secretStoreRefs", selected)).await;
-        test.apply("q", push_secret(&["b>k"])).await;
+        test.apply("p", with(push_secret(&[source_key("a").to("k")]), "secretStoreRefs", selected)).await;
+        test.apply("q", push_secret(&[source_key("b").to("k")])).await;
         test.expect_message("q", "holds a different value from PushSecret p");
+
         if !has_source {
             api.put(SECRETS, "ns", "own", json!({"data": {"b": encode("2")}}));
             test.edit("q", "selector", json!({"secret": {"name": "own"}})).await;
@@ -627,7 +711,8 @@ async fn an_address_passes_to_a_neighbour_when_its_store_is_repointed_or_deselec
         }
         store("t", backend, label);
         test.world.pass(seconds(4000)).await;
-        assert!(test.backends.shown().starts_with("main/k=2"), "{backend} {label} {has_source}");
+
+        assert!(test.backends.contents().starts_with("main/k=2"), "{backend} {label} {has_source}");
         test.expect_message("q", "synced successfully");
     }
 }
@@ -641,11 +726,16 @@ async fn a_selector_leaves_out_the_copy_that_its_push_has_created() {
     test.start().await;
     test.apply(
         "p",
-        with(push_secret(&["a>copy"]), "selector", json!({"secret": {"selector": {"matchLabels": {}}}})),
+        with(
+            push_secret(&[source_key("a").to("copy")]),
+            "selector",
+            json!({"secret": {"selector": {"matchLabels": {}}}}),
+        ),
     )
     .await;
+
     test.source("3");
     test.world.pass(seconds(60)).await;
     test.expect_message("p", "synced successfully");
-    assert_eq!(test.backends.shown(), "main/copy=3");
+    assert_eq!(test.backends.contents(), "main/copy=3");
 }

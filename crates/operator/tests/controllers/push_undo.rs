@@ -2,10 +2,10 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{Pushing, entries, push_secret};
+use crate::push_world::{Pushing, entries, push_secret, source_key};
 use crate::world::{seconds, with};
 
-/// Pushes `object`, and then leads its store to the backend `typo`.
+/// Pushes `object`, points its store to the backend `typo`, and restarts the operator.
 async fn mistyped(object: Json) -> Pushing {
     let test = Pushing::new();
 
@@ -19,6 +19,7 @@ async fn mistyped(object: Json) -> Pushing {
     test
 }
 
+/// Points the store `s` back to the backend `main`.
 async fn undo(test: &Pushing) {
     test.store("s", json!({"versions": "all", "marker": true}));
     test.world.pass(seconds(60)).await;
@@ -27,15 +28,17 @@ async fn undo(test: &Pushing) {
 #[tokio::test]
 async fn a_receipt_returns_when_a_typo_in_the_store_is_undone() {
     for object in [
-        push_secret(&["a>k"]),
-        with(push_secret(&["a>k"]), "refreshInterval", json!("0s")),
-        with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists")),
+        push_secret(&[source_key("a").to("k")]),
+        with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s")),
+        with(push_secret(&[source_key("a").to("k")]), "updatePolicy", json!("IfNotExists")),
     ] {
         let test = mistyped(object.clone()).await;
+
         test.source("new");
         undo(&test).await;
         assert_eq!(test.standings("p"), "k:created", "{object}");
         test.expect_message("p", "synced successfully");
+
         let left = test.finalize("p").await;
         assert!(left.starts_with("typo/k=") && !left.contains("main"), "{object}");
     }
@@ -43,21 +46,26 @@ async fn a_receipt_returns_when_a_typo_in_the_store_is_undone() {
 
 #[tokio::test]
 async fn a_receipt_returns_when_a_typo_in_the_spec_is_undone() {
-    for (field, typo) in [("secretStoreRefs", json!([{"name": "t"}])), ("data", entries(&["a>typo"]))] {
-        let (test, object) = (Pushing::new(), with(push_secret(&["a>k"]), "deletionPolicy", json!("None")));
+    for (field, typo) in
+        [("secretStoreRefs", json!([{"name": "t"}])), ("data", entries(&[source_key("a").to("typo")]))]
+    {
+        let test = Pushing::new();
+        let object = with(push_secret(&[source_key("a").to("k")]), "deletionPolicy", json!("None"));
         test.store("s", json!({"marker": true}));
         test.store("t", json!({"backend": "other"}));
         test.start().await;
         test.apply("p", object.clone()).await;
+
         test.edit("p", field, typo).await;
         test.source("new");
         test.edit("p", field, object["spec"][field].clone()).await;
         assert_eq!(test.standings("p"), "k:created", "{field}");
+
         // The value at the mistyped address was left, whatever the policy becomes.
         test.edit("p", "deletionPolicy", json!("Delete")).await;
-        assert!(test.backends.shown().starts_with("main/k=new "), "{field}");
+        assert!(test.backends.contents().starts_with("main/k=new "), "{field}");
         assert_eq!(test.finalize("p").await.split(' ').count(), 1);
-        assert!(!test.backends.shown().contains("main/k") && !test.backends.shown().is_empty());
+        assert!(!test.backends.contents().contains("main/k") && !test.backends.contents().is_empty());
     }
 }
 
@@ -67,13 +75,14 @@ async fn an_equal_value_or_version_brings_a_receipt_back_without_a_marker() {
         let test = Pushing::new();
         test.store("s", json!({"versions": "all"}));
         test.start().await;
-        let object = with(push_secret(&["a>k"]), "deletionPolicy", json!("None"));
+        let object = with(push_secret(&[source_key("a").to("k")]), "deletionPolicy", json!("None"));
         test.apply("p", with(object, "refreshInterval", json!(interval))).await;
-        test.edit("p", "data", entries(&["a>typo"])).await;
+
+        test.edit("p", "data", entries(&[source_key("a").to("typo")])).await;
         test.source(value);
-        test.edit("p", "data", entries(&["a>k"])).await;
+        test.edit("p", "data", entries(&[source_key("a").to("k")])).await;
         assert_eq!(test.standings("p"), "k:created", "{interval}");
-        assert_eq!(test.backends.shown(), format!("main/k={value} main/typo=1"));
+        assert_eq!(test.backends.contents(), format!("main/k={value} main/typo=1"));
     }
 }
 
@@ -82,7 +91,9 @@ async fn no_event_says_that_an_absent_value_stays() {
     let test = Pushing::new();
     test.backends.set("main/k", "", "theirs");
     test.start().await;
-    test.apply("p", with(push_secret(&["a>k"]), "updatePolicy", json!("IfNotExists"))).await;
+    test.apply("p", with(push_secret(&[source_key("a").to("k")]), "updatePolicy", json!("IfNotExists")))
+        .await;
+
     test.backends.objects.lock().clear();
     test.finalize("p").await;
     assert!(!test.world.events("p").contains("did not delete"), "{}", test.world.events("p"));
@@ -90,9 +101,9 @@ async fn no_event_says_that_an_absent_value_stays() {
 
 #[tokio::test]
 async fn a_value_that_was_edited_before_the_undo_is_kept() {
-    let test = mistyped(push_secret(&["a>k"])).await;
+    let test = mistyped(push_secret(&[source_key("a").to("k")])).await;
     test.backends.set("main/k", "", "theirs");
     test.source("new");
     undo(&test).await;
-    assert_eq!([test.backends.shown(), test.way_back("p")], ["main/k=new typo/k=1", "theirs"]);
+    assert_eq!([test.backends.contents(), test.way_back("p")], ["main/k=new typo/k=1", "theirs"]);
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use http::Method;
 use serde_json::{Value as Json, json};
 
-use crate::api::{Fault, Place};
+use crate::api::{Fault, Location};
 use crate::collector;
-use crate::target_world::{FAILED, SYNCED, apply, password, setting, state, yearly};
+use crate::target_world::{FAILED, SYNCED, apply, fixture, password, state, yearly};
 use crate::world::{ES, SECRETS, World, seconds};
 
 const DAY: u64 = 24 * 3600;
 
-/// Whether the operator has set the time at which it deletes this record.
+/// Returns whether the operator has set the time at which it deletes this record of generated values.
 pub(crate) fn has_end(world: &World, record: &str) -> bool {
     world.api.get(SECRETS, "ns", record).unwrap()["metadata"]["annotations"]["coffer.dev/delete-after"]
         .is_string()
@@ -23,6 +23,7 @@ fn annotated(mut object: Json, name: &str, value: &str) -> Json {
     object
 }
 
+/// Marks an ExternalSecret as an Argo CD hook, which is deleted and created again at every sync.
 fn hook(object: Json) -> Json {
     annotated(object, "argocd.argoproj.io/hook", "PreSync")
 }
@@ -31,18 +32,23 @@ fn ordinary() -> Json {
     password(json!({"name": "t"}))
 }
 
+/// How an ExternalSecret and its Secret are deleted.
 #[derive(Debug, Clone, Copy)]
 enum Deletion {
     Background,
     Foreground,
+    /// The Secret is deleted by hand before the ExternalSecret.
     SecretFirst,
+    /// The Secret is deleted by hand after the operator has handled the ExternalSecret.
     SecretLater,
+    /// The ExternalSecret has lost its finalizer, so that the operator does not see the deletion.
     WithoutFinalizer,
 }
 
-/// Whether `successor`, under its `name`, gets the password of `first`. If not, a copy must have it.
-async fn returns(first: &Json, deletion: Deletion, name: &str, successor: &Json) -> bool {
-    let world = setting();
+/// Deletes `first`, creates `successor` under `name`, and returns whether that gets the same password. If not,
+/// it asserts that a copy has the password.
+async fn gets_password_back(first: &Json, deletion: Deletion, name: &str, successor: &Json) -> bool {
+    let world = fixture();
     world.api.put("passwords", "ns", "other", json!({"spec": {"length": 24}}));
     world.api.put(ES, "ns", "es", first.clone());
     world.start("operator", |_| {}).await.end().await;
@@ -58,6 +64,7 @@ async fn returns(first: &Json, deletion: Deletion, name: &str, successor: &Json)
         Deletion::Background | Deletion::SecretLater => {}
     }
     world.api.delete_object(ES, "ns", "es");
+
     let operator = world.start("operator", |_| {}).await;
     if let Deletion::SecretLater = deletion {
         world.api.delete_object(SECRETS, "ns", "t");
@@ -86,22 +93,22 @@ async fn a_hook_and_a_new_name_get_the_password_back() {
             ("es", annotated(ordinary(), "helm.sh/hook", "pre-upgrade")),
             ("es", annotated(ordinary(), "argocd.argoproj.io/sync-options", "Force=true,Replace=true")),
         ] {
-            assert!(returns(&object, deletion, name, &object).await, "{deletion:?} {object}");
+            assert!(gets_password_back(&object, deletion, name, &object).await, "{deletion:?} {object}");
         }
-        assert!(returns(&hook(ordinary()), deletion, "es", &ordinary()).await);
-        assert!(returns(&ordinary(), deletion, "es", &hook(ordinary())).await);
+        assert!(gets_password_back(&hook(ordinary()), deletion, "es", &ordinary()).await);
+        assert!(gets_password_back(&ordinary(), deletion, "es", &hook(ordinary())).await);
     }
 }
 
 #[tokio::test]
 async fn a_hook_that_is_deleted_before_it_is_first_ready_keeps_its_password() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", hook(ordinary()));
 
     // Once the Secret exists, no write to the ExternalSecret arrives before its deletion.
     let api = world.api.clone();
-    let stall = move |method: &Method, place: &Place, _: &mut Json| {
-        let is_late = method != Method::GET && place.0 == ES && api.get(SECRETS, "ns", "t").is_some();
+    let stall = move |method: &Method, location: &Location, _: &mut Json| {
+        let is_late = method != Method::GET && location.plural == ES && api.get(SECRETS, "ns", "t").is_some();
         if is_late { Fault::Hang { applied: false } } else { Fault::None }
     };
     let client = world.api.intercepted_client("operator", Arc::new(stall));
@@ -131,18 +138,20 @@ async fn any_other_recreation_gets_a_new_password_and_a_copy() {
         (Deletion::SecretFirst, "es", hook(orphan.clone())),
         (Deletion::SecretLater, "renamed", orphan),
     ] {
-        assert!(!returns(&object, deletion, name, &object).await, "{deletion:?} {object}");
+        assert!(!gets_password_back(&object, deletion, name, &object).await, "{deletion:?} {object}");
     }
+
     let mut other = ordinary();
     other["spec"]["dataFrom"][0]["sourceRef"]["generatorRef"]["name"] = "other".into();
-    assert!(!returns(&ordinary(), Deletion::Foreground, "renamed", &other).await);
+    assert!(!gets_password_back(&ordinary(), Deletion::Foreground, "renamed", &other).await);
 }
 
 #[tokio::test]
 async fn a_hook_can_request_a_password_and_never_gets_a_replaced_one() {
-    let world = setting();
+    let world = fixture();
     let _operator = world.start("operator", |_| {}).await;
     let mut passwords = Vec::new();
+
     for request in ["1", "2", "2"] {
         apply(&world, "es", &annotated(hook(yearly(Json::Null)), "example.com/rotation", request)).await;
         passwords.push(world.secret("t").unwrap());
@@ -154,9 +163,10 @@ async fn a_hook_can_request_a_password_and_never_gets_a_replaced_one() {
 
 #[tokio::test]
 async fn the_record_goes_after_seven_days() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "es", ordinary());
     let operator = world.start("operator", |_| {}).await;
+
     world.api.delete_object(ES, "ns", "es");
     world.pass_collecting(seconds(0)).await;
     operator.end().await;
@@ -170,7 +180,7 @@ async fn the_record_goes_after_seven_days() {
 
 #[tokio::test]
 async fn a_password_that_has_moved_leaves_nothing_behind() {
-    let world = setting();
+    let world = fixture();
     let _operator = world.start("operator", |_| {}).await;
     apply(&world, "es", &ordinary()).await;
     apply(&world, "es", &password(json!({"name": "u"}))).await;
@@ -179,7 +189,7 @@ async fn a_password_that_has_moved_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_rename_reports_no_conflict_unless_the_collector_takes_over_a_minute() {
-    let world = setting();
+    let world = fixture();
     let _operator = world.start("operator", |_| {}).await;
     apply(&world, "old", &ordinary()).await;
     let before = world.secret("t");
@@ -199,10 +209,11 @@ async fn a_rename_reports_no_conflict_unless_the_collector_takes_over_a_minute()
 
 #[tokio::test]
 async fn the_record_waits_for_a_successor_that_cannot_sync_yet() {
-    let world = setting();
+    let world = fixture();
     world.api.put(ES, "ns", "old", ordinary());
     let operator = world.start("operator", |_| {}).await;
     let before = world.secret("t");
+
     world.api.delete_object(ES, "ns", "old");
     world.pass_collecting(seconds(0)).await;
     apply(&world, "new", &password(json!({"name": "t", "deletionPolicy": "Misspelled"}))).await;

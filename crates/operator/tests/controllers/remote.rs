@@ -1,4 +1,4 @@
-//! An external store that records every call, and answers late or never when told to.
+//! A simulated read-only secret store, which records every read and can respond late or never.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -14,11 +14,12 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
-/// One remote read.
+/// One read of a remote key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Call {
+    /// The name of the SecretStore or ClusterSecretStore.
     pub(crate) store: String,
-    /// The token that it was made with.
+    /// The token that the client has logged in with, or "" if the store has none.
     pub(crate) token: String,
     pub(crate) key: String,
     pub(crate) version: String,
@@ -28,13 +29,19 @@ pub(crate) struct Call {
 struct State {
     values: BTreeMap<String, String>,
     calls: Vec<Call>,
-    /// Every value that was returned.
+    /// A weak reference to every value that was returned, which shows whether the operator still holds it.
     returned: Vec<Weak<SecretBytes>>,
 }
 
-/// The store. In `spec.provider.remote`, `token` names the Secret of the credentials (in the namespace of who
-/// asks, for a cluster store), `delay` how many seconds each answer takes, and `hangs` that none comes.
-/// With `empty`, no search matches, and with `elsewhere`, no key is found either.
+/// The values behind all stores of the provider `remote`. A store's `spec.provider.remote` has these optional
+/// fields:
+///
+/// - `token`: the name of the Secret with the credentials. A cluster store reads it in the requesting
+///   namespace.
+/// - `delay`: the number of seconds that each read takes.
+/// - `hangs`: no read ever returns.
+/// - `empty`: no search finds anything.
+/// - `elsewhere`: the store points to another server, so that neither a search nor a read finds anything.
 #[derive(Default)]
 pub(crate) struct Remote(Mutex<State>);
 
@@ -47,22 +54,23 @@ impl Remote {
         self.0.lock().values.remove(key);
     }
 
-    /// The reads since the last call.
-    pub(crate) fn take(&self) -> Vec<Call> {
+    /// Returns the recorded reads, and clears the record.
+    pub(crate) fn take_calls(&self) -> Vec<Call> {
         std::mem::take(&mut self.0.lock().calls)
     }
 
-    /// How many of the returned values are still in memory.
+    /// Returns how many of the values that were read are still in the operator's memory.
     pub(crate) fn in_memory(&self) -> usize {
         self.0.lock().returned.iter().filter(|value| 0 < value.strong_count()).count()
     }
 
+    /// Returns the number of reads since [`Self::take_calls`] was last called.
     pub(crate) fn calls(&self) -> usize {
         self.0.lock().calls.len()
     }
 }
 
-/// The provider as the operator sees it.
+/// The provider `remote`, whose clients all read from one [`Remote`].
 pub(crate) struct Store(pub(crate) Arc<Remote>);
 
 #[async_trait]
@@ -144,7 +152,7 @@ impl SecretsClient for Client {
         Ok(document)
     }
 
-    /// A property is a member of a JSON object.
+    /// Reads a property as a member of a JSON object.
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError> {
         if remote.property.is_empty() {
             return Ok((*document.content).clone());
@@ -154,14 +162,14 @@ impl SecretsClient for Client {
         Ok(SecretBytes::from(value.to_owned()))
     }
 
-    /// A value that is no JSON object of strings has no keys.
+    /// Splits a JSON object of strings into its members. Any other value has no keys.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
         let keys: BTreeMap<String, String> =
             serde_json::from_slice(self.value(document, remote)?.expose()).unwrap_or_default();
         Ok(keys.into_iter().map(|(key, value)| (key, SecretBytes::from(value))).collect())
     }
 
-    /// Only a path matches, as a prefix of the key.
+    /// Finds the keys that start with the search's path. Names and tags are ignored.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError> {
         let mut values = self.remote.0.lock().values.clone();
         values.retain(|key, _| !self.empty && find.path.as_deref().is_some_and(|path| key.starts_with(path)));
@@ -175,7 +183,7 @@ impl SecretsClient for Client {
     async fn close(&self) {}
 }
 
-/// Another provider whose calls are counted by the store itself: when, and whether each found something.
+/// Wraps another provider to record the time of each read or search, and whether it has succeeded.
 pub(crate) struct Counted<P> {
     pub(crate) provider: P,
     pub(crate) calls: Arc<Mutex<Vec<(Duration, bool)>>>,

@@ -9,9 +9,10 @@ use coffer_providers::contract::{
 use coffer_providers::fake::Fake;
 use serde_json::{Value as Json, json};
 
-use crate::world::{CLUSTER_STORES, ES, SECRETS, World, data, external_secret, seconds};
+use crate::world::{CLUSTER_STORES, ES, SECRETS, World, data, external_secret, remote_key, seconds};
 
-/// Serves the namespace that it resolved. Nothing in its spec looks like a reference.
+/// A provider whose one value is the namespace that it has resolved. Nothing in its spec looks like a
+/// reference.
 struct Echo;
 
 #[async_trait]
@@ -37,16 +38,18 @@ async fn a_client_that_used_one_namespace_serves_no_other() {
     world.api.put(CLUSTER_STORES, "", "s", store(json!({"from": "fixed"})));
     for namespace in ["one", "two"] {
         world.namespace(namespace, json!({}));
-        let mut object = external_secret("s", "10s", &["k=k"]);
+        let mut object = external_secret("s", "10s", &[remote_key("k")]);
         object["spec"]["secretStoreRef"]["kind"] = "ClusterSecretStore".into();
         world.api.put(ES, namespace, "es", object);
     }
     let values = || {
         ["one", "two"].map(|namespace| data(&world.api.get(SECRETS, namespace, "es").unwrap())["k"].clone())
     };
+
     let operator = world.start("operator", |config| config.providers.push(Arc::new(Echo))).await;
     world.pass(seconds(15)).await;
     assert_eq!(values(), ["fixed", "fixed"]);
+
     world.api.put(CLUSTER_STORES, "", "s", store(json!({"from": ""})));
     world.pass(seconds(30)).await;
     assert_eq!(values(), ["one", "two"]);

@@ -1,4 +1,5 @@
-//! The role that the chart gives the operator. The server of these tests checks no permission by itself.
+//! Checks requests against the ClusterRole that the chart gives the operator, because the simulated server has
+//! no RBAC.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -7,9 +8,9 @@ use coffer_types::codec::{json, yaml};
 use http::Method;
 use serde_json::Value as Json;
 
-use crate::api::Seen;
+use crate::api::{Location, RecordedRequest};
 
-/// Each resource, without its subresource, with each verb.
+/// The pairs of resource and verb that the role allows, without subresources.
 static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
     let documents =
         yaml::documents(include_bytes!("../../../../deploy/manifests/coffer.yaml")).map(|document| {
@@ -19,15 +20,18 @@ static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
         });
     let mut roles = documents.filter(|object| object["kind"] == "ClusterRole");
     let role = roles.find(|object| object["metadata"]["name"] == "coffer-controller").unwrap();
+
     let mut allowed = BTreeSet::new();
     for rule in role["rules"].as_array().unwrap() {
         let list = |field: &str| {
             Vec::<String>::from_iter(
-                rule[field].as_array().unwrap().iter().map(|it| it.as_str().unwrap().to_owned()),
+                rule[field].as_array().unwrap().iter().map(|item| item.as_str().unwrap().to_owned()),
             )
         };
-        // A request's place has no subresource, and the operator updates only the status of a Rotation.
-        let resources = list("resources").into_iter().map(|it| it.replace("rotations/status", "rotations"));
+        // A recorded request does not show its subresource, and the operator updates only the status of a
+        // Rotation.
+        let resources =
+            list("resources").into_iter().map(|name| name.replace("rotations/status", "rotations"));
         for resource in resources.filter(|resource| !resource.contains('/')) {
             allowed.extend(list("verbs").into_iter().map(|verb| (resource.clone(), verb)));
         }
@@ -35,9 +39,10 @@ static ALLOWED: LazyLock<BTreeSet<(String, String)>> = LazyLock::new(|| {
     allowed
 });
 
-/// Fails for the first request that the role would forbid. The kind Token exists only in tests.
-pub(crate) fn check(requests: &[Seen]) -> Result<(), String> {
-    for Seen { method, place: (plural, _, name), .. } in requests {
+/// Returns an error for the first request that the role would deny. It ignores the kind Token, which only tests
+/// have.
+pub(crate) fn check(requests: &[RecordedRequest]) -> Result<(), String> {
+    for RecordedRequest { method, location: Location { plural, name, .. }, .. } in requests {
         let verb = match *method {
             Method::GET if name.is_empty() => "list",
             Method::GET => "get",

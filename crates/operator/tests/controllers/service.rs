@@ -1,4 +1,4 @@
-//! An HTTP service for the real providers. It opens no socket, and responds for every host.
+//! A simulated HTTP service for the real providers. It opens no socket, and responds for every host.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ pub(crate) type Request = http::Request<Vec<u8>>;
 pub(crate) type Response = Result<Answer, HttpsError>;
 type Handler = Box<dyn Fn(&Request) -> Response + Send>;
 
+/// Records each request, and responds with the result of a handler.
 #[derive(Clone)]
 pub(crate) struct Service {
     handler: Arc<Mutex<Handler>>,
@@ -20,7 +21,8 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Becomes the whole network of the operators of `world`. They have no environment variables.
+    /// Routes all HTTP requests of the operators of `world` to `handler`, and gives them no environment
+    /// variables.
     pub(crate) fn install(
         world: &mut World,
         handler: impl Fn(&Request) -> Response + Send + 'static,
@@ -31,16 +33,18 @@ impl Service {
         service
     }
 
+    /// Replaces the handler for all further requests.
     pub(crate) fn respond_with(&self, handler: impl Fn(&Request) -> Response + Send + 'static) {
         *self.handler.lock() = Box::new(handler);
     }
 
-    /// The requests since the last call.
-    pub(crate) fn take(&self) -> Vec<Request> {
+    /// Returns the recorded requests, and clears the record.
+    pub(crate) fn take_requests(&self) -> Vec<Request> {
         std::mem::take(&mut self.requests.lock())
     }
 }
 
+/// Builds a response without headers.
 pub(crate) fn answer(status: u16, body: impl ToString) -> Answer {
     Answer { status, headers: http::HeaderMap::new(), body: body.to_string().into() }
 }

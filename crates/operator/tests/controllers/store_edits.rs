@@ -1,14 +1,17 @@
-//! What a store lacks after an edit of that store may be at the address that it had before.
+//! After an edit of a store, a missing value may still be at the store's former address, so nothing is deleted
+//! for it.
 
 use serde_json::{Value as Json, json};
 
-use crate::target_world::{config_map, setting, state};
-use crate::world::{ES, SECRETS, STORES, World, external_secret, seconds, with};
+use crate::target_world::{config_map, fixture, state};
+use crate::world::{ES, SECRETS, STORES, World, external_secret, remote_key, seconds, with};
 
+/// Builds an ExternalSecret for each combination of source, deletion policy and kind of target, with the
+/// resource of that target.
 fn objects() -> Vec<(&'static str, Json)> {
     let finding = with(external_secret("s", "1h", &[]), "dataFrom", json!([{"find": {"path": "k"}}]));
     let mut objects = Vec::new();
-    for object in [external_secret("s", "1h", &["k=k"]), finding] {
+    for object in [external_secret("s", "1h", &[remote_key("k")]), finding] {
         for policy in ["Delete", "Merge"] {
             let target = json!({"deletionPolicy": policy});
             objects.push((SECRETS, with(object.clone(), "target", target)));
@@ -32,7 +35,7 @@ async fn a_store_that_was_edited_deletes_nothing_until_it_has_synced() {
     for (plural, object) in objects() {
         for (was_edited, is_recreated) in [(false, false), (true, false), (false, true), (true, true)] {
             let case = format!("{was_edited} {is_recreated} {object}");
-            let mut world = setting();
+            let mut world = fixture();
             world.options.generic_targets = true;
             if was_edited {
                 edit_store(&world, json!({"edited": true}));
@@ -40,22 +43,26 @@ async fn a_store_that_was_edited_deletes_nothing_until_it_has_synced() {
             world.api.put(ES, "ns", "es", object.clone());
             world.start("first", |_| {}).await.end().await;
             world.pass(seconds(60)).await;
+
             if is_recreated {
                 world.api.delete_object(STORES, "ns", "s");
                 world.store("s", json!({"elsewhere": true}));
             } else {
                 edit_store(&world, json!({"elsewhere": true}));
             }
+
             let operator = world.start("second", |_| {}).await;
             world.pass(seconds(4000)).await;
             assert!(has_value(&world, plural) && state(&world, "es").starts_with("False"), "{case}");
             let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
             assert_eq!(plan.items[0].verdict.to_string(), "unknown", "{case}");
+
             edit_store(&world, json!({"corrected": true}));
             world.pass(seconds(600)).await;
             assert!(state(&world, "es").starts_with("True"), "{case}");
             operator.end().await;
-            // An edit outside `provider` leads nowhere else.
+
+            // An edit outside `provider` cannot change where the store leads.
             world.api.edit(STORES, "ns", "s", |store| store["spec"]["refreshInterval"] = 90_000.into());
             world.remote.remove("k");
             let operator = world.start("third", |_| {}).await;

@@ -9,14 +9,16 @@ use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{PUSHES, push_secret};
-use crate::world::{ES, Operator, SECRETS, STORES, World, encode, external_secret, seconds, shown};
+use crate::push_world::{PUSHES, push_secret, source_key};
+use crate::world::{
+    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, remote_key, seconds,
+};
 
-/// The fake API server reads the path of the OpenAPI document as that of the object `v1` of this resource.
+/// The simulated API server parses the path of the OpenAPI document as the object `v1` of this resource.
 const OPENAPI: &str = "external-secrets.io";
 const HOLD: &str = "SecretStore/s sets spec.provider.webhook.later, which Coffer does not know";
 
-/// An endpoint with one value.
+/// A webhook endpoint that stores one value.
 #[derive(Clone, Default)]
 struct Endpoint(Arc<Mutex<Option<String>>>);
 
@@ -39,15 +41,16 @@ impl Transport for Endpoint {
     }
 }
 
-/// Starts with the PushSecret `p`, whose store has `fields`.
+/// Starts an operator with the PushSecret `p`, whose webhook store has these further `fields`.
 async fn start(fields: Json) -> (World, Endpoint, Operator) {
-    let (mut world, endpoint) = (World::new(), Endpoint::default());
+    let mut world = World::new();
+    let endpoint = Endpoint::default();
     let environment = Arc::new(StaticEnvironment::default());
     world.options.ambient = Some(Ambient { network: Arc::new(endpoint.clone()), environment });
     set_store(&world, fields);
     world.api.put(SECRETS, "ns", "source", json!({"data": {"a": encode("1")}}));
     let operator = world.start("operator", |config| config.providers = coffer_providers::all()).await;
-    world.api.put(PUSHES, "ns", "p", push_secret(&["a>db"]));
+    world.api.put(PUSHES, "ns", "p", push_secret(&[source_key("a").to("db")]));
     (world, endpoint, operator)
 }
 
@@ -57,6 +60,7 @@ fn set_store(world: &World, mut fields: Json) {
     world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"webhook": fields}}}));
 }
 
+/// Publishes an OpenAPI document in which the webhook provider has the field `later`, with this schema.
 fn install_schema(world: &World, later: Json) {
     let path = ["later", "webhook", "provider", "spec"];
     let schema = path.into_iter().fold(later, |inner, name| json!({"properties": {name: inner}}));
@@ -91,6 +95,7 @@ async fn an_unknown_field_holds_a_push_and_is_planned_unless_it_has_its_default(
             "{}",
             message(&world)
         );
+
         let mut config = world.config("plan");
         config.providers = coffer_providers::all();
         let plan = coffer_operator::plan::run(config, world.options.clone()).await.unwrap();
@@ -107,14 +112,16 @@ async fn an_unknown_field_holds_a_push_and_is_planned_unless_it_has_its_default(
 async fn a_deletion_waits_until_the_field_is_removed_and_reads_continue() {
     let (world, endpoint, operator) = start(json!({})).await;
     world.settle().await;
-    assert!(world.api.take().iter().all(|request| request.place.0 != OPENAPI));
+    assert!(world.api.take_requests().iter().all(|request| request.location.plural != OPENAPI));
+
     set_store(&world, json!({"later": "New"}));
     world.settle().await;
     world.api.delete_object(PUSHES, "ns", "p");
-    world.api.put(ES, "ns", "e", external_secret("s", "1h", &["k=db"]));
+    world.api.put(ES, "ns", "e", external_secret("s", "1h", &[remote_key("db").as_key("k")]));
     world.pass(seconds(10)).await;
     assert!(endpoint.0.lock().is_some() && message(&world).contains(HOLD), "{}", message(&world));
-    assert_eq!(shown(world.secret("e")), "k=1", "{}", world.events("e"));
+    assert_eq!(contents(world.secret("e")), "k=1", "{}", world.events("e"));
+
     set_store(&world, json!({}));
     world.pass(seconds(30)).await;
     assert_eq!((endpoint.0.lock().clone(), world.api.get(PUSHES, "ns", "p")), (None, None));
@@ -126,7 +133,11 @@ async fn a_push_waits_until_the_defaults_can_be_read() {
     let (world, endpoint, operator) = start(json!({"later": "Old"})).await;
     world.pass(seconds(50)).await;
     assert!(message(&world).contains("cannot read the CRD's defaults"), "{}", message(&world));
-    assert_eq!(world.api.take().iter().filter(|request| request.place.0 == OPENAPI).count(), 1);
+    assert_eq!(
+        world.api.take_requests().iter().filter(|request| request.location.plural == OPENAPI).count(),
+        1
+    );
+
     install_schema(&world, json!({"default": "Old"}));
     world.pass(seconds(80)).await;
     assert_eq!(endpoint.0.lock().as_deref(), Some("1"));

@@ -12,11 +12,11 @@ use coffer_types::time::Clock as _;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::world::{ES, Operator, STORES, World, external_secret, ready, seconds};
+use crate::world::{ES, Operator, STORES, World, external_secret, ready, remote_key, seconds};
 
 const LATENCY: Duration = Duration::from_millis(250);
 
-/// Serves `limit` requests in any `window`, and responds to the others with 429.
+/// A store that serves `limit` requests in any `window`, and responds to the others with 429.
 #[derive(Clone)]
 struct Limited {
     clock: SimClock,
@@ -34,10 +34,14 @@ struct State {
 
 impl Limited {
     fn admit(&self) -> bool {
-        let (mut state, now) = (self.state.lock(), self.clock.monotonic());
+        let mut state = self.state.lock();
+        let now = self.clock.monotonic();
         let is_admitted = state.served.iter().filter(|at| now < **at + self.window).count() < state.limit;
-        state.served.extend(is_admitted.then_some(now));
-        state.throttled += usize::from(!is_admitted);
+        if is_admitted {
+            state.served.push(now);
+        } else {
+            state.throttled += 1;
+        }
         is_admitted
     }
 }
@@ -69,9 +73,10 @@ async fn start(limit: usize, window: Duration, retry_after: bool) -> (World, Arc
     world.options.ambient = Some(Ambient { network, environment: Arc::new(StaticEnvironment::default()) });
     let webhook = json!({"url": "http://store.invalid/{{ .remoteRef.key }}", "result": {}});
     world.api.put(STORES, "ns", "s", json!({"spec": {"provider": {"webhook": webhook}}}));
+
     let operator = world.start("operator", |config| {
         config.providers = coffer_providers::all();
-        // The default of the command.
+        // This is the default of `coffer operator`.
         config.concurrent = 16;
         config.random = Arc::new(SeededRandom::new(1));
     });
@@ -79,12 +84,14 @@ async fn start(limit: usize, window: Duration, retry_after: bool) -> (World, Arc
     (world, state, operator)
 }
 
-/// Creates 30 objects of three keys each, which must be ready after `time`.
+/// Creates 30 ExternalSecrets with three keys each, and asserts that all are Ready after `time`.
 async fn sync_thirty(world: &World, prefix: &str, time: Duration) {
     for name in (0..30).map(|index| format!("{prefix}{index}")) {
-        let entries = ["a", "b", "c"].map(|key| format!("{key}={name}{key}"));
-        world.api.put(ES, "ns", &name, external_secret("s", "1h", &entries.each_ref().map(String::as_str)));
+        let keys = ["a", "b", "c"].map(|key| (format!("{name}{key}"), key));
+        let entries = keys.each_ref().map(|(remote, key)| remote_key(remote).as_key(key));
+        world.api.put(ES, "ns", &name, external_secret("s", "1h", &entries));
     }
+
     world.pass(time).await;
     let waiting = world.api.all(ES).iter().filter(|object| ready(object) != "True SecretSynced").count();
     assert_eq!(waiting, 0, "after {time:?}");
@@ -98,6 +105,7 @@ async fn the_objects_of_a_throttled_store_slow_down_together_and_read_no_key_twi
     {
         let (world, state, operator) = start(limit, seconds(window), retry_after).await;
         sync_thirty(&world, "e", seconds(time)).await;
+
         let State { served, throttled, .. } = std::mem::take(&mut *state.lock());
         assert_eq!(served.len(), 90);
         assert!(throttled <= most_throttled, "{throttled} at {limit} in {window} s");

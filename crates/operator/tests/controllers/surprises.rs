@@ -10,13 +10,13 @@ use serde_json::{Value as Json, json};
 
 use crate::api::{Fault, Interceptor};
 use crate::world::{
-    ES, Operator, SECRETS, STORES, World, encode, external_secret, ready, seconds, shown, with,
+    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, ready, remote_key, seconds, with,
 };
 
 type Request = http::Request<Vec<u8>>;
 type Respond = dyn Fn(&Request) -> (u16, Json) + Send + Sync;
 
-/// Every server of a store.
+/// A network in which one function responds for every host.
 #[derive(Clone)]
 struct Servers(Arc<Respond>);
 
@@ -56,7 +56,7 @@ fn kubernetes() -> Json {
     json!({"kubernetes": {"server": {"url": "https://cluster"}, "remoteNamespace": "ns", "auth": auth}})
 }
 
-/// Syncs the ExternalSecret `es`, and returns the keys of its Secret.
+/// Syncs an ExternalSecret that runs this search, and returns the keys of its Secret.
 async fn find(world: &World, find: &Json) -> String {
     world.api.put(
         ES,
@@ -91,6 +91,7 @@ async fn a_store_that_isolation_rejects_is_not_ready_and_names_the_setting() {
         (webhook("http://localhost:8087/{{ .remoteRef.key }}"), "ns", None),
         (webhook("http://store.example/{{ .remoteRef.key }}"), "", None),
     ];
+
     for (provider, trusted, cause) in cases {
         let mut world = World::new();
         world.options.trusted_namespaces = [trusted.to_owned()].into_iter().collect();
@@ -136,6 +137,7 @@ async fn a_search_leaves_out_its_own_target_but_not_a_namesake_in_another_cluste
                     .map_or((403, Json::Null), |it| (200, it)),
             }
         };
+
         let _operator = start(&mut world, kubernetes(), respond).await;
         assert_eq!(find(&world, &json!({"name": {"regexp": ".*"}})).await, expected);
     }
@@ -155,6 +157,7 @@ async fn a_search_of_vault_warns_that_a_name_overrides_its_tags() {
         (json!({"name": {"regexp": "db"}}), false),
         (json!({"tags": {"team": "other"}}), false),
     ];
+
     for (search, warns) in cases {
         let mut world = World::new();
         let provider =
@@ -185,6 +188,7 @@ async fn a_search_of_secrets_manager_delivers_inexact_tags_and_names_them() {
                 _ => (200, json!({"SecretList": secrets, "SecretValues": secrets, "SecretString": "v"})),
             }
         };
+
         let mut world = World::new();
         let auth =
             json!({"secretRef": {"accessKeyIDSecretRef": login(), "secretAccessKeySecretRef": login()}});
@@ -202,9 +206,10 @@ async fn a_parent_that_selects_no_namespace_gets_a_warning() {
         (json!([{"matchLabels": {"team": "typo"}}]), Some("no namespace matches")),
         (json!([{}]), None),
     ];
+
     for (selectors, cause) in cases {
         let world = World::new();
-        let child = external_secret("s", "1h", &["k=k"])["spec"].take();
+        let child = external_secret("s", "1h", &[remote_key("k")])["spec"].take();
         let spec = json!({"namespaceSelectors": selectors, "externalSecretSpec": child});
         world.api.put("clusterexternalsecrets", "", "app", json!({"spec": spec}));
         let _operator = world.start("operator", |_| {}).await;
@@ -219,9 +224,11 @@ async fn a_changed_type_has_a_remedy_that_works() {
     let world = World::new();
     world.remote.set("k", "v");
     world.store("s", json!({}));
-    world.api.put(ES, "ns", "es", external_secret("s", "1h", &["k=k"]));
-    let keeps_types: Interceptor = Arc::new(|method, place, body| {
-        let changes_type = *method == Method::PUT && place.0 == SECRETS && body["type"] == "example.com/new";
+    world.api.put(ES, "ns", "es", external_secret("s", "1h", &[remote_key("k")]));
+
+    let keeps_types: Interceptor = Arc::new(|method, location, body| {
+        let changes_type =
+            *method == Method::PUT && location.plural == SECRETS && body["type"] == "example.com/new";
         if changes_type { Fault::Reject(422) } else { Fault::None }
     });
     let client = world.api.intercepted_client("operator", keeps_types);
@@ -234,7 +241,7 @@ async fn a_changed_type_has_a_remedy_that_works() {
         "cannot change from Opaque to example.com/new. Undo the edit of target.template.type, or delete";
     assert!(message(&object).contains(remedy), "{}", message(&object));
 
-    let mut shared = external_secret("s", "1h", &["k=k"]);
+    let mut shared = external_secret("s", "1h", &[remote_key("k")]);
     shared["spec"]["target"] = json!({"creationPolicy": "Merge", "template": {"type": "example.com/new"}});
     world.api.put(SECRETS, "ns", "shared", json!({"type": "Opaque"}));
     world.api.put(ES, "ns", "shared", shared);
@@ -244,6 +251,6 @@ async fn a_changed_type_has_a_remedy_that_works() {
 
     world.api.delete_object(SECRETS, "ns", "es");
     world.pass(seconds(10)).await;
-    assert_eq!(shown(world.secret("es")), "k=v");
+    assert_eq!(contents(world.secret("es")), "k=v");
     assert_eq!(world.api.get(SECRETS, "ns", "es").unwrap()["type"], "example.com/new");
 }

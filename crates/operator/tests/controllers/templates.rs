@@ -9,8 +9,10 @@ use coffer_runtime::random::SystemRandom;
 use coffer_template::Engine;
 use serde_json::{Value as Json, json};
 
-use crate::world::{ES, World, data, encode, external_secret, ready, seconds, shown, with};
+use crate::world::{ES, World, contents, data, encode, external_secret, ready, remote_key, seconds, with};
 
+/// Renders an ExternalSecret with this `spec.target`, from fixed fetched values and the ConfigMap and Secret
+/// `t`.
 fn render(target: &Json) -> Result<Json, String> {
     let mut sources = TemplateSources::default();
     let texts =
@@ -18,14 +20,17 @@ fn render(target: &Json) -> Result<Json, String> {
     sources.add(&json!({"kind": "ConfigMap", "metadata": {"name": "t"}, "data": texts}))?;
     let texts = json!({"b": encode("secret"), "broken": encode(r#"{{ index "hunter2" 99 }}"#)});
     sources.add(&json!({"kind": "Secret", "metadata": {"name": "t"}, "data": texts}))?;
+
     let fetched = [("user", "app"), ("password", "hunter2"), ("inject", "{{ .password }}")];
     let fetched = fetched.map(|(key, value)| (key.to_owned(), value.to_owned().into())).into();
+
     let engine = Engine::new(Arc::new(World::new().clock), Arc::new(SystemRandom::default()));
     let manifest = json!({"metadata": {"name": "es", "labels": {"own": "x"}}, "spec": {"target": target}});
     #[expect(deprecated, reason = "the released function keeps working")]
     coffer_operator::render_external_secret(&manifest, &fetched, &sources, &engine)
 }
 
+/// Builds a `templateFrom` reference to these keys of the object `t`.
 fn items(keys: &[&str]) -> Json {
     json!({"name": "t", "items": keys.iter().map(|key| json!({"key": key})).collect::<Json>()})
 }
@@ -48,9 +53,10 @@ fn later_parts_of_a_template_overwrite_earlier_ones() {
         (json!({"templateFrom": [{"configMap": pairs}]}), "app=31"),
         (json!({"templateFrom": [{"literal": "a: YmFy", "valuesDecodingStrategy": "Base64"}]}), "a=bar"),
     ];
+
     for (template, expected) in cases {
         assert_eq!(
-            shown(Some(data(&render(&json!({"template": template})).unwrap()))),
+            contents(Some(data(&render(&json!({"template": template})).unwrap()))),
             expected,
             "{template}"
         );
@@ -106,6 +112,7 @@ fn template_errors_are_esos_and_contain_no_value() {
             "failed to decode a rendered template value: illegal base64 data at input byte 0",
         ),
     ];
+
     for (template, expected) in cases {
         let error = render(&json!({"template": template})).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
@@ -119,6 +126,7 @@ fn templates_write_to_paths_of_a_generic_target() {
             &json!({"manifest": {"apiVersion": "example.com/v1", "kind": "App"}, "template": {"templateFrom": from}}),
         )
     };
+
     let object = generic(json!([
         {"target": "spec", "literal": "db: {port: 5432}"},
         {"target": "spec.db", "literal": "user: {{ .user }}"},
@@ -131,6 +139,7 @@ fn templates_write_to_paths_of_a_generic_target() {
         object,
         Ok(json!({"apiVersion": "example.com/v1", "kind": "App", "metadata": {"name": "es"}, "spec": spec}))
     );
+
     for (path, expected) in [
         ("spec..a", "empty segment"),
         ("a[1]b", "expected '[' near \"b\""),
@@ -156,12 +165,14 @@ async fn an_edited_template_source_is_rendered_at_once_and_a_broken_one_changes_
     world.remote.set("k", "v");
     world.store("s", json!({}));
     let target = json!({"template": {"templateFrom": [{"configMap": items(&["a"])}]}});
-    let object = with(external_secret("s", "1h", &["k=k"]), "target", target);
+    let object = with(external_secret("s", "1h", &[remote_key("k")]), "target", target);
     world.api.put(ES, "ns", "once", with(object.clone(), "refreshPolicy", json!("CreatedOnce")));
     world.api.put(ES, "ns", "es", object);
+
     let operator = world.start("operator", |_| {}).await;
     world.pass(seconds(10)).await;
     assert!(world.events("es").contains("configmaps \"t\" not found"));
+
     for (text, expected, condition) in [
         ("1<< .k >>", "a=1v", "True SecretSynced"),
         ("2<< .k >>", "a=2v", "True SecretSynced"),
@@ -171,9 +182,9 @@ async fn an_edited_template_source_is_rendered_at_once_and_a_broken_one_changes_
         world.pass(seconds(10)).await;
         world.api.put("configmaps", "ns", "t", json!({"data": {"a": text}}));
         world.settle().await;
-        assert_eq!(shown(world.secret("es")), expected);
+        assert_eq!(contents(world.secret("es")), expected);
         assert_eq!(ready(&world.api.get(ES, "ns", "es").unwrap()), condition);
-        assert_eq!(shown(world.secret("once")), "a=1v");
+        assert_eq!(contents(world.secret("once")), "a=1v");
     }
     operator.end().await;
 }
@@ -188,33 +199,40 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
         let metadata = json!({"managedFields": [{"manager": "kubectl", "time": time}]});
         world.api.put("configmaps", "ns", name, json!({"metadata": metadata, "data": {"a": text}}));
     };
+
     let random = "{{ $_ := randInt 1 8 }}1{{ .k }}";
     let names = ["same", "edited", "deleted", "emptied", "random"];
     for name in names {
         put(name, if name == "random" { random } else { "1{{ .k }}" });
         let from = json!([{"configMap": {"name": name, "items": [{"key": "a"}]}}]);
         let target = json!({"template": {"templateFrom": from}});
-        world.api.put(ES, "ns", name, with(external_secret("s", "1h", &["k=k"]), "target", target));
+        world.api.put(ES, "ns", name, with(external_secret("s", "1h", &[remote_key("k")]), "target", target));
     }
+
     world.start("first", |_| {}).await.end().await;
     world.pass(seconds(10)).await;
+
     world.remote.set("k", "new");
     put("edited", "{{ $_ := randAlphaNum 8 }}2{{ .k }}");
     world.api.delete_object("configmaps", "ns", "deleted");
     world.api.edit("configmaps", "ns", "emptied", |object| object["data"] = json!({}));
     put("random", random);
-    let (inner, is_down) = (world.api.client("second"), Arc::new(AtomicBool::new(true)));
+
+    let inner = world.api.client("second");
+    let is_down = Arc::new(AtomicBool::new(true));
     let fault = is_down.clone();
     let faulty = tower::service_fn(move |request: http::Request<kube::client::Body>| {
         let fails = request.uri().path().ends_with("/configmaps/edited") && fault.load(Relaxed);
         let inner = inner.clone();
         async move { if fails { Err(kube::Error::Service("reset".into())) } else { inner.send(request).await } }
     });
+
     let operator = world.start("second", |config| config.client = kube::Client::new(faulty, "default")).await;
     is_down.store(false, Relaxed);
     world.pass(seconds(30)).await;
+
     assert_eq!(
-        names.map(|name| shown(world.secret(name))),
+        names.map(|name| contents(world.secret(name))),
         ["a=1old", "a=2new", "a=1old", "a=1old", "a=1old"]
     );
     let is_ready = names.map(|name| ready(&world.api.get(ES, "ns", name).unwrap()).starts_with("True"));
@@ -223,14 +241,15 @@ async fn a_template_source_that_changed_while_no_operator_ran_is_rendered_at_the
 
     put("deleted", random);
     world.start("third", |_| {}).await.end().await;
-    assert_eq!(shown(world.secret("deleted")), "a=1new", "a failed refresh is tried again");
+    assert_eq!(contents(world.secret("deleted")), "a=1new", "a failed refresh is tried again");
 }
 
 #[tokio::test]
 async fn generic_targets_are_disabled_by_default() {
     let world = World::new();
     let target = json!({"manifest": {"apiVersion": "v1", "kind": "ConfigMap"}});
-    world.api.put(ES, "ns", "es", with(external_secret("s", "1h", &["k=k"]), "target", target));
+    world.api.put(ES, "ns", "es", with(external_secret("s", "1h", &[remote_key("k")]), "target", target));
+
     let operator = world.start("operator", |_| {}).await;
     assert_eq!(
         world.events("es"),
@@ -243,15 +262,17 @@ async fn generic_targets_are_disabled_by_default() {
 #[tokio::test]
 async fn a_random_value_from_template_from_lasts_like_an_inline_one() {
     for (text, is_random) in [("{{ randAlphaNum 16 }}", true), ("{{/* randAlphaNum */}}{{ .k }}", false)] {
-        let world = crate::target_world::setting();
+        let world = crate::target_world::fixture();
         world.api.put("configmaps", "ns", "t", json!({"data": {"salt": text}}));
         let from = json!([{"configMap": {"name": "t", "items": [{"key": "salt"}]}}]);
         let target = json!({"template": {"mergePolicy": "Merge", "templateFrom": from}});
-        world.api.put(ES, "ns", "es", with(external_secret("s", "0s", &["k=k"]), "target", target));
+        world.api.put(ES, "ns", "es", with(external_secret("s", "0s", &[remote_key("k")]), "target", target));
         world.start("first", |_| {}).await.end().await;
         let before = world.secret("es").unwrap()["salt"].clone();
+
         world.remote.set("k", "w");
         world.api.edit("secrets", "ns", "es", |secret| secret["data"]["k"] = encode("x").into());
+
         let operator = world.start("second", |_| {}).await;
         world.pass(seconds(5)).await;
         assert_eq!(world.secret("es").unwrap()["salt"] == before, is_random, "{text}");
@@ -268,10 +289,13 @@ fn recorded_random_calls_give_the_same_output_again() {
     let render = |draws: &Draws, name: &str, text: &str| {
         engine.with_draws(draws).render(name, text.as_bytes(), Data::Flat(&Default::default())).unwrap()
     };
+
     let certificate = r#"(genCAWithKey "ca" 1 (genPrivateKey "ecdsa")).Cert"#;
     for call in ["randAlphaNum 24", "add 1 (randInt 0 4000000000000)", r#"encryptAES "k" "v""#, certificate] {
-        let (first, text) = (Draws::default(), format!("{{{{ {call} }}}}"));
-        let (output, again) = (render(&first, "a", &text), Draws::new(first.used()));
+        let first = Draws::default();
+        let text = format!("{{{{ {call} }}}}");
+        let output = render(&first, "a", &text);
+        let again = Draws::new(first.used());
         let repeats = ["b", "a", "a"].map(|name| render(&again, name, &text) == output);
         assert_eq!(repeats, [false, true, false], "{call}");
     }

@@ -14,10 +14,11 @@ use crate::exchange::{WEBHOOKS, exchanging, put_account};
 use crate::generators::STATES;
 use crate::optional::optional;
 use crate::world::{
-    CLUSTER_STORES, ES, Operator, SECRETS, STORES, World, encode, external_secret, generated, seconds,
+    CLUSTER_STORES, ES, Operator, SECRETS, STORES, World, encode, external_secret, generated, remote_key,
+    seconds,
 };
 
-/// Responds to every host as a Vault that admits everybody, and keeps the hosts.
+/// Responds for every host like a Vault that admits everybody, and records the hosts that were reached.
 #[derive(Clone, Default)]
 struct Servers(Arc<Mutex<Vec<String>>>);
 
@@ -43,6 +44,8 @@ impl Transport for Servers {
     }
 }
 
+/// Creates a world whose operator has an AWS identity of its own, and trusts only the namespace `trusted`, or
+/// all for `*`.
 fn world(trusted: &str) -> (World, Servers) {
     let mut world = World::new();
     let servers = Servers::default();
@@ -61,6 +64,8 @@ async fn start(world: &World) -> Operator {
     world.start("operator", |config| config.providers = coffer_providers::all()).await
 }
 
+/// Builds the spec of a Vault provider that logs in with the namespace's own token, or else with the operator's
+/// identity.
 fn vault(host: &str, has_own_login: bool) -> Json {
     let auth = match has_own_login {
         true => json!({"tokenSecretRef": {"name": "login", "key": "token"}}),
@@ -73,13 +78,19 @@ fn store(host: &str, has_own_login: bool) -> Json {
     json!({"spec": {"provider": {"vault": vault(host, has_own_login)}}})
 }
 
-/// Each name is that of an ExternalSecret, of its source and of that source's server. Only `own` has its own login.
+/// Creates four ExternalSecrets, each of which shares its name with its source and that source's server. Only
+/// the source `own` has its own login, and the others need the operator's identity.
 fn put_sources(world: &World) {
     for name in ["own", "store"] {
         world.api.put(STORES, "ns", name, store(name, name == "own"));
-        world.api.put(ES, "ns", name, external_secret(name, "10m", &["a=key#k"]));
+        world.api.put(
+            ES,
+            "ns",
+            name,
+            external_secret(name, "10m", &[remote_key("key").property("k").as_key("a")]),
+        );
     }
-    let mut reader = external_secret("cluster", "10m", &["a=key#k"]);
+    let mut reader = external_secret("cluster", "10m", &[remote_key("key").property("k").as_key("a")]);
     reader["spec"]["secretStoreRef"]["kind"] = "ClusterSecretStore".into();
     world.api.put(CLUSTER_STORES, "", "cluster", store("cluster", false));
     world.api.put(ES, "ns", "cluster", reader);
@@ -94,6 +105,7 @@ async fn only_a_trusted_namespace_and_a_cluster_store_use_the_operators_identity
     for (trusted, is_trusted) in [("*", true), ("ns", true), ("other", false), ("", false)] {
         let (world, servers) = world(trusted);
         put_sources(&world);
+
         let _operator = start(&world).await;
         world.pass(seconds(700)).await;
         for (name, needs_trust) in [("own", false), ("cluster", false), ("store", true), ("generator", true)]
@@ -110,6 +122,7 @@ async fn only_a_trusted_namespace_and_a_cluster_store_use_the_operators_identity
                 "{name}"
             );
         }
+
         let warnings = world.api.all("events").into_iter().filter(|it| it["reason"] == "ReliesOnTrust");
         assert_eq!(
             warnings.map(|it| it["count"].as_u64().unwrap()).sum::<u64>(),
@@ -128,7 +141,10 @@ async fn the_features_beyond_eso_give_an_isolated_namespace_nothing_more() {
             ES,
             "ns",
             "optional",
-            optional(external_secret("optional", "10m", &["a=key#k"]), "key"),
+            optional(
+                external_secret("optional", "10m", &[remote_key("key").property("k").as_key("a")]),
+                "key",
+            ),
         );
 
         put_login(&world, "logins", "central");
@@ -174,6 +190,7 @@ async fn the_plan_asks_before_it_lends_its_callers_identity() {
             assert!(before.0.lock().is_empty());
             Box::pin(async move { consents })
         });
+
         let config = OperatorConfig { providers: coffer_providers::all(), ..world.config("plan") };
         let report = plan::run_with_consent(config, world.options.clone(), consent).await.unwrap();
         assert_eq!(["own", "cluster", "store"].map(|it| servers.reached(it)), [true, true, consents]);
@@ -198,6 +215,7 @@ async fn an_isolated_login_check_reaches_only_its_own_pods_and_the_listed_hosts(
         ("manual.ns.svc", false),
         ("absent.ns.svc", false),
     ];
+
     for trusted in ["", "ns"] {
         let (mut world, servers) = world(trusted);
         world.options.login_check_hosts = vec!["listed.test".to_owned(), "*.rds.test".to_owned()];
@@ -211,10 +229,11 @@ async fn an_isolated_login_check_reaches_only_its_own_pods_and_the_listed_hosts(
         world.api.put("services", "ns", "manual", json!({"spec": {}}));
         world.api.put(STORES, "ns", "own", store("own", true));
         for (host, _) in hosts {
-            let mut object = external_secret("own", "1h", &["token=key#k"]);
+            let mut object = external_secret("own", "1h", &[remote_key("key").property("k").as_key("token")]);
             object["metadata"]["annotations"]["coffer.dev/check-login"] = format!("https://{host}/").into();
             world.api.put(ES, "ns", host, object);
         }
+
         let _operator = start(&world).await;
         world.pass(seconds(10)).await;
         for (host, is_allowed) in hosts {
@@ -235,6 +254,7 @@ async fn a_namespace_gets_no_login_of_an_earlier_one_with_its_name() {
         let (world, servers) = world("*");
         world.api.put(STORES, "ns", "own", store("own", true));
         let _operator = start(&world).await;
+
         world.api.delete_namespace("ns");
         if !is_same_namespace {
             world.api.delete_object("namespaces", "", "ns");

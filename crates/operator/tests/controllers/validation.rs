@@ -3,7 +3,7 @@
 use coffer_operator::validate_external_secret;
 use serde_json::json;
 
-use crate::world::{external_secret, generated, with};
+use crate::world::{external_secret, generated, remote_key, with};
 
 #[test]
 fn every_violation_is_reported_in_esos_order() {
@@ -12,7 +12,11 @@ fn every_violation_is_reported_in_esos_order() {
         "metadata": {"annotations": {"kubernetes.io/service-account.name": "admin"}},
         "templateFrom": [{"target": "ANNOTATIONS"}],
     });
-    let object = with(external_secret("s", "1h", &["k=a", "k=b"]), "target", json!({"template": template}));
+    let object = with(
+        external_secret("s", "1h", &[remote_key("a").as_key("k"), remote_key("b").as_key("k")]),
+        "target",
+        json!({"template": template}),
+    );
     let object = with(object, "dataFrom", json!([{"find": {}, "extract": {}}, {}, {"sourceRef": {}}]));
     let expected = [
         r#"template.type="kubernetes.io/service-account-token" with annotation "kubernetes.io/service-account.name" is not allowed"#,
@@ -22,6 +26,7 @@ fn every_violation_is_reported_in_esos_order() {
         "generatorRef or storeRef must be set when using sourceRef in dataFrom",
         "duplicate secretKey found: k",
     ];
+
     assert_eq!(validate_external_secret(&object), Err(expected.join("\n")));
     assert_eq!(
         validate_external_secret(&json!({})).unwrap_err(),
@@ -52,6 +57,7 @@ fn policies_and_template_targets_are_checked() {
         ),
         (json!({"template": path, "manifest": {"apiVersion": "v1", "kind": "Service"}}), "allowed"),
     ];
+
     for (target, expected) in cases {
         let result = validate_external_secret(&with(generated("UUID", "u", "1h"), "target", target));
         let result = result.err().unwrap_or_else(|| "allowed".to_owned());

@@ -1,4 +1,7 @@
-//! A clock that stands still, an API server and a store in the same process, and operators between them.
+//! The simulated cluster of a test: a clock, an API server, a secret store, and the operators that use them.
+//!
+//! The clock moves only in [`World::pass`], so a test of hours takes milliseconds. Objects are in the namespace
+//! `ns` unless a test names another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,39 +25,44 @@ pub(crate) const ES: &str = "externalsecrets";
 pub(crate) const SECRETS: &str = "secrets";
 pub(crate) const STORES: &str = "secretstores";
 pub(crate) const CLUSTER_STORES: &str = "clustersecretstores";
-/// So many turns without a request or a read mean that everybody waits.
-const QUIET: usize = 60;
+/// After this many yields without a request or a remote read, every task is taken to be waiting.
+const IDLE_YIELDS: usize = 60;
 
+/// One simulated cluster. Dropping it runs the check of [`Agreement`].
 pub(crate) struct World {
     pub(crate) clock: SimClock,
     pub(crate) api: Arc<Server>,
     pub(crate) remote: Arc<Remote>,
+    /// The options of every operator that is started later.
     pub(crate) options: Options,
     _agreement: Agreement,
 }
 
+/// A running operator.
 pub(crate) struct Operator {
     stop: CancellationToken,
     task: tokio::task::JoinHandle<Ended>,
+    /// Is cancelled once the operator's caches have synced.
     pub(crate) synced: CancellationToken,
 }
 
 impl Operator {
-    pub(crate) fn ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.task.is_finished()
     }
 
-    /// Asks it to stop, as SIGTERM does.
+    /// Requests a graceful shutdown, as SIGTERM does, without waiting for it.
     pub(crate) fn terminate(&self) {
         self.stop.cancel();
     }
 
-    /// Ends it without letting it do anything more.
+    /// Aborts the operator, as SIGKILL does.
     pub(crate) async fn kill(self) {
         self.task.abort();
         drop(self.task.await);
     }
 
+    /// Shuts the operator down gracefully, and returns why it has ended.
     pub(crate) async fn end(self) -> Ended {
         self.stop.cancel();
         self.task.await.unwrap()
@@ -62,6 +70,7 @@ impl Operator {
 }
 
 impl World {
+    /// Creates a cluster that has only the namespace `ns`, and no operator yet.
     pub(crate) fn new() -> Self {
         let clock = SimClock::new("2026-01-02T03:04:05Z".parse().unwrap());
         let api = Server::new(clock.clone());
@@ -76,13 +85,16 @@ impl World {
         world
     }
 
+    /// Creates the namespace `name`, or replaces it with one that has these labels.
     pub(crate) fn namespace(&self, name: &str, labels: Json) {
         let mut labels = labels;
-        // The API server sets it.
+        // kube-apiserver sets this label on every namespace.
         labels["kubernetes.io/metadata.name"] = name.into();
         self.api.put("namespaces", "", name, json!({"metadata": {"labels": labels}}));
     }
 
+    /// Returns the configuration of an operator whose requests are recorded under `name`. Its only provider is
+    /// `remote`, and it practically never revalidates a store.
     pub(crate) fn config(&self, name: &'static str) -> OperatorConfig {
         let random = Arc::new(SystemRandom::default());
         let mut config = OperatorConfig::new(self.api.client(name), Arc::new(self.clock.clone()), random);
@@ -92,14 +104,14 @@ impl World {
         config
     }
 
-    /// The messages of all events about an object, one per line.
+    /// Returns the messages of all events about objects with this name, one per line.
     pub(crate) fn events(&self, name: &str) -> String {
         let events =
             self.api.all("events").into_iter().filter(|event| event["involvedObject"]["name"] == name);
         events.map(|event| event["message"].as_str().unwrap().to_owned() + "\n").collect()
     }
 
-    /// Starts an operator and lets it come to rest.
+    /// Starts an operator with the configuration that `change` has adjusted, and waits until it is idle.
     pub(crate) async fn start(
         &self,
         name: &'static str,
@@ -107,17 +119,18 @@ impl World {
     ) -> Operator {
         let mut config = self.config(name);
         change(&mut config);
-        let (stop, synced) = (CancellationToken::new(), config.synced.clone());
+        let stop = CancellationToken::new();
+        let synced = config.synced.clone();
         let task = tokio::spawn(coffer_operator::run_with(config, self.options.clone(), stop.clone()));
         self.settle().await;
         Operator { stop, task, synced }
     }
 
-    /// Until everybody waits for the clock, an answer, or nothing.
+    /// Lets the operators run until they are idle, without moving the clock.
     pub(crate) async fn settle(&self) {
         let mut quiet = 0;
         let mut last = (self.api.activity(), self.remote.calls());
-        while quiet < QUIET {
+        while quiet < IDLE_YIELDS {
             tokio::task::yield_now().await;
             let now = (self.api.activity(), self.remote.calls());
             quiet = if now == last { quiet + 1 } else { 0 };
@@ -125,7 +138,7 @@ impl World {
         }
     }
 
-    /// Lets time pass, and everybody act at the time that they wait for.
+    /// Advances the clock by `time`. It stops at each timer on the way, until the operators are idle again.
     pub(crate) async fn pass(&self, time: Duration) {
         let until = self.clock.monotonic() + time;
         self.settle().await;
@@ -139,7 +152,7 @@ impl World {
         self.settle().await;
     }
 
-    /// Like [`Self::pass`], with a garbage collector.
+    /// Runs the garbage collector until it finds nothing more, and then advances the clock like [`Self::pass`].
     pub(crate) async fn pass_collecting(&self, time: Duration) {
         self.settle().await;
         while self.api.collect_garbage() {
@@ -148,20 +161,23 @@ impl World {
         self.pass(time).await;
     }
 
-    /// A store of the recording provider.
+    /// Creates or replaces a SecretStore of the provider `remote`. [`Remote`] lists the fields of its spec.
     pub(crate) fn store(&self, name: &str, remote: Json) {
         self.api.put(STORES, "ns", name, json!({"spec": {"provider": {"remote": remote}}}));
     }
 
+    /// Returns the decoded data of a Secret, or `None` if it does not exist.
     pub(crate) fn secret(&self, name: &str) -> Option<BTreeMap<String, String>> {
         Some(data(&self.api.get(SECRETS, "ns", name)?))
     }
 }
 
+/// Encodes a value as base64, for the `data` of a Secret.
 pub(crate) fn encode(text: &str) -> String {
     base64::engine::general_purpose::STANDARD.encode(text)
 }
 
+/// Decodes the `data` of a Secret.
 pub(crate) fn data(secret: &Json) -> BTreeMap<String, String> {
     let members = secret["data"].as_object().into_iter().flatten();
     let decode = |value: &Json| {
@@ -171,49 +187,76 @@ pub(crate) fn data(secret: &Json) -> BTreeMap<String, String> {
     members.map(|(key, value)| (key.clone(), decode(value))).collect()
 }
 
-/// The text of a data map, for comparing.
-pub(crate) fn shown(data: Option<BTreeMap<String, String>>) -> String {
+/// Formats the data of a Secret as `KEY=VALUE KEY=VALUE`, or as `-` if the Secret does not exist.
+pub(crate) fn contents(data: Option<BTreeMap<String, String>>) -> String {
     data.map_or_else(
         || "-".to_owned(),
         |data| data.into_iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" "),
     )
 }
 
-/// An ExternalSecret; entries are `KEY=REMOTE[#PROPERTY][@VERSION]`.
-pub(crate) fn external_secret(store: &str, interval: &str, entries: &[&str]) -> Json {
-    let data: Vec<Json> = entries
-        .iter()
-        .map(|entry| {
-            let (key, remote) = entry.split_once('=').unwrap();
-            let (remote, version) = remote.split_once('@').unwrap_or((remote, ""));
-            let (remote, property) = remote.split_once('#').unwrap_or((remote, ""));
-            let mut reference = json!({"key": remote});
-            for (field, value) in [("version", version), ("property", property)] {
-                if !value.is_empty() {
-                    reference[field] = value.into();
-                }
+/// One entry of an ExternalSecret's `spec.data`. [`remote_key`] creates it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DataEntry<'a> {
+    secret_key: &'a str,
+    remote_key: &'a str,
+    property: &'a str,
+    version: &'a str,
+}
+
+/// Returns an entry that reads the remote `key` into the Secret's key of the same name.
+pub(crate) fn remote_key(key: &str) -> DataEntry<'_> {
+    DataEntry { secret_key: key, remote_key: key, property: "", version: "" }
+}
+
+impl<'a> DataEntry<'a> {
+    /// Reads only this property of the remote value.
+    pub(crate) fn property(self, property: &'a str) -> Self {
+        Self { property, ..self }
+    }
+
+    /// Reads this version instead of the latest.
+    pub(crate) fn version(self, version: &'a str) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Puts the value under another key of the Secret.
+    pub(crate) fn as_key(self, secret_key: &'a str) -> Self {
+        Self { secret_key, ..self }
+    }
+
+    fn manifest(&self) -> Json {
+        let mut reference = json!({"key": self.remote_key});
+        for (field, value) in [("version", self.version), ("property", self.property)] {
+            if !value.is_empty() {
+                reference[field] = value.into();
             }
-            json!({"secretKey": key, "remoteRef": reference})
-        })
-        .collect();
+        }
+        json!({"secretKey": self.secret_key, "remoteRef": reference})
+    }
+}
+
+/// Builds an ExternalSecret that reads `entries` from the SecretStore `store` at this refresh interval.
+pub(crate) fn external_secret(store: &str, interval: &str, entries: &[DataEntry<'_>]) -> Json {
+    let data: Vec<Json> = entries.iter().map(DataEntry::manifest).collect();
     json!({"spec": {
         "secretStoreRef": {"name": store, "kind": "SecretStore"}, "refreshInterval": interval, "data": data,
     }})
 }
 
-/// An ExternalSecret that runs one generator.
+/// Builds an ExternalSecret whose values all come from the generator of this `kind` and `name`.
 pub(crate) fn generated(kind: &str, name: &str, interval: &str) -> Json {
     let source = json!({"generatorRef": {"kind": kind, "name": name}});
     json!({"spec": {"refreshInterval": interval, "dataFrom": [{"sourceRef": source}]}})
 }
 
-/// `object` with one field of its spec set.
+/// Returns `object` with one field of its spec set to `value`.
 pub(crate) fn with(mut object: Json, field: &str, value: Json) -> Json {
     object["spec"][field] = value;
     object
 }
 
-/// `STATUS REASON` of the Ready condition, or `-`.
+/// Formats the Ready condition as `STATUS REASON`, such as `True SecretSynced`. It is `- -` if there is none.
 pub(crate) fn ready(object: &Json) -> String {
     let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let ready = conditions.into_iter().find(|condition| condition["type"] == "Ready").unwrap_or_default();

@@ -1,4 +1,6 @@
-//! A store in memory that accepts pushes, protects nothing, and fails or stalls on request.
+//! A simulated secret store that accepts pushes, and fails or stalls when a test says so.
+//!
+//! It overwrites and deletes what the operator requests, so that the tests show the operator's own precautions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +17,16 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
-/// A remote secret. A single value is the field "".
+/// A remote secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Object {
+    /// The values by property. A secret that was pushed without a property has only the field "".
     pub(crate) fields: BTreeMap<String, String>,
+    /// Whether it has the marker that shows that an operator has written it.
     pub(crate) marked: bool,
-    /// Whether the writer refuses to delete it.
+    /// Whether something else controls it, so that the writer declines to delete it.
     pub(crate) controlled: bool,
+    /// Distinguishes it from an earlier secret of the same name, like the UID of a Kubernetes object.
     pub(crate) identity: usize,
 }
 
@@ -32,82 +37,89 @@ pub(crate) enum Verb {
     Delete,
 }
 
+/// One call to a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) verb: Verb,
     /// The name of the store.
     pub(crate) store: String,
-    /// `BACKEND/OBJECT`.
+    /// The remote secret, as `BACKEND/KEY`.
     pub(crate) path: String,
 }
 
-/// How one call goes.
+/// The fault that a test injects into one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
-    /// A permanent error, without effect.
+    /// The call fails with a permanent error, and has no effect.
     Rejected,
-    /// A transient error, without effect.
+    /// The call fails with a transient error, and has no effect.
     Unavailable,
-    /// It takes effect, but returns an error.
+    /// The call takes effect, but returns a transient error.
     Lost,
-    /// It takes effect at once, and returns after this time.
+    /// The call takes effect at once, but returns only after this time.
     Slow(Duration),
 }
 
-type Faults = Box<dyn FnMut(&Call) -> Fault + Send>;
+type FaultPolicy = Box<dyn FnMut(&Call) -> Fault + Send>;
 
-/// All backends.
+/// The contents of all writable stores. A backend is one server, and several stores can point to the same one.
 #[derive(Default)]
 pub(crate) struct Backends {
-    /// By `BACKEND/OBJECT`.
+    /// The remote secrets by `BACKEND/KEY`.
     pub(crate) objects: Mutex<BTreeMap<String, Object>>,
     pub(crate) calls: Mutex<Vec<Call>>,
-    /// The values of the metadata `setting` that were withdrawn.
+    /// The earlier values of an entry's metadata field `setting` that the operator has withdrawn.
     pub(crate) withdrawn: Mutex<Vec<String>>,
-    faults: Mutex<Option<Faults>>,
-    /// By `BACKEND/OBJECT`, each state that a reader has seen.
+    faults: Mutex<Option<FaultPolicy>>,
+    /// For each `BACKEND/KEY`, the states that a reader has seen. Version 1 is the first.
     versions: Mutex<BTreeMap<String, Vec<BTreeMap<String, String>>>>,
 }
 
 impl Backends {
-    /// A provider with this key. Its spec has these fields, all optional:
+    /// Returns a provider that a store selects by `key`. Optional fields of the store's spec make it imitate a
+    /// real one:
     ///
-    /// - `backend`: where the values are; `remoteNamespace`, in the spec or an entry's metadata, overrides it.
-    /// - `alias`: what addresses call the backend. "" imitates a third-party writer.
-    /// - `token`: the Secret that it logs in with.
-    /// - `marker`: whether it marks what it writes.
-    /// - `flat`: whether its addresses ignore properties, and `fingerprint` and `account`: the ones that they have.
-    /// - `joins`: whether it writes several properties at once.
-    /// - `identities`: whether it tells a secret from an earlier one of that name.
+    /// - `backend`: the backend with the values, which defaults to `main`. `remoteNamespace` overrides it, in
+    ///   the spec or in an entry's metadata.
+    /// - `alias`: the name of the backend in addresses. "" imitates a third-party writer.
+    /// - `token`: the name of the Secret that it logs in with.
+    /// - `marker`: it marks what it writes.
+    /// - `flat`: its addresses ignore properties.
+    /// - `fingerprint` and `account`: the fields of that name in its addresses.
+    /// - `joins`: it writes several properties in one call.
+    /// - `identities`: it can distinguish a secret from an earlier one of the same name.
+    /// - `uid`: the identity that it reports for every secret.
     /// - `keys`: "never" if it stores no keys, "separately" if a document does not show them, and "denied" or
     ///   "invalid" if reading them fails.
-    /// - `history`: whether a deletion would destroy earlier versions.
-    /// - `deleted`: whether each absent value is a deleted version of another writer.
-    /// - `opaque`: whether it cannot tell that a value exists.
-    /// - `blind`: whether it cannot compare values, and `undecodable`: whether an inspection fails for good.
-    /// - `writeOnly`: whether it knows that a rejected read comes from a login that works.
-    /// - `unsure`: whether it compares values without promising to recognize them, like a webhook.
+    /// - `history`: a deletion would destroy earlier versions.
+    /// - `deleted`: each absent value is a deleted version of another writer.
+    /// - `opaque`: it cannot find out whether a value exists.
+    /// - `blind`: it cannot compare values.
+    /// - `undecodable`: every inspection fails permanently.
+    /// - `writeOnly`: it knows that a rejected read comes from a login that works.
+    /// - `unsure`: it compares values without promising to recognize them, like a webhook.
     /// - `versions`: "all" if it can read every version, and "newest" if it only numbers them.
     ///
-    /// The key `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes Secrets.
-    /// All but `readable` declare that they are write-only.
+    /// The provider `guarded` declares that it requires its marker, and `cluster` that it writes Kubernetes
+    /// Secrets. All but `readable` declare that they are write-only.
     pub(crate) fn provider(self: &Arc<Self>, key: &'static str) -> Arc<dyn Provider> {
         Arc::new(Writable { key, backends: self.clone() })
     }
 
-    /// Decides how each further call goes.
+    /// Lets `faults` choose the fault of each further call.
     pub(crate) fn fail(&self, faults: impl FnMut(&Call) -> Fault + Send + 'static) {
         *self.faults.lock() = Some(Box::new(faults));
     }
 
-    /// Stores a value as a person would.
+    /// Stores a value at `BACKEND/KEY` as a person would, without a recorded call. `field` is a property, or
+    /// "".
     pub(crate) fn set(&self, path: &str, field: &str, value: &str) {
         self.objects.lock().entry(path.to_owned()).or_default().fields.insert(field.into(), value.into());
     }
 
-    /// Everything, as `PATH=VALUE` or `PATH#FIELD=VALUE`.
-    pub(crate) fn shown(&self) -> String {
+    /// Formats all stored values as `BACKEND/KEY=VALUE` or `BACKEND/KEY#PROPERTY=VALUE`, separated by spaces.
+    pub(crate) fn contents(&self) -> String {
         let objects = self.objects.lock();
         let fields = objects.iter().flat_map(|(path, object)| {
             object
@@ -118,17 +130,18 @@ impl Backends {
         fields.collect::<Vec<_>>().join(" ")
     }
 
-    /// The values in one version of a remote secret.
+    /// Returns the values in one version of the remote secret at `BACKEND/KEY`, separated by spaces.
     pub(crate) fn version(&self, path: &str, number: usize) -> String {
         Vec::from_iter(self.versions.lock()[path][number - 1].values().cloned()).join(" ")
     }
 
-    /// The calls since the last time.
-    pub(crate) fn take(&self) -> Vec<Verb> {
+    /// Returns the verbs of the recorded calls, and clears the record.
+    pub(crate) fn take_verbs(&self) -> Vec<Verb> {
         self.calls.lock().drain(..).map(|call| call.verb).collect()
     }
 }
 
+/// The provider that [`Backends::provider`] returns.
 struct Writable {
     key: &'static str,
     backends: Arc<Backends>,
@@ -189,6 +202,7 @@ impl Provider for Writable {
     }
 }
 
+/// The client of one writable store.
 struct Writer {
     backends: Arc<Backends>,
     store: String,
@@ -197,6 +211,7 @@ struct Writer {
 }
 
 impl Writer {
+    /// Returns the name of the backend that `to` leads to.
     fn backend<'a>(&'a self, to: &'a Destination) -> &'a str {
         let overridden =
             to.metadata.as_ref().and_then(|metadata| metadata["spec"]["remoteNamespace"].as_str());
@@ -206,7 +221,8 @@ impl Writer {
             .unwrap_or("main")
     }
 
-    /// Applies `effect` to the object at `to`. An object without fields does not exist.
+    /// Records a call, and applies `effect` to the remote secret at `to` unless a fault prevents that. A secret
+    /// without fields counts as absent.
     async fn call<T>(
         &self,
         verb: Verb,
@@ -216,18 +232,21 @@ impl Writer {
         let call =
             Call { verb, store: self.store.clone(), path: format!("{}/{}", self.backend(to), to.remote.key) };
         self.backends.calls.lock().push(call.clone());
+
         let fault = self.backends.faults.lock().as_mut().map_or(Fault::None, |faults| faults(&call));
         match fault {
             Fault::Rejected => return Err(ProviderError::Auth("permission denied".to_owned())),
             Fault::Unavailable => return Err(ProviderError::Retryable("unavailable".to_owned())),
             Fault::None | Fault::Lost | Fault::Slow(_) => {}
         }
+
         let result = {
             let mut objects = self.backends.objects.lock();
             let result = effect(objects.entry(call.path).or_default());
             objects.retain(|_, object| !object.fields.is_empty());
             result
         };
+
         if let Fault::Slow(time) = fault {
             self.clock.sleep(time).await;
         }
@@ -243,11 +262,13 @@ impl SecretsClient for Writer {
         if current.is_empty() {
             return Err(ProviderError::NotFound);
         }
+
         let mut all = self.backends.versions.lock();
         let versions = all.entry(format!("{}/{}", self.backend(&to), remote.key)).or_default();
         if versions.last() != Some(&current) {
             versions.push(current);
         }
+
         let pinned = remote.version.parse().ok().filter(|_| self.spec["versions"] == "all");
         let number = pinned.unwrap_or(versions.len());
         let content = serde_json::to_string(&versions[number - 1]).unwrap();
@@ -293,13 +314,14 @@ impl SecretsClient for Writer {
     }
 }
 
+/// Splits a JSON object of strings into its members.
 fn members(object: &SecretBytes) -> Result<SecretMap, ProviderError> {
     let fields: BTreeMap<String, String> = serde_json::from_slice(object.expose())
         .map_err(|_| ProviderError::Config("not an object".to_owned()))?;
     Ok(fields.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
-/// The fields that `push` writes, or `None` if its source lacks them.
+/// Returns the fields that `push` writes, or `None` if its source lacks the key.
 fn fields(push: &Push<'_>) -> Option<BTreeMap<String, String>> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     if push.secret_key.is_empty() && push.remote.property.is_empty() {
@@ -331,7 +353,9 @@ impl SecretWriter for Writer {
     fn reader_at(&self, to: &Destination) -> Option<Arc<dyn SecretsClient>> {
         let mut spec = self.spec.clone();
         spec["remoteNamespace"] = self.backend(to).into();
-        let (backends, store, clock) = (self.backends.clone(), self.store.clone(), self.clock.clone());
+        let backends = self.backends.clone();
+        let store = self.store.clone();
+        let clock = self.clock.clone();
         Some(Arc::new(Self { backends, store, spec, clock }))
     }
 
@@ -352,7 +376,8 @@ impl SecretWriter for Writer {
     }
 
     async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<(), ProviderError> {
-        let setting = |it: &Destination| Some(it.metadata.as_ref()?.get("setting")?.to_string());
+        let setting =
+            |destination: &Destination| Some(destination.metadata.as_ref()?.get("setting")?.to_string());
         let Some(withdrawn) = setting(earlier).filter(|_| setting(now).is_none()) else { return Ok(()) };
         self.call(Verb::Delete, now, |_| self.backends.withdrawn.lock().push(withdrawn)).await
     }
@@ -412,14 +437,17 @@ impl SecretWriter for Writer {
             let mut stored = object.fields.clone();
             stored.retain(|key, _| push.remote.property.is_empty() || *key == push.remote.property);
             let equal = fields(push).as_ref() == Some(&stored);
-            match () {
-                () if self.spec["opaque"] == true => Found::Unknown,
-                () if stored.is_empty() && self.spec["deleted"] == true => Found::Foreign,
-                () if stored.is_empty() => Found::Absent,
-                () if object.marked => Found::Marked { equal },
-                () if self.spec["blind"] == true => Found::Foreign,
-                () if equal && self.spec["marker"] != true => Found::Equal,
-                () => Found::Foreign,
+
+            if self.spec["opaque"] == true {
+                Found::Unknown
+            } else if stored.is_empty() {
+                if self.spec["deleted"] == true { Found::Foreign } else { Found::Absent }
+            } else if object.marked {
+                Found::Marked { equal }
+            } else if equal && self.spec["blind"] != true && self.spec["marker"] != true {
+                Found::Equal
+            } else {
+                Found::Foreign
             }
         };
         self.call(Verb::Read, &push.destination(), classify).await
@@ -453,6 +481,7 @@ impl SecretWriter for Writer {
         let property = &to.remote.property;
         let has_others = |object: &Object| object.fields.keys().any(|key| key != property);
         let is_last = property.is_empty() || !self.backends.objects.lock().get(&path).is_some_and(has_others);
+
         if receipt.moved && is_last && self.spec["history"] == true {
             return Ok(Some(Leftover::Irrecoverable));
         }

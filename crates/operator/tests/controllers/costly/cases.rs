@@ -12,20 +12,22 @@ const DATA: &str = "exceeded the limit of 8 MiB";
 const MEMORY: &str = "exceeded the memory limit of 64 MiB";
 const TRAFFIC: &str = "exceeded the limit of 512 MiB";
 
+/// One costly manifest, with the result and the cost that are expected of it.
 pub(crate) struct Case {
-    /// The first cell of its row in the manual.
+    /// The field that the case stresses, as the first cell of its row in the manual names it.
     pub(crate) field: &'static str,
-    /// What the subjects need.
+    /// The stores and other objects that the subjects need.
     pub(crate) setup: Vec<Json>,
     /// The objects whose Ready condition shows the result.
     pub(crate) subjects: Vec<Json>,
-    /// A part of the message of that condition.
+    /// A part of the message that this condition must have.
     pub(crate) result: &'static str,
     /// The most requests that the store may get for one attempt of each subject.
     pub(crate) requests: usize,
 }
 
-/// Each case is built only when it is needed, from the URL of a server that runs [`respond`].
+/// The builders of all cases, in the order of the manual. Each takes the URL of a server that runs [`respond`].
+/// The manifests are large, so each is built only when it is needed.
 pub(crate) const CASES: [fn(&str) -> Case; 25] = [
     windows_without_a_date,
     too_many_windows,
@@ -54,7 +56,7 @@ pub(crate) const CASES: [fn(&str) -> Case; 25] = [
     push_rules,
 ];
 
-/// A Vault with the KV v2 engine `kv`, and a webhook that returns 15 MB.
+/// Responds like a Vault with the KV v2 engine `kv`, and like a webhook that returns 15 MB.
 pub(crate) fn respond(request: &Request) -> Option<Response> {
     let secret = |values: Json, ballast: usize| {
         let ballast = "{},".repeat(ballast);
@@ -78,7 +80,7 @@ pub(crate) fn respond(request: &Request) -> Option<Response> {
     Some(Response::new(200, body))
 }
 
-/// An ordinary store and ExternalSecret, for another namespace.
+/// Builds an ordinary store, and an ExternalSecret that reads one key from it.
 pub(crate) fn ordinary() -> [Json; 2] {
     [fake([("k", "v".to_owned())]), external_secret(json!({"data": [entry(0, json!({"key": "k"}))]}))]
 }
@@ -91,6 +93,7 @@ fn too_many_windows(_: &str) -> Case {
     windows("`syncWindows`, one more", 1001, "more than 1000 windows")
 }
 
+/// Builds a case with `count` sync windows, which are all on February 31 and so never open.
 fn windows(field: &'static str, count: usize, result: &'static str) -> Case {
     let windows =
         many(count, |index| json!({"schedule": format!("{} * 31 2 *", index % 60), "duration": "1h"}));
@@ -216,7 +219,7 @@ fn large_responses(url: &str) -> Case {
         setup: Vec::new(),
         subjects: Vec::new(),
         result: DATA,
-        // A response that finds no room is requested once more.
+        // A response that exceeds the memory that is left is requested once more.
         requests: 2,
     };
     for name in (0..10).map(|index| format!("s{index}")) {
@@ -282,10 +285,12 @@ fn push_rules(_: &str) -> Case {
     case("A PushSecret's `dataTo`", setup, push_secret("dataTo", many(5000, rule)), STEPS)
 }
 
+/// Builds a case with one subject, whose store gets no request.
 fn case<const N: usize>(field: &'static str, setup: [Json; N], subject: Json, result: &'static str) -> Case {
     Case { field, setup: setup.into(), subjects: vec![subject], result, requests: 0 }
 }
 
+/// Builds a JSON array of `count` items from their indexes.
 fn many(count: usize, item: impl Fn(usize) -> Json) -> Json {
     (0..count).map(item).collect()
 }
@@ -318,6 +323,7 @@ fn fake<const N: usize>(values: [(&str, String); N]) -> Json {
     store(json!({"fake": {"data": data}}))
 }
 
+/// Builds the Secret with a token, and a Vault store at `url` that uses it.
 fn vault(url: &str) -> [Json; 2] {
     let auth = json!({"tokenSecretRef": {"name": "token", "key": "k"}});
     [

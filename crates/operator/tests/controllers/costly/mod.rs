@@ -35,7 +35,8 @@ fn put(world: &World, namespace: &str, objects: &[Json]) {
     }
 }
 
-/// Waits for the message of the first condition. Settling does not wait for sockets or other threads.
+/// Waits for the message of an object's first condition. It polls in real time, because [`World::settle`] does
+/// not wait for sockets or other threads.
 async fn message(world: &World, namespace: &str, object: &Json) -> String {
     let started = std::time::Instant::now();
     loop {
@@ -49,6 +50,8 @@ async fn message(world: &World, namespace: &str, object: &Json) -> String {
     }
 }
 
+/// Runs one case alongside an ordinary ExternalSecret in another namespace, and asserts its result and its
+/// cost.
 async fn check(build: fn(&str) -> Case) {
     let server = MockServer::http(cases::respond);
     let Case { field, setup, subjects, result, requests } = build(server.url());
@@ -57,6 +60,7 @@ async fn check(build: fn(&str) -> Case) {
     world.options.ambient = Some(Ambient { network, environment: Arc::new(StaticEnvironment::default()) });
     world.namespace("other", json!({}));
     put(&world, "ns", &setup);
+
     let operator = world.start("operator", |config| {
         config.providers = coffer_providers::all();
         config.leader_election = election("operator");
@@ -67,7 +71,7 @@ async fn check(build: fn(&str) -> Case) {
     }
 
     // The renewal of the Lease falls due together with the work, and no retry does.
-    world.api.take();
+    world.api.take_requests();
     world.clock.advance(seconds(2));
     let ordinary = cases::ordinary();
     put(&world, "ns", &subjects);
@@ -81,12 +85,20 @@ async fn check(build: fn(&str) -> Case) {
         let message = message(&world, "ns", subject).await;
         assert!(message.contains(result) && message.len() <= MESSAGE_BYTES, "{field}: {message:.2000}");
     }
-    let seen = world.api.take();
-    assert!(seen.iter().any(|it| it.place.0 == "leases" && it.method == Method::PUT), "{field}");
-    assert!(seen.len() <= API_REQUESTS * subjects.len(), "{field}: {} API requests", seen.len());
+
+    let api_requests = world.api.take_requests();
+    assert!(
+        api_requests.iter().any(|it| it.location.plural == "leases" && it.method == Method::PUT),
+        "{field}"
+    );
+    assert!(
+        api_requests.len() <= API_REQUESTS * subjects.len(),
+        "{field}: {} API requests",
+        api_requests.len()
+    );
     let sent = server.requests().len();
     assert!(sent <= requests * subjects.len(), "{field}: {sent} requests to the store");
-    assert!(!operator.ended(), "{field}");
+    assert!(!operator.has_ended(), "{field}");
     operator.kill().await;
 }
 

@@ -1,4 +1,7 @@
 //! When ClusterExternalSecret and ClusterPushSecret remove or pass on a child, and when they are Ready.
+//!
+//! A *parent* is an object of one of those kinds. Its *children* are the ExternalSecrets or PushSecrets that it
+//! creates in the namespaces that it selects.
 
 mod plan;
 mod succession;
@@ -13,11 +16,12 @@ use serde_json::{Value as Json, json};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Fault, Place};
+use crate::api::{Fault, Location};
 use crate::generators::Tokens;
-use crate::push_world::{PUSHES, Pushing, entries, push_secret};
-use crate::world::{ES, generated, seconds, shown, with};
+use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key};
+use crate::world::{ES, contents, generated, seconds, with};
 
+/// The resources and field names in which the two kinds of parent differ.
 #[derive(Clone, Copy)]
 struct Kind {
     parents: &'static str,
@@ -26,12 +30,14 @@ struct Kind {
     name_field: &'static str,
 }
 
+/// ClusterExternalSecrets, with ExternalSecrets as children.
 const PULL: Kind = Kind {
     parents: "clusterexternalsecrets",
     children: ES,
     spec_field: "externalSecretSpec",
     name_field: "externalSecretName",
 };
+/// ClusterPushSecrets, with PushSecrets as children.
 const PUSH: Kind = Kind {
     parents: "clusterpushsecrets",
     children: PUSHES,
@@ -39,7 +45,8 @@ const PUSH: Kind = Kind {
     name_field: "pushSecretName",
 };
 
-/// The parent `app` selects `ns` by the label `team=a`. Its children generate a token periodically.
+/// A world with the parent `app`, which selects `ns` by the label `team=a`. Its children generate a token
+/// periodically.
 struct Family {
     kind: Kind,
     test: Pushing,
@@ -47,21 +54,23 @@ struct Family {
     operator: Option<(CancellationToken, JoinHandle<Ended>)>,
 }
 
+/// Builds a selector of the namespaces that have the label `team` with this value.
 fn team(name: &str) -> Json {
     json!({"matchLabels": {"team": name}})
 }
 
 impl Family {
-    /// `fields` replace those of the child's spec.
+    /// Creates the parent without starting an operator. `fields` replace those of the children's spec.
     fn new(kind: Kind, fields: &Json) -> Self {
         let mut test = Pushing::new();
         let tokens = Tokens::install(&mut test.world);
         test.world.namespace("ns", json!({"team": "a"}));
+
         let mut child = if kind.children == ES {
             generated("Token", "t", "1h")
         } else {
             with(
-                push_secret(&["token>k"]),
+                push_secret(&[source_key("token").to("k")]),
                 "selector",
                 json!({"generatorRef": {"kind": "Token", "name": "t"}}),
             )
@@ -71,11 +80,13 @@ impl Family {
         for (field, value) in fields.as_object().unwrap() {
             child = with(child, field, value.clone());
         }
+
         let parent = json!({"spec": {"namespaceSelectors": [team("a")]}});
         test.world.api.put(kind.parents, "", "app", with(parent, kind.spec_field, child["spec"].take()));
         Self { kind, test, tokens, operator: None }
     }
 
+    /// Creates the parent, starts an operator, and asserts that the child in `ns` is provisioned.
     async fn running(kind: Kind, fields: &Json) -> Self {
         let mut family = Self::new(kind, fields);
         family.restart().await;
@@ -83,7 +94,7 @@ impl Family {
         family
     }
 
-    /// Lets the running operator act, and then a new one.
+    /// Lets the running operator act on the latest change, and then a new operator with empty caches.
     async fn restart(&mut self) {
         self.test.world.pass_collecting(seconds(30)).await;
         if let Some((stop, task)) = self.operator.take() {
@@ -94,26 +105,31 @@ impl Family {
         self.test.world.pass_collecting(seconds(30)).await;
     }
 
-    async fn start_rejecting(&mut self, rejects: impl Fn(&Place, &Json) -> bool + Send + Sync + 'static) {
+    /// Starts an operator that gets 403 for each request whose location and body `rejects` matches.
+    async fn start_rejecting(&mut self, rejects: impl Fn(&Location, &Json) -> bool + Send + Sync + 'static) {
         let world = &self.test.world;
-        let interceptor = move |_: &Method, place: &Place, body: &mut Json| {
-            if rejects(place, body) { Fault::Reject(403) } else { Fault::None }
+        let interceptor = move |_: &Method, location: &Location, body: &mut Json| {
+            if rejects(location, body) { Fault::Reject(403) } else { Fault::None }
         };
         let client = world.api.intercepted_client("operator", Arc::new(interceptor));
+
         let mut config =
             OperatorConfig::new(client, Arc::new(world.clock.clone()), Arc::new(SystemRandom::default()));
         config.providers = vec![self.test.backends.provider("memory")];
+
         let stop = CancellationToken::new();
         let task = tokio::spawn(coffer_operator::run_with(config, world.options.clone(), stop.clone()));
         self.operator = Some((stop, task));
         world.pass(seconds(30)).await;
     }
 
+    /// Sets one field of the parent's spec, and lets two operators act on it.
     async fn edit(&mut self, field: &str, value: Json) {
         self.test.world.api.edit(self.kind.parents, "", "app", |parent| parent["spec"][field] = value);
         self.restart().await;
     }
 
+    /// Sets the label `team` of `ns`, and lets two operators act on it.
     async fn label(&mut self, team: &str) {
         let api = &self.test.world.api;
         api.edit("namespaces", "", "ns", |namespace| namespace["metadata"]["labels"]["team"] = team.into());
@@ -125,21 +141,25 @@ impl Family {
         self.restart().await;
     }
 
+    /// Returns the child `name` in `ns`, or null if it does not exist.
     fn child(&self, name: &str) -> Json {
         self.test.world.api.get(self.kind.children, "ns", name).unwrap_or_default()
     }
 
-    /// The first child's identity and metadata, and the value that depends on it.
+    /// Returns what must stay the same while the child `app` is left alone: its UID, generation, labels and
+    /// annotations, and the values that it has delivered.
     fn state(&self) -> Json {
         let metadata = self.child("app")["metadata"].take();
-        let values = [shown(self.test.world.secret("app")), self.test.backends.shown()];
+        let values = [contents(self.test.world.secret("app")), self.test.backends.contents()];
         json!([metadata["uid"], metadata["generation"], metadata["labels"], metadata["annotations"], values])
     }
 
+    /// Returns the status of the parent `app`.
     fn status(&self) -> Json {
         self.test.world.api.get(self.kind.parents, "", "app").unwrap()["status"].take()
     }
 
+    /// Asserts that the parent is Ready, and has provisioned exactly these namespaces.
     #[track_caller]
     fn expect_ready(&self, namespaces: &[&str]) {
         let status = self.status();
@@ -148,7 +168,8 @@ impl Family {
         assert_eq!(status["provisionedNamespaces"], json!((!namespaces.is_empty()).then_some(namespaces)));
     }
 
-    /// `ns` is both provisioned and failed.
+    /// Asserts that the parent is not Ready, and lists `ns` both as provisioned and as failed for this
+    /// `reason`.
     #[track_caller]
     fn expect_listed(&self, reason: &str) {
         let status = self.status();
@@ -164,6 +185,8 @@ impl Family {
     }
 }
 
+/// Returns the fields of a child's spec that each make it generate its value only once, with the kind that they
+/// apply to.
 fn generated_once() -> [(Kind, Json); 6] {
     [
         (PULL, json!({"refreshPolicy": "CreatedOnce"})),
@@ -181,11 +204,13 @@ async fn a_new_selector_that_matches_nothing_removes_no_child() {
         let mut family = Family::running(kind, &json!({})).await;
         family.test.world.namespace("other", json!({"team": "b"}));
         let before = family.state();
+
         for (selectors, reason) in [(json!([team("typo")]), "team=typo"), (json!([]), "no selector")] {
             family.edit("namespaceSelectors", selectors).await;
             assert_eq!(family.state(), before);
             family.expect_listed(reason);
         }
+
         family.edit("namespaceSelectors", json!([team("a")])).await;
         assert_eq!(family.state(), before);
         family.expect_ready(&["ns"]);
@@ -205,6 +230,7 @@ async fn a_stale_cache_of_namespaces_removes_no_child() {
     family.test.world.namespace("other", json!({"team": "b"}));
     family.test.world.pass(seconds(5)).await;
     let before = family.state();
+
     family.test.world.api.break_watches(Some("namespaces"));
     family.test.world.api.edit("namespaces", "", "ns", |it| it["metadata"]["labels"]["team"] = "b".into());
     family.test.world.settle().await;
@@ -230,9 +256,11 @@ async fn a_misspelled_value_in_a_list_removes_no_child() {
         family.test.world.namespace("other", json!({"team": "b"}));
         family.edit("namespaceSelectors", teams(json!(["a", "b", "future"]))).await;
         let before = family.state();
+
         family.edit("namespaceSelectors", teams(json!(["typo", "b", "future"]))).await;
         assert_eq!(family.state(), before);
         assert!(family.status()["failedNamespaces"].to_string().contains("team=typo"));
+
         family.edit("namespaceSelectors", teams(json!(["b", "future"]))).await;
         assert_eq!(family.child("app"), Json::Null);
     }
@@ -244,6 +272,7 @@ async fn a_misspelled_namespace_name_removes_no_child() {
     family.edit("namespaces", json!(["ns"])).await;
     family.edit("namespaceSelectors", json!([])).await;
     let before = family.state();
+
     family.edit("namespaces", json!(["sn"])).await;
     assert_eq!(family.state(), before);
     family.expect_listed("\"sn\"");
@@ -255,6 +284,7 @@ async fn known_selectors_remove_the_last_child() {
         let mut family = Family::running(kind, &json!({})).await;
         family.edit("namespaceSelectors", json!([team("a"), team("future")])).await;
         family.expect_ready(&["ns"]);
+
         family.label("none").await;
         assert_eq!(family.child("app"), Json::Null);
         family.expect_ready(&[]);
@@ -278,8 +308,10 @@ async fn selectors_that_cannot_be_recorded_stay_new_and_still_provision() {
 async fn deleting_a_held_child_by_hand_clears_the_failure() {
     for kind in [PULL, PUSH] {
         let mut family = Family::running(kind, &json!({})).await;
+
         family.edit("namespaceSelectors", json!([team("typo")])).await;
         family.expect_listed("by hand");
+
         family.delete_child("app").await;
         family.expect_ready(&[]);
     }
@@ -290,15 +322,18 @@ async fn a_value_that_is_generated_once_survives_deselection_and_a_rename() {
     for (kind, fields) in generated_once() {
         let mut family = Family::running(kind, &fields).await;
         let before = family.state();
+
         family.label("none").await;
         assert_eq!(family.state(), before, "{fields}");
         family.expect_listed("only copy");
+
         family.label("a").await;
         family.expect_ready(&["ns"]);
 
         family.edit(kind.name_field, json!("new")).await;
         assert_eq!(family.state(), before, "{fields}");
         family.expect_listed("--cascade=orphan");
+
         family.delete_child("app").await;
         assert!(!family.status().to_string().contains("only copy"), "{fields}");
     }
@@ -323,6 +358,7 @@ async fn a_held_child_goes_with_its_parent_or_its_namespace() {
             let mut family = Family::running(kind, &fields).await;
             family.edit("namespaceSelectors", json!([team("typo")])).await;
             family.expect_listed("team=typo");
+
             let api = &family.test.world.api;
             // The finalizer keeps the namespace in the terminating state.
             api.edit("namespaces", "", "ns", |it| it["metadata"]["finalizers"] = json!(["example.com/wait"]));
@@ -337,20 +373,23 @@ async fn a_held_child_goes_with_its_parent_or_its_namespace() {
 async fn a_rename_removes_the_old_child_only_after_the_new_one_is_written() {
     for kind in [PULL, PUSH] {
         // A second generator could not push to the same address while the first one does.
-        let fields =
-            json!({"selector": {"secret": {"name": "source"}}, "data": crate::push_world::entries(&["a>k"])});
+        let fields = json!({"selector": {"secret": {"name": "source"}}, "data": crate::push_world::entries(&[source_key("a").to("k")])});
         let mut family = Family::running(kind, &if kind.children == ES { json!({}) } else { fields }).await;
         let before = family.state();
+
         family.test.world.api.put(kind.children, "ns", "taken", json!({"spec": {}}));
         family.edit(kind.name_field, json!("taken")).await;
         assert_eq!(family.state(), before);
         family.expect_listed("already exists");
 
-        family.test.world.api.take();
+        family.test.world.api.take_requests();
         family.edit(kind.name_field, json!("free")).await;
-        let requests = family.test.world.api.take();
+        let requests = family.test.world.api.take_requests();
         let first = |method: Method| {
-            requests.iter().position(|seen| seen.method == method && seen.place.0 == kind.children).unwrap()
+            requests
+                .iter()
+                .position(|request| request.method == method && request.location.plural == kind.children)
+                .unwrap()
         };
         assert!(first(Method::POST) < first(Method::DELETE));
         assert_eq!(family.child("app"), Json::Null);
@@ -382,11 +421,15 @@ async fn children_that_become_ready_cause_one_status_write() {
         for namespace in namespaces {
             family.test.world.namespace(namespace, json!({"team": "a"}));
         }
+
         family
-            .start_rejecting(move |place, body| place.0 == kind.children && body["status"].is_object())
+            .start_rejecting(move |location, body| {
+                location.plural == kind.children && body["status"].is_object()
+            })
             .await;
+
         let world = &family.test.world;
-        world.api.take();
+        world.api.take_requests();
         for namespace in namespaces {
             let status = family.status();
             assert_eq!(status["conditions"][0]["status"], "False", "{status}");
@@ -395,9 +438,16 @@ async fn children_that_become_ready_cause_one_status_write() {
             world.api.edit(kind.children, namespace, "app", |child| child["status"] = ready);
             world.pass(seconds(1)).await;
         }
+
         family.expect_ready(&namespaces);
-        let requests = world.api.take();
-        assert_eq!(requests.iter().filter(|seen| seen.writes() && seen.place.0 == kind.parents).count(), 1);
+        let requests = world.api.take_requests();
+        assert_eq!(
+            requests
+                .iter()
+                .filter(|request| request.writes() && request.location.plural == kind.parents)
+                .count(),
+            1
+        );
     }
 }
 
@@ -407,7 +457,7 @@ async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
         let mut family = Family::running(PULL, &fields).await;
         family.test.world.api.delete_object("tokens", "ns", "t");
         family.edit(PULL.name_field, json!("new")).await;
-        assert_eq!(shown(family.test.world.secret("app")), "token=1");
+        assert_eq!(contents(family.test.world.secret("app")), "token=1");
         family
     };
     let mut family = renamed(json!({"target": {"name": "app"}})).await;
@@ -423,24 +473,28 @@ async fn a_rename_keeps_the_old_secret_while_the_new_one_cannot_be_made() {
 #[tokio::test]
 async fn a_rename_keeps_a_pushed_value_while_the_new_child_cannot_push() {
     let mut family = Family::running(PUSH, &json!({})).await;
+
     family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
         parent["spec"][PUSH.spec_field]["selector"] = json!({"secret": {"name": "typo"}});
         parent["spec"][PUSH.name_field] = "new".into();
     });
+
     family.restart().await;
-    assert_eq!(family.test.backends.shown(), "main/k=1");
+    assert_eq!(family.test.backends.contents(), "main/k=1");
     family.expect_listed("its successor has not delivered its values yet");
 }
 
 #[tokio::test]
 async fn a_successor_that_is_ready_without_a_secret_replaces_no_child() {
     let mut family = Family::running(PULL, &json!({})).await;
+
     family.test.world.api.edit(PULL.parents, "", "app", |parent| {
         parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Merge"});
         parent["spec"][PULL.name_field] = "new".into();
     });
+
     family.restart().await;
-    assert_eq!(shown(family.test.world.secret("app")), "token=1");
+    assert_eq!(contents(family.test.world.secret("app")), "token=1");
     family.expect_listed("its successor has not delivered its values yet");
 }
 
@@ -448,13 +502,15 @@ async fn a_successor_that_is_ready_without_a_secret_replaces_no_child() {
 async fn a_policy_that_changes_with_the_selection_applies_to_the_removed_child() {
     let mut family = Family::running(PULL, &json!({})).await;
     family.test.world.namespace("other", json!({"team": "b"}));
+
     family.test.world.api.edit(PULL.parents, "", "app", |parent| {
         parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Orphan"});
         parent["spec"]["namespaceSelectors"] = json!([team("b")]);
     });
+
     family.restart().await;
     assert_eq!(
-        (family.child("app"), shown(family.test.world.secret("app")).as_str()),
+        (family.child("app"), contents(family.test.world.secret("app")).as_str()),
         (Json::Null, "token=1")
     );
 }
@@ -464,10 +520,12 @@ async fn an_edit_without_a_refresh_does_not_end_the_hold_on_a_generated_value() 
     for (field, value) in [("dataFrom", json!([])), ("refreshInterval", json!("soon"))] {
         let mut family = Family::running(PULL, &json!({"refreshPolicy": "CreatedOnce"})).await;
         let api = &family.test.world.api;
+
         api.edit(PULL.parents, "", "app", |parent| parent["spec"][PULL.spec_field][field] = value);
         family.restart().await;
+
         family.label("none").await;
-        assert_eq!(shown(family.test.world.secret("app")), "token=1", "{field}");
+        assert_eq!(contents(family.test.world.secret("app")), "token=1", "{field}");
         family.expect_listed("only copy");
     }
 }
@@ -478,6 +536,7 @@ async fn the_reason_after_an_undone_rename_names_the_child_to_delete() {
     family.edit(PULL.name_field, json!("new")).await;
     family.edit(PULL.name_field, json!("app")).await;
     family.expect_listed("kubectl delete externalsecrets new -n ns --cascade=orphan");
+
     family.delete_child("new").await;
     family.expect_ready(&["ns"]);
 }
@@ -486,11 +545,19 @@ async fn the_reason_after_an_undone_rename_names_the_child_to_delete() {
 async fn holding_a_periodic_child_back_reads_no_secret() {
     let family = Family::running(PULL, &json!({})).await;
     let world = &family.test.world;
-    world.api.take();
+    world.api.take_requests();
+
     world.api.edit(PULL.parents, "", "app", |parent| {
         parent["spec"]["namespaceSelectors"] = json!([team("typo")]);
     });
     world.pass(seconds(30)).await;
+
     family.expect_listed("team=typo");
-    assert!(!world.api.take().iter().any(|seen| seen.place.0 == "secrets" && seen.place.2 == "app"));
+    assert!(
+        !world
+            .api
+            .take_requests()
+            .iter()
+            .any(|request| request.location.plural == "secrets" && request.location.name == "app")
+    );
 }

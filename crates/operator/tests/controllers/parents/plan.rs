@@ -1,4 +1,4 @@
-//! What the plan says of parents.
+//! What `coffer operator plan` reports about parents.
 
 use super::*;
 
@@ -9,7 +9,9 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
         let (stop, task) = family.operator.take().unwrap();
         stop.cancel();
         task.await.unwrap();
-        let (test, api) = (&family.test, &family.test.world.api);
+
+        let test = &family.test;
+        let api = &family.test.world.api;
         let pending = async || {
             let report =
                 coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
@@ -19,16 +21,20 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
             rows
         };
         assert_eq!(pending().await, "");
+
         let metadata = kind.spec_field.replace("Spec", "Metadata");
         for (annotations, expected) in [(json!({"team": "a"}), "ns/app update"), (json!({}), "")] {
             api.edit(kind.parents, "", "app", |it| it["spec"][&metadata]["annotations"] = annotations);
             assert_eq!(pending().await, expected);
         }
+
         api.edit(kind.parents, "", "app", |it| it["spec"][kind.spec_field]["refreshInterval"] = "5h".into());
         assert_eq!(pending().await, "ns/app update");
+
         test.world.namespace("other", json!({"team": "a"}));
         api.edit("namespaces", "", "ns", |it| it["metadata"]["labels"]["team"] = "b".into());
         assert_eq!(pending().await, "ns/app remove, other/app create");
+
         let limited = async |namespace: &str| {
             let mut config = test.config("plan");
             config.namespace = namespace.to_owned();
@@ -38,8 +44,10 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
                 report.children_unknown.is_some(),
             )
         };
+
         assert_eq!(limited("ns").await, (vec!["remove".to_owned()], false));
         assert_eq!(limited("other").await, (vec!["create".to_owned()], false));
+
         api.forbid(kind.parents);
         assert_eq!([limited("ns").await, limited("other").await], [(vec![], true), (vec![], false)]);
     }

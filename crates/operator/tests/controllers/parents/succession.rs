@@ -3,7 +3,7 @@
 use super::*;
 
 impl Family {
-    /// Creates a copy of `app` that wants the same child.
+    /// Creates a copy of the parent `app` under this name, which wants the same child.
     fn apply_successor(&self, name: &str) {
         let api = &self.test.world.api;
         let mut spec = api.get(self.kind.parents, "", "app").unwrap()["spec"].take();
@@ -11,11 +11,12 @@ impl Family {
         api.put(self.kind.parents, "", name, json!({"spec": spec}));
     }
 
+    /// Returns the parent `name`, or null if it does not exist.
     fn parent(&self, name: &str) -> Json {
         self.test.world.api.get(self.kind.parents, "", name).unwrap_or_default()
     }
 
-    /// The child's owners. The controller has a star.
+    /// Formats the names of the child's owners. A star follows the controller, as in `app* next`.
     fn owners(&self) -> String {
         let child = self.child("app");
         let owners = child["metadata"]["ownerReferences"].as_array().unwrap().iter().map(|owner| {
@@ -25,13 +26,14 @@ impl Family {
         owners.collect::<Vec<_>>().join(" ")
     }
 
-    /// Deletes `app`. The garbage collector acts before the operator does.
+    /// Deletes the parent `app`, and runs the garbage collector before the operator can act.
     fn prune(&self) {
         self.test.world.api.delete_object(self.kind.parents, "", "app");
         self.test.world.api.collect_garbage();
     }
 
-    /// What the garbage collector does to a child that has another living owner.
+    /// Removes the child's controller reference, as the garbage collector does if the child has another living
+    /// owner.
     fn drop_controller(&self) {
         self.test.world.api.edit(self.kind.children, "ns", "app", |child| {
             let owners = child["metadata"]["ownerReferences"].as_array_mut().unwrap();
@@ -39,6 +41,8 @@ impl Family {
         });
     }
 
+    /// Asserts that the child still has the state `before`, and now belongs only to the parent `next`, which is
+    /// Ready.
     #[track_caller]
     fn expect_passed(&self, before: &Json) {
         assert_eq!(self.state(), *before);
@@ -50,7 +54,7 @@ impl Family {
     }
 }
 
-/// One of [`generated_once`] for each kind.
+/// Returns one case of [`generated_once`] for each kind.
 fn one_of_each_kind() -> [(Kind, Json); 2] {
     [(PULL, json!({"refreshPolicy": "CreatedOnce"})), (PUSH, json!({"updatePolicy": "IfNotExists"}))]
 }
@@ -60,6 +64,7 @@ async fn a_child_passes_to_the_parent_that_waits_for_it() {
     for (kind, fields) in generated_once() {
         let mut family = Family::running(kind, &fields).await;
         let before = family.state();
+
         family.apply_successor("next");
         family.restart().await;
         assert_eq!(family.owners(), "app* next");
@@ -85,11 +90,13 @@ async fn a_child_passes_on_if_the_operator_is_down_for_the_apply_and_the_prune()
         let (stop, task) = family.operator.take().unwrap();
         stop.cancel();
         task.await.unwrap();
+
         // These put the successor on the second page of the list.
         for number in 0..50 {
             let other = json!({"spec": {kind.spec_field: {}}});
             family.test.world.api.put(kind.parents, "", &format!("idle-{number}"), other);
         }
+
         family.apply_successor("next");
         family.prune();
         family.restart().await;
@@ -102,12 +109,15 @@ async fn a_child_passes_to_a_parent_that_is_not_cached_yet() {
     for (kind, fields) in one_of_each_kind() {
         let mut family = Family::running(kind, &fields).await;
         let before = family.state();
-        let (api, spec) = (family.test.world.api.clone(), family.parent("app")["spec"].take());
+        let api = family.test.world.api.clone();
+        let spec = family.parent("app")["spec"].take();
+
         family.prune();
         api.delay_watches(true);
         api.put(kind.parents, "", "next", with(json!({"spec": spec}), kind.name_field, json!("app")));
         family.test.world.pass_collecting(seconds(1)).await;
         assert_eq!(family.owners(), "next*");
+
         api.delay_watches(false);
         family.restart().await;
         family.expect_passed(&before);
@@ -119,8 +129,10 @@ async fn a_waiting_parent_takes_the_child_that_the_garbage_collector_released() 
     for kind in [PULL, PUSH] {
         let mut family = Family::running(kind, &json!({})).await;
         let before = family.state();
+
         family.apply_successor("next");
         family.restart().await;
+
         family.prune();
         family.drop_controller();
         family.restart().await;
@@ -137,6 +149,7 @@ async fn a_parent_that_no_longer_wants_a_child_does_not_keep_it_alive() {
             family.restart().await;
         }
         assert_eq!(family.owners(), "app* next third");
+
         family.test.world.namespace("other", json!({"team": "b"}));
         family.test.world.api.edit(kind.parents, "", "next", |parent| {
             parent["spec"]["namespaceSelectors"] = json!([team("b")]);
@@ -158,9 +171,11 @@ async fn a_waiting_parent_whose_spec_became_invalid_still_inherits() {
     for (kind, fields) in one_of_each_kind() {
         let mut family = Family::running(kind, &fields).await;
         let before = family.state();
+
         family.apply_successor("next");
         family.restart().await;
         family.test.world.api.edit(kind.parents, "", "next", |it| it["spec"]["refreshTime"] = "soon".into());
+
         family.prune();
         family.restart().await;
         assert_eq!((family.state(), family.owners().as_str()), (before, "next*"));
@@ -172,17 +187,19 @@ async fn a_child_that_cannot_be_passed_on_is_not_deleted() {
     for (kind, fields) in one_of_each_kind() {
         let mut family = Family::new(kind, &fields);
         family
-            .start_rejecting(move |place, body| {
-                place.0 == kind.children
+            .start_rejecting(move |location, body| {
+                location.plural == kind.children
                     && body["spec"].is_null()
                     && body["metadata"]["ownerReferences"].is_array()
             })
             .await;
+
         let before = family.state();
         family.apply_successor("next");
         family.prune();
         family.test.world.pass_collecting(seconds(30)).await;
         assert_eq!((family.state(), family.owners().as_str()), (before.clone(), "app*"));
+
         family.restart().await;
         family.expect_passed(&before);
     }
@@ -192,8 +209,10 @@ async fn a_child_that_cannot_be_passed_on_is_not_deleted() {
 async fn an_orphaned_child_is_not_taken_over_and_the_reason_says_what_to_do() {
     for kind in [PULL, PUSH] {
         let mut family = Family::running(kind, &json!({})).await;
+
         family.drop_controller();
         family.restart().await;
+
         assert_eq!(family.owners(), "");
         let reason = family.status()["failedNamespaces"][0]["reason"].to_string();
         let command = format!("kubectl delete {} app -n ns --cascade=orphan", kind.children);
@@ -222,14 +241,16 @@ async fn a_policy_that_leaves_values_applies_if_the_operator_is_down_for_the_edi
     let (stop, task) = family.operator.take().unwrap();
     stop.cancel();
     task.await.unwrap();
+
     let api = &family.test.world.api;
     api.edit(PUSH.parents, "", "app", |parent| {
         parent["spec"][PUSH.spec_field]["deletionPolicy"] = "None".into()
     });
+
     family.prune();
     family.restart().await;
     assert_eq!(family.child("app"), Json::Null);
-    assert!(family.test.backends.shown().starts_with("main/k="));
+    assert!(family.test.backends.contents().starts_with("main/k="));
 }
 
 #[tokio::test]
@@ -241,9 +262,10 @@ async fn the_policy_of_an_overlapping_parent_deletes_no_value_that_was_meant_to_
         family.apply_successor("next");
         family.restart().await;
         assert_eq!(family.owners(), "app* next");
+
         family.test.world.api.edit(PUSH.parents, "", "next", |parent| {
             parent["spec"][PUSH.spec_field]["deletionPolicy"] = "Delete".into();
-            parent["spec"][PUSH.spec_field]["data"] = entries(&["token>other"]);
+            parent["spec"][PUSH.spec_field]["data"] = entries(&[source_key("token").to("other")]);
         });
         family.restart().await;
         assert_eq!(family.owners(), "app*");
@@ -261,31 +283,37 @@ async fn a_policy_that_leaves_values_also_reaches_a_child_that_is_held_back() {
         let mut family = Family::running(PUSH, &json!({"updatePolicy": "IfNotExists"})).await;
         family.test.world.namespace("ns", json!({"team": "b"}));
         family.test.world.settle().await;
+
         if !is_running {
             family.operator.take().unwrap().1.abort();
         }
         family.test.world.api.edit(PUSH.parents, "", "app", |parent| {
             parent["spec"][PUSH.spec_field]["deletionPolicy"] = "None".into();
         });
+
         family.test.world.settle().await;
         family.prune();
         family.restart().await;
         assert_eq!(family.test.world.api.all(PUSHES), Vec::<Json>::new());
-        assert_eq!(family.test.backends.shown(), "main/k=1");
+        assert_eq!(family.test.backends.contents(), "main/k=1");
     }
 }
 
-/// Applies a parent for an object of its child's name, prunes that object, and returns the earlier state.
+/// Replaces a stand-alone object with a parent whose child has the same name, as a deployment tool would. The
+/// object uses a generator of the kind `generator`. Returns [`Family::state`] from before the replacement.
 async fn promote(family: &mut Family, generator: &str, operator_runs: bool) -> Json {
-    let (api, kind) = (family.test.world.api.clone(), family.kind);
+    let api = family.test.world.api.clone();
+    let kind = family.kind;
     api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
     let spec = api.get(kind.parents, "", "app").unwrap()["spec"].to_string();
     let spec = spec.replace("Token", generator).replace("token", &generator.to_lowercase());
     let spec: Json = serde_json::from_str(&spec).unwrap();
+
     api.delete_object(kind.parents, "", "app");
     api.put(kind.children, "ns", "app", json!({"spec": spec[kind.spec_field]}));
     family.restart().await;
     let before = family.state();
+
     if !operator_runs {
         family.operator.take().unwrap().1.abort();
     }
@@ -293,9 +321,10 @@ async fn promote(family: &mut Family, generator: &str, operator_runs: bool) -> J
     api.delete_object(kind.children, "ns", "app");
     family.restart().await;
     family.test.world.pass_collecting(seconds(600)).await;
+
     assert_ne!(family.state()[0], before[0]);
-    let mut requests = api.take();
-    requests.retain(|seen| seen.client == "operator");
+    let mut requests = api.take_requests();
+    requests.retain(|request| request.client == "operator");
     crate::role::check(&requests).unwrap();
     before
 }
@@ -334,10 +363,12 @@ async fn a_child_passes_on_when_its_namespace_moves_to_another_parent() {
     for kind in [PULL, PUSH] {
         let mut family = Family::running(kind, &json!({})).await;
         let before = family.state();
+
         family.apply_successor("next");
         let api = &family.test.world.api;
         api.edit(kind.parents, "", "next", |next| next["spec"]["namespaceSelectors"] = json!([team("b")]));
         family.restart().await;
+
         family.label("b").await;
         assert_eq!(family.state(), before);
         assert_eq!(family.child("app")["metadata"]["ownerReferences"][0]["name"], "next");
@@ -351,10 +382,12 @@ async fn a_password_outlasts_a_child_that_the_collector_deleted_before_the_new_p
     api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
     family.restart().await;
     let before = family.test.world.secret("app");
+
     family.operator.take().unwrap().1.abort();
     family.apply_successor("next");
     api.delete_object(PULL.parents, "", "app");
     api.delete_object(ES, "ns", "app");
+
     family.restart().await;
     family.test.world.pass_collecting(seconds(600)).await;
     assert!(before.is_some() && family.test.world.secret("app") == before);
@@ -368,6 +401,7 @@ async fn the_last_policy_of_a_parent_applies_to_a_child_that_the_collector_delet
     api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
     family.restart().await;
     let before = family.test.world.secret("app");
+
     family.operator.take().unwrap().1.abort();
     api.edit(PULL.parents, "", "app", |parent| {
         parent["spec"][PULL.spec_field]["target"] = json!({"creationPolicy": "Orphan"});
@@ -375,6 +409,7 @@ async fn the_last_policy_of_a_parent_applies_to_a_child_that_the_collector_delet
     });
     api.delete_object(PULL.parents, "", "app");
     api.delete_object(ES, "ns", "app");
+
     family.restart().await;
     family.test.world.pass_collecting(seconds(600)).await;
     assert!(before.is_some() && family.test.world.secret("app") == before);
@@ -385,7 +420,9 @@ async fn the_last_policy_of_a_parent_applies_to_a_child_that_the_collector_delet
 async fn a_value_that_is_generated_once_passes_to_a_parent_with_a_misspelled_selector() {
     for (index, (kind, fields)) in generated_once().into_iter().enumerate() {
         let mut family = Family::running(kind, &fields).await;
-        let (api, before) = (&family.test.world.api, family.state());
+        let api = &family.test.world.api;
+        let before = family.state();
+
         let mut spec = api.get(kind.parents, "", "app").unwrap()["spec"].take();
         spec["namespaceSelectors"] = json!([team("typo")]);
         if index % 2 == 0 {
@@ -393,8 +430,10 @@ async fn a_value_that_is_generated_once_passes_to_a_parent_with_a_misspelled_sel
         }
         api.put(kind.parents, "", "new", json!({"spec": spec}));
         family.test.world.settle().await;
+
         family.test.world.api.delete_object(kind.parents, "", "app");
         family.restart().await;
+
         assert_eq!(family.state(), before, "{fields}");
         let status = family.test.world.api.get(kind.parents, "", "new").unwrap()["status"].take();
         assert!(status["failedNamespaces"].to_string().contains("is kept"), "{status}");
@@ -411,13 +450,15 @@ async fn a_renamed_child_that_lacks_its_entries_replaces_nothing() {
     world.remote.set("k", "v");
     let operator = world.start("operator", |_| {}).await;
     world.pass(seconds(30)).await;
+
     world.api.edit(PULL.parents, "", "app", |parent| {
         parent["spec"]["externalSecretName"] = "new".into();
         parent["spec"]["externalSecretSpec"]["data"][0]["remoteRef"]["key"] = "typo".into();
     });
     world.pass(seconds(30)).await;
     world.pass_collecting(seconds(30)).await;
-    assert_eq!(shown(world.secret("app")), "k=v");
+
+    assert_eq!(contents(world.secret("app")), "k=v");
     operator.end().await;
     family.expect_listed("has not delivered");
 }
@@ -427,9 +468,10 @@ async fn a_value_that_is_pushed_once_from_a_secret_holds_its_child_back() {
     let fields = json!({"updatePolicy": "IfNotExists", "selector": {"secret": {"name": "source"}},
         "data": [{"match": {"secretKey": "a", "remoteRef": {"remoteKey": "k"}}}]});
     let mut family = Family::running(PUSH, &fields).await;
+
     family.test.source("newer");
     family.label("none").await;
-    assert_eq!(family.test.backends.shown(), "main/k=1");
+    assert_eq!(family.test.backends.contents(), "main/k=1");
     family.expect_listed("only copy");
 }
 
@@ -444,8 +486,10 @@ async fn a_secret_from_a_store_outlasts_a_faulty_parent_that_takes_its_place() {
         if is_plain {
             world.api.put(ES, "ns", "app", json!({"spec": stored("k")}));
         }
+
         let operator = world.start("operator", |_| {}).await;
         world.pass(seconds(30)).await;
+
         if is_plain {
             world.api.delete_object(ES, "ns", "app");
         } else {
@@ -458,7 +502,8 @@ async fn a_secret_from_a_store_outlasts_a_faulty_parent_that_takes_its_place() {
         for _ in 0..2 {
             world.pass_collecting(seconds(30)).await;
         }
-        assert_eq!(shown(world.secret("app")), "k=v", "{is_plain}");
+
+        assert_eq!(contents(world.secret("app")), "k=v", "{is_plain}");
         let status = family.parent(if is_plain { "app" } else { "new" })["status"].take();
         assert_eq!(status["conditions"][0]["status"], "False", "{status}");
         operator.end().await;
@@ -472,17 +517,21 @@ async fn an_idle_parent_does_not_cancel_the_last_policy_of_a_deleted_one() {
     let (stop, task) = family.operator.take().unwrap();
     stop.cancel();
     task.await.unwrap();
-    let (api, before) = (family.test.world.api.clone(), family.test.world.secret("app"));
+    let api = family.test.world.api.clone();
+    let before = family.test.world.secret("app");
+
     let mut spec = api.get(kind.parents, "", "app").unwrap()["spec"].take();
     (spec["namespaceSelectors"], spec["externalSecretName"]) = (json!([team("nobody")]), "app".into());
     api.put(kind.parents, "", "idle", json!({"spec": spec}));
     api.edit(kind.parents, "", "app", |it| {
         it["spec"][kind.spec_field]["target"]["creationPolicy"] = "Orphan".into()
     });
+
     for name in ["app", "idle"] {
         api.delete_object(kind.parents, "", name);
         family.restart().await;
     }
+
     assert_eq!(family.child("app"), Json::Null);
     assert!(before.is_some() && family.test.world.secret("app") == before);
 }
@@ -492,14 +541,16 @@ async fn the_policy_of_a_living_parent_applies_to_a_child_that_was_deleted_befor
     let mut family = Family::running(PUSH, &json!({})).await;
     family.operator.take().unwrap().1.abort();
     let api = family.test.world.api.clone();
+
     api.edit(PUSH.parents, "", "app", |parent| {
         parent["spec"][PUSH.spec_field]["deletionPolicy"] = "None".into();
         parent["spec"]["namespaceSelectors"] = json!([team("other")]);
     });
     api.delete_object(PUSH.children, "ns", "app");
+
     family.restart().await;
     family.test.world.pass_collecting(seconds(60)).await;
-    assert!(family.test.backends.shown().starts_with("main/k="));
+    assert!(family.test.backends.contents().starts_with("main/k="));
 }
 
 #[tokio::test]
@@ -510,6 +561,7 @@ async fn a_child_that_is_renamed_together_with_its_remote_key_keeps_the_history(
         parent["spec"]["pushSecretName"] = "renamed".into();
         parent["spec"][PUSH.spec_field]["data"][0]["match"]["remoteRef"]["remoteKey"] = "l".into();
     });
+
     family.test.world.pass_collecting(seconds(600)).await;
     assert_eq!(family.child("app"), Json::Null);
     assert_eq!(Vec::from_iter(family.test.backends.objects.lock().keys()), ["main/k", "main/l"]);
@@ -520,7 +572,9 @@ async fn a_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
     let mut family = Family::new(PULL, &generated("Password", "t", "8760h")["spec"]);
     family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
     family.restart().await;
-    let (world, before) = (&family.test.world, family.test.world.secret("app"));
+    let world = &family.test.world;
+    let before = family.test.world.secret("app");
+
     world.namespace("ns", json!({}));
     world.pass_collecting(seconds(60)).await;
     assert!(before.is_some() && world.secret("app") == before);
@@ -530,29 +584,30 @@ async fn a_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
 async fn a_pushed_password_with_an_interval_of_a_year_outlasts_a_missing_label() {
     for (interval, stays) in [("8760h", true), ("1h", false)] {
         let selector = json!({"generatorRef": {"kind": "Password", "name": "t"}});
-        let spec =
-            json!({"refreshInterval": interval, "selector": selector, "data": entries(&["password>k"])});
+        let spec = json!({"refreshInterval": interval, "selector": selector, "data": entries(&[source_key("password").to("k")])});
         let mut family = Family::new(PUSH, &spec);
         family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
         family.restart().await;
-        let before = family.test.backends.shown();
+
+        let before = family.test.backends.contents();
         family.test.world.namespace("ns", json!({}));
         family.test.world.pass_collecting(seconds(60)).await;
-        assert!(!before.is_empty() && (family.test.backends.shown() == before) == stays, "{interval}");
+        assert!(!before.is_empty() && (family.test.backends.contents() == before) == stays, "{interval}");
     }
 }
 
 #[tokio::test]
 async fn a_password_with_an_interval_of_a_year_outlasts_the_label_of_two_parents() {
     let selector = json!({"generatorRef": {"kind": "Password", "name": "t"}});
-    let push = json!({"selector": selector, "data": entries(&["password>k"])});
+    let push = json!({"selector": selector, "data": entries(&[source_key("password").to("k")])});
     for (kind, spec) in [(PULL, generated("Password", "t", "8760h")["spec"].take()), (PUSH, push)] {
         let mut family = Family::new(kind, &spec);
         family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
         family.restart().await;
         family.apply_successor("next");
         family.restart().await;
-        let values = || (family.test.world.secret("app"), family.test.backends.shown());
+
+        let values = || (family.test.world.secret("app"), family.test.backends.contents());
         let before = values();
         family.test.world.namespace("ns", json!({}));
         family.test.world.pass_collecting(seconds(60)).await;
@@ -566,6 +621,7 @@ async fn a_password_with_an_interval_of_a_year_outlasts_a_mistyped_name() {
     family.test.world.api.put("passwords", "ns", "t", json!({"spec": {"length": 24}}));
     family.restart().await;
     let before = family.test.world.secret("app");
+
     for name in ["typo", "app"] {
         family.edit(PULL.name_field, json!(name)).await;
         family.test.world.pass_collecting(seconds(60)).await;
@@ -582,6 +638,7 @@ async fn a_password_with_an_interval_of_a_year_does_not_pass_to_a_parent_without
         "externalSecretSpec": generated("Token", "t", "1h")["spec"]});
     api.put(PULL.parents, "", "other", json!({"spec": other}));
     family.restart().await;
+
     let before = family.test.world.secret("app");
     for label in ["b", "a"] {
         family.label(label).await;

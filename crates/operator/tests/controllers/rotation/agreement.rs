@@ -1,4 +1,4 @@
-//! For each outcome of a request, what `coffer rotate`, the Rotation, trace and the metric say about it.
+//! `coffer rotate`, the Rotation, `coffer trace` and the metric agree about each outcome of a request.
 
 use std::sync::Arc;
 
@@ -19,12 +19,13 @@ use super::LONG;
 use super::outside::{SERVER, value};
 use super::site::{COMPANION, NAME, Site, leased, rotated, with_password};
 use crate::generators::STATES;
-use crate::world::{ES, SECRETS, external_secret};
+use crate::world::{ES, SECRETS, external_secret, remote_key};
 
 const ROTATED: Views = ("Ready Rotated", "", false);
 const IN_PROGRESS: Views = ("Reconciling InProgress", "rotation in progress", false);
 
-/// The Rotation's condition, the title in trace, and whether the metric and trace's listing call for a person.
+/// What an observer sees: the Rotation's condition, the title in `coffer trace`, and whether the metric calls
+/// for a person.
 type Views = (&'static str, &'static str, bool);
 
 impl Site {
@@ -40,6 +41,7 @@ impl Site {
         self.world.api.all(STATES).into_iter().map(|it| serde_json::from_value(it).unwrap()).collect()
     }
 
+    /// Returns what `coffer rotate` would cover with an ordinary or an emergency request.
     fn coverage(&self, is_emergency: bool) -> Coverage {
         let states = self.generator_states();
         let emergency = is_emergency.then_some(states.as_slice());
@@ -47,7 +49,8 @@ impl Site {
             .unwrap()
     }
 
-    /// Sends a request as the command does.
+    /// Sends a request as `coffer rotate` does, with `--wait` if `waits` is set, and returns the follower of
+    /// its outcome.
     fn send(&self, coverage: &Coverage, waits: bool) -> Follower {
         let follower = Follower::of_request(&self.object(), Some(&self.record()), coverage, waits);
         match coverage.restores {
@@ -66,11 +69,12 @@ impl Site {
         self.send(coverage, true)
     }
 
+    /// Returns a follower of the rotation that is under way, without sending a request.
     fn follow_status(&self, waits: bool) -> Follower {
         Follower::of_status(&self.object(), None, waits)
     }
 
-    /// Follows the records as the command does, once a second.
+    /// Polls the records once a second, as `coffer rotate` does, until the follower has an outcome.
     async fn outcome(&self, follower: &mut Follower) -> Outcome {
         for _ in 0..900 {
             self.pass(1).await;
@@ -86,7 +90,7 @@ impl Site {
         panic!("no outcome; the Rotation is {}", self.condition());
     }
 
-    /// Checks the command's result, and the other three views at that moment.
+    /// Asserts the outcome of the command, and what the other three views show at that moment.
     async fn check(&self, mut follower: Follower, command: (Outcome, Completion), views: Views) {
         let outcome = self.outcome(&mut follower).await;
         let completion = outcome.completion();
@@ -103,16 +107,17 @@ impl Site {
         assert_eq!((self.condition().as_str(), title, needs_person), views);
     }
 
-    /// The outcome of the last request in the Rotation, which has to have that request's ID.
+    /// Returns the outcome that the Rotation records for the last request, after asserting that it has that
+    /// request's ID.
     fn receipt(&self) -> Json {
         let mut receipt = self.world.api.get("rotations", "ns", NAME).unwrap()["status"]["request"].take();
         assert_eq!(receipt["id"], self.object().annotations[FORCE_SYNC]);
         receipt["outcome"].take()
     }
 
-    /// A finished first generation with a password and a host from a store.
+    /// Creates a site whose first generation has finished, with a token and a host from a store.
     async fn reading_store() -> Self {
-        let object = rotated(external_secret("store", "24h", &["token=token", "host=host"]));
+        let object = rotated(external_secret("store", "24h", &[remote_key("token"), remote_key("host")]));
         let mut site = Self::new(object, LONG, 0, None);
         site.world.store("store", json!({}));
         site.world.remote.set("token", "the-first-token");
@@ -134,12 +139,12 @@ async fn finished() {
 #[tokio::test]
 async fn a_receipt_outlasts_the_operator_and_a_later_rotation() {
     let mut site = Site::surveyed(leased("1h")).await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     site.annotate(FORCE_SYNC, "release-7".into());
     site.pass(5).await;
     assert_eq!(site.receipt(), "Pending");
 
-    site.weather().outage = None;
+    site.faults().outage = None;
     site.start().await;
     site.pass(100).await;
     site.pin(true);
@@ -162,6 +167,7 @@ async fn paused_is_neither_in_progress_nor_stuck() {
     site.outcome(&mut site.send_rotation(false)).await;
     site.annotate(PAUSED, "true".into());
     site.pass(300).await;
+
     site.check(
         site.follow_status(false),
         (Outcome::Unfinished, Problem),
@@ -185,7 +191,7 @@ async fn stuck_at_a_copy() {
 #[tokio::test]
 async fn stuck_at_the_refresh() {
     let site = Site::surveyed(leased("24h")).await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     let views = ("Stalled RefreshFailed", "rotation stuck", true);
     site.check(site.send_rotation(true), (Outcome::Stuck, Problem), views).await;
 }

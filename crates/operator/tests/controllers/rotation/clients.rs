@@ -22,11 +22,11 @@ pub(crate) struct Clients {
     pub(crate) are_listed: bool,
     /// The value with which a program connects for one of every five seconds. No search finds it.
     pub(crate) program: Option<String>,
-    /// Whether the program keeps one session open instead.
+    /// Whether the program keeps one session open all the time, instead of connecting periodically.
     pub(crate) has_pool: bool,
     /// Whether each login has sessions that prove nothing: an idle one of a pooler, workers, and Coffer's checks.
     pub(crate) has_bystanders: bool,
-    /// Whether a watch never gets a connection.
+    /// Whether the server has no free connection, so that opening a watch hangs.
     pub(crate) is_crowded: bool,
     /// Counts the restarts of the server. Each ends the connections, and changes the ID of the pooler's session.
     pub(crate) restarts: u64,
@@ -34,15 +34,17 @@ pub(crate) struct Clients {
     pub(crate) lists: u64,
 }
 
+/// A watch on the sessions of one login and of its successors. It lists them once a second.
 pub(crate) struct Watch {
     services: Services,
     watched: String,
     successors: Vec<String>,
+    /// The number of restarts of the server when the watch was opened. A further one breaks it.
     restarts: u64,
 }
 
 impl Watch {
-    /// Without a `lease`, it watches the hand-made value.
+    /// Opens a watch on the login of `lease`, or on the [`HAND_MADE`] value if there is none.
     pub(crate) fn new(
         services: &Services,
         lease: Option<usize>,
@@ -56,6 +58,7 @@ impl Watch {
         }
     }
 
+    /// Returns the sessions that `login` has at the time `now`.
     fn sessions(&self, outside: &Outside, login: &String, now: Duration) -> Vec<Session> {
         let second = now.as_secs();
         let mut sessions = Vec::new();
@@ -88,7 +91,7 @@ pub(crate) const HAND_MADE: &str = "by hand";
 impl SessionWatch for Watch {
     async fn next(&mut self) -> Result<SessionList, ProviderError> {
         self.services.clock.sleep(seconds(1)).await;
-        let is_down = self.services.link.weather.lock().outage == Some(SESSIONS);
+        let is_down = self.services.link.faults.lock().outage == Some(SESSIONS);
         let now = self.services.clock.monotonic();
         let mut outside = self.services.outside.lock();
         if is_down || outside.clients.restarts != self.restarts {

@@ -5,6 +5,7 @@ use coffer_model::annotations::login::PASSWORD_ONLY_CONSUMERS;
 use super::*;
 use crate::world::generated;
 
+/// Builds the Deployment `web`, which reads these keys of the target into environment variables.
 pub(crate) fn deployment(keys: &[&str]) -> Json {
     let variable =
         |key: &&str| json!({"name": key, "valueFrom": {"secretKeyRef": {"name": NAME, "key": key}}});
@@ -12,7 +13,8 @@ pub(crate) fn deployment(keys: &[&str]) -> Json {
     json!({"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"template": {"spec": {"containers": [container]}}}})
 }
 
-/// A DatabaseLogin with this `spec` is to write a Secret of which a Deployment reads only the password.
+/// Runs a site whose DatabaseLogin has this `spec`, and whose Deployment reads only the password. With
+/// `has_secret`, a hand-made target exists first.
 async fn with_fixed_name(spec: Json, has_secret: bool) -> Site {
     let mut site = Site::new(rotated(generated("DatabaseLogin", "db", "24h")), LONG, 0, None);
     site.world.api.put("databaselogins", "ns", "db", json!({"spec": spec}));

@@ -7,6 +7,7 @@ use super::site::{NAME, Site, leased, rotated};
 use super::{LONG, READY};
 use crate::world::SECRETS;
 
+/// Creates a running site whose generator has a `deliveryDelay` of ten minutes.
 async fn delaying(interval: &str) -> Site {
     let site = Site::checking(rotated(leased(interval))).await;
     site.world.api.put("tokens", "ns", "t", json!({"spec": {"deliveryDelay": 600}}));
@@ -20,6 +21,7 @@ async fn a_delay_counts_from_the_first_login_and_is_no_failure() {
     site.rotate_and_pass(0).await;
     site.outside().leases[1].works = true;
     site.pass(603).await;
+
     assert_eq!(
         (site.state(), site.ready().as_str()),
         ((1, vec![1, 2], Stage::Finished), "True DeliveryDelayed")
@@ -35,9 +37,10 @@ async fn a_delay_counts_from_the_first_login_and_is_no_failure() {
 async fn a_first_delivery_waits_too_and_is_not_ready() {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
     site.world.api.put("tokens", "ns", "t", json!({"spec": {"deliveryDelay": 30}}));
-    site.outside().checks = true;
+    site.outside().has_login_check = true;
     site.start().await;
     site.pass(29).await;
+
     assert_eq!((site.state().0, site.ready().as_str()), (0, "False DeliveryDelayed"));
     assert_eq!(site.world.events(NAME), "");
 
@@ -72,6 +75,7 @@ async fn a_delay_beyond_the_interval_withholds_no_delivery() {
 async fn a_delay_is_at_most_a_quarter_of_the_lifetime() {
     let mut site = delaying("24h").await;
     site.outside().lifetime.0 = crate::world::seconds(400);
+
     site.rotate_and_pass(101).await;
     assert_eq!(site.state().0, 2);
 }

@@ -1,4 +1,4 @@
-//! Deletions in any order.
+//! A credential ends properly in whatever order the objects around it are deleted.
 
 use coffer_model::annotations::rotation::Stage;
 use serde_json::json;
@@ -9,7 +9,7 @@ use super::site::{COMPANION, NAME, Site, leased, rotated};
 use crate::generators::STATES;
 use crate::world::{ES, SECRETS, encode, seconds};
 
-/// Its generator needs a Secret and a ConfigMap of the namespace.
+/// Creates a running site whose generator needs a Secret and a ConfigMap of the namespace to log in.
 async fn administered() -> Site {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
     let api = &site.world.api;
@@ -22,6 +22,7 @@ async fn administered() -> Site {
         "t",
         json!({"spec": {"admin": "admin", "caProvider": {"type": "ConfigMap", "name": "admin"}}}),
     );
+
     site.start().await;
     site.deploy(2);
     site.pass(60).await;
@@ -41,8 +42,9 @@ fn remaining_objects(site: &Site) -> usize {
 async fn a_namespace_that_is_deleted_without_an_operator_loses_its_credential_after_its_pods() {
     let mut site = administered().await;
     site.operator.take().unwrap().kill().await;
+
     delete_namespace(&site);
-    site.world.api.take();
+    site.world.api.take_requests();
     site.start().await;
     site.pass(600).await;
     assert_eq!(site.live(), [1]);
@@ -50,7 +52,7 @@ async fn a_namespace_that_is_deleted_without_an_operator_loses_its_credential_af
     site.outside().workloads.clear();
     site.pass(70).await;
     assert_eq!((site.live(), remaining_objects(&site)), (vec![], 0));
-    crate::role::check(&site.world.api.take()).unwrap();
+    crate::role::check(&site.world.api.take_requests()).unwrap();
 }
 
 #[tokio::test]
@@ -59,7 +61,8 @@ async fn a_namespace_waits_for_five_minutes_and_then_reports_what_is_left() {
         let mut site = administered().await;
         site.outside().workloads.clear();
         site.outside().copy = copy;
-        site.weather().outage = outage;
+        site.faults().outage = outage;
+
         delete_namespace(&site);
         site.pass(200).await;
         site.start().await;
@@ -82,6 +85,7 @@ async fn an_abandonment_waits_for_its_event_only_during_an_outage() {
         site.outside().workloads.clear();
         site.outside().copy = Some(value(1));
         site.outside().rejects_events = Some(code);
+
         delete_namespace(&site);
         site.pass(320).await;
         assert_eq!(site.world.api.count(STATES, "ns"), usize::from(is_outage));
@@ -110,6 +114,7 @@ async fn any_object_can_be_deleted_first() {
             (ES, NAME),
         ];
         objects.rotate_left(first);
+
         for (plural, name) in objects {
             if site.world.api.get(plural, "ns", name).is_some() {
                 site.world.api.delete_object(plural, "ns", name);
@@ -117,6 +122,7 @@ async fn any_object_can_be_deleted_first() {
             site.pass(2).await;
             site.start().await;
         }
+
         site.world.pass_collecting(seconds(60)).await;
         site.pass(60).await;
         assert_eq!((site.live(), remaining_objects(&site)), (vec![], 0), "{objects:?}");
@@ -130,6 +136,7 @@ async fn a_copy_keeps_the_credential_of_a_deleted_external_secret_until_it_is_go
         site.pass(100).await;
         site.outside().workloads.clear();
         site.outside().copy = Some(value(1));
+
         site.delete().await;
         site.start().await;
         if has_successor {
@@ -139,11 +146,11 @@ async fn a_copy_keeps_the_credential_of_a_deleted_external_secret_until_it_is_go
         assert!(site.live().contains(&1));
 
         site.outside().copy = None;
-        site.weather().outage = Some(SEARCH);
+        site.faults().outage = Some(SEARCH);
         site.pass(300).await;
         assert!(site.live().contains(&1));
 
-        site.weather().outage = None;
+        site.faults().outage = None;
         site.pass(310).await;
         assert_eq!(site.live(), Vec::from_iter(has_successor.then_some(2)));
         assert_eq!(site.record().stage == Stage::Finished, has_successor);
@@ -157,6 +164,7 @@ async fn the_values_of_an_earlier_release_are_saved_from_its_companion() {
     let saved = format!("{}.credential", site.record().generations[0].states[0]);
     site.world.api.edit(SECRETS, "ns", &saved, |it| it["metadata"]["finalizers"] = json!([]));
     site.world.api.delete_object(SECRETS, "ns", &saved);
+
     site.start().await;
     site.pass(1).await;
 
@@ -170,11 +178,13 @@ async fn the_values_of_an_earlier_release_are_saved_from_its_companion() {
 async fn a_kill_at_any_point_of_the_first_delivery_needs_no_person() {
     for calls in 0..16 {
         let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
-        site.weather().fuse = Some(calls);
+
+        site.faults().calls_until_kill = Some(calls);
         site.start().await;
-        site.weather().fuse = None;
+        site.faults().calls_until_kill = None;
         site.start().await;
         site.pass(60).await;
+
         let record = site.record();
         assert_eq!(
             (record.stage, site.world.api.count(STATES, "ns")),
@@ -189,9 +199,10 @@ async fn a_kill_at_any_point_of_the_first_delivery_needs_no_person() {
 async fn a_deleted_administrator_delays_no_revocation_but_rules_out_an_emergency() {
     for resource in [SECRETS, "configmaps"] {
         let mut site = administered().await;
-        site.outside().checks = true;
-        site.outside().lists = true;
+        site.outside().has_login_check = true;
+        site.outside().lists_credentials = true;
         site.rotate_and_pass(5).await;
+
         site.world.api.delete_object(resource, "ns", "admin");
         site.pass(if resource == SECRETS { 100 } else { 310 }).await;
         assert_eq!((site.live(), &*site.condition()), (vec![2], "Stalled EmergencyImpossible"), "{resource}");

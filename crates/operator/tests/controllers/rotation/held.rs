@@ -1,4 +1,4 @@
-//! A pod that nobody restarts, the team's deadline, and the pause.
+//! What holds a rotation and what ends the hold: a pod that nobody restarts, a deadline, and a pause.
 
 use coffer_model::annotations::rotation::{PAUSED, RETIRE_AFTER, Stage};
 use coffer_types::time::Clock as _;
@@ -14,10 +14,12 @@ async fn a_forgotten_pod_keeps_only_its_own_credential() {
     site.pin(true);
     site.outside().forgotten_since = Some(site.world.clock.now().as_second());
     site.pass(400).await;
+
     for current in 2..7 {
         site.rotate_and_pass(120).await;
         assert_eq!((site.live(), site.ready().as_str()), (vec![1, current], READY));
     }
+
     site.pin(false);
     site.pass(100).await;
     assert_eq!(site.state(), (6, vec![6], Stage::Finished));
@@ -28,11 +30,13 @@ async fn a_deadline_revokes_a_held_credential_after_a_warning() {
     let mut site = Site::checking(rotated(leased("24h"))).await;
     site.pin(true);
     site.rotate_and_pass(1000).await;
+
     site.annotate(RETIRE_AFTER, "10m".into());
     site.pass(200).await;
     assert!(site.world.events(NAME).contains("revokes generation 1 at"));
     let deadline = site.record().previous()[0].deadline.unwrap();
     assert_eq!(deadline.as_second() - site.world.clock.now().as_second(), 100);
+
     site.start().await;
     site.pass(90).await;
     assert_eq!(site.live(), [1, 2]);
@@ -46,7 +50,7 @@ async fn a_deadline_revokes_a_held_credential_after_a_warning() {
 async fn a_deadline_needs_a_successor_that_has_worked() {
     for has_check in [false, true] {
         let mut site = Site::running(rotated(leased("24h")), LONG).await;
-        site.outside().checks = has_check;
+        site.outside().has_login_check = has_check;
         site.outside().workloads[0].is_broken = has_check;
         site.pin(true);
         site.annotate(RETIRE_AFTER, "2m".into());
@@ -60,6 +64,7 @@ async fn a_pause_stops_everything_but_renewals() {
     let mut site = Site::running(rotated(leased("10m")), (150, 36_000)).await;
     site.pin(true);
     site.rotate_and_pass(30).await;
+
     site.annotate(PAUSED, "true".into());
     site.pass(1).await;
     site.pin(false);
@@ -80,6 +85,7 @@ async fn a_pause_requests_no_value_and_holds_no_emergency() {
         site.pass(10).await;
         assert_eq!(site.live(), [1]);
     }
+
     site.emergency();
     site.pass(100).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));

@@ -10,25 +10,28 @@ use super::{LONG, READY};
 use crate::world::{ES, SECRETS};
 
 impl Site {
+    /// Creates a running site whose generator has a login check, which has passed for the first credential.
     pub(super) async fn checking(object: Json) -> Self {
         let site = Self::running(object, LONG).await;
-        site.outside().checks = true;
+        site.outside().has_login_check = true;
         site.pass(60).await;
         site
     }
 
+    /// Returns an annotation of the target, or "" if it has none.
     fn annotation(&self, name: &str) -> String {
         let target = self.world.api.get(SECRETS, "ns", NAME).unwrap();
         target["metadata"]["annotations"][name].as_str().unwrap_or_default().to_owned()
     }
 
-    /// By the record and by the metric.
+    /// Returns whether the rotation is stuck, after asserting that the record and the metric agree on that.
     fn is_stuck(&self) -> bool {
         let is_set = |line: &str| line.starts_with("coffer_rotation_stuck{") && line.ends_with(" 1");
         assert_eq!(self.metrics.render().lines().any(is_set), self.record().stuck);
         self.record().stuck
     }
 
+    /// Edits only the metadata of the target's template, and asserts that the change arrives at once.
     async fn edit_template(&self) {
         let template = json!({"metadata": {"annotations": {"team": "shop"}}});
         self.world.api.edit(ES, "ns", NAME, |it| it["spec"]["target"]["template"] = template);
@@ -43,10 +46,12 @@ async fn a_rejected_credential_is_issued_once_tried_rarely_and_delivered_when_it
     site.outside().issues_bad_ones = true;
     site.rotate_and_pass(100).await;
     assert_eq!((site.ready().as_str(), site.is_stuck()), ("False LoginFailed", false));
+
     site.pass(3500).await;
     assert_eq!((site.state(), site.is_stuck()), ((1, vec![1, 2], Stage::Issuing), true));
     assert_eq!(site.record().obstacle, "the server has rejected the new values: no such user");
     assert_eq!(site.outside().rejections, 9);
+
     site.outside().leases[1].works = true;
     site.pass(1000).await;
     assert_eq!((site.state(), site.is_stuck()), ((2, vec![2], Stage::Finished), false));
@@ -62,13 +67,16 @@ async fn an_undo_restores_only_what_passes_the_check_of_its_generator() {
         object["spec"]["target"]["template"] = template.clone();
         let mut site = Site::new(object, LONG, 0, None);
         site.outside().other_values.insert("host".to_owned(), "db.example.com".to_owned().into());
-        site.outside().checks = true;
+        site.outside().has_login_check = true;
+
         site.start().await;
         site.deploy(2);
         site.pass(60).await;
+
         site.outside().sessions = 1;
         site.rotate_and_pass(100).await;
         site.outside().leases[0].works = works;
+
         site.undo(1);
         site.pass(1000).await;
         assert_eq!(site.state(), (expected, vec![expected], Stage::Finished), "{template}");
@@ -79,13 +87,15 @@ async fn an_undo_restores_only_what_passes_the_check_of_its_generator() {
 async fn an_outage_is_stuck_across_a_restart_and_ends_by_itself() {
     for outage in [LOGIN, SERVER] {
         let mut site = Site::checking(rotated(leased("24h"))).await;
-        site.weather().outage = Some(outage);
+        site.faults().outage = Some(outage);
         site.rotate_and_pass(200).await;
         assert_eq!((site.state().0, site.is_stuck()), (1, true), "{outage}");
         assert!(site.record().obstacle.contains("unavailable"), "{}", site.record().obstacle);
+
         site.start().await;
         assert!(site.is_stuck(), "{outage}");
-        site.weather().outage = None;
+
+        site.faults().outage = None;
         site.pass(200).await;
         let (delivered, live, stage) = site.state();
         assert_eq!((1 < delivered, live, stage), (true, vec![delivered], Stage::Finished));
@@ -96,7 +106,7 @@ async fn an_outage_is_stuck_across_a_restart_and_ends_by_itself() {
 async fn an_unreachable_server_holds_no_unchanged_value() {
     let mut site = Site::checking(rotated(leased("24h"))).await;
     site.rotate_and_pass(100).await;
-    site.weather().outage = Some(LOGIN);
+    site.faults().outage = Some(LOGIN);
     site.edit_template().await;
     assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
     assert!(site.annotation(RESULT).starts_with("accepted"));
@@ -107,6 +117,7 @@ async fn a_deleted_target_returns_although_its_login_cannot_be_tried() {
     let mut site = Site::running(leased("24h"), LONG).await;
     site.annotate(CHECK, "https://localhost/me ca-configmap=absent".into());
     site.rotate_and_pass(100).await;
+
     site.world.api.delete_object(SECRETS, "ns", NAME);
     site.pass(1).await;
     assert_eq!((site.state().0, site.annotation(RESULT).as_str()), (2, ""));
@@ -134,7 +145,8 @@ async fn a_dead_predecessor_is_a_cut_over_that_waits_for_no_search() {
     }
 }
 
-/// A workload that cannot restart yet has the first credential, and the rotation to the second is under way.
+/// Creates a site that is rotating to the second credential, while a workload that cannot restart has the
+/// first.
 async fn waiting_for_a_restart() -> Site {
     let mut site = Site::checking(rotated(leased("24h"))).await;
     site.outside().workloads[0].is_pinned = true;
@@ -153,6 +165,7 @@ async fn a_predecessor_that_dies_while_it_has_holders_is_a_cut_over_after_two_re
     site.pass(30).await;
     assert!(site.annotation(RESULT).starts_with("cut-over") && site.record().current().unwrap().cut_over);
     assert!(site.world.events(NAME).contains("the server rejects generation 1"));
+
     site.pass(3600).await;
     assert_eq!(site.outside().rejections, 2, "further checks could lock the account");
 }
@@ -170,6 +183,7 @@ async fn a_predecessor_is_not_given_up_for_one_rejection_a_general_one_or_in_a_p
             "both are rejected" => site.outside().leases[1].works = false,
             _ => site.annotate(PAUSED, "true".into()),
         }
+
         site.pass(1000).await;
         assert!(!site.record().current().unwrap().cut_over, "{cause}");
     }
@@ -183,6 +197,7 @@ async fn sessions_delay_a_revocation_for_five_minutes_at_most() {
         site.rotate_and_pass(200).await;
         assert_eq!((site.state(), site.is_stuck()), ((2, vec![1, 2], Stage::Verifying), false));
         assert!(site.record().obstacle.contains("generation 1 has open sessions: 2"));
+
         site.outside().sessions = left;
         site.start().await;
         site.pass(time).await;
@@ -223,9 +238,11 @@ async fn a_fifth_credential_waits_for_a_stuck_rotation_but_metadata_does_not() {
         site.rotate_and_pass(100).await;
     }
     assert!(site.message().contains("4 credentials are valid already, and an Ingress"), "{}", site.message());
+
     site.edit_template().await;
     assert_eq!((site.state(), site.is_stuck()), ((4, vec![1, 2, 3, 4], Stage::Verifying), true));
     assert_ne!(site.record().stuck_refresh, "");
+
     site.outside().has_unchecked_holder = false;
     site.pass(200).await;
     assert_eq!((site.state(), site.is_stuck()), ((5, vec![5], Stage::Finished), false));
@@ -248,6 +265,7 @@ async fn a_mistake_in_the_annotation_is_named_and_delivers_nothing() {
         let mut site = Site::running(leased("24h"), LONG).await;
         site.annotate(CHECK, text.into());
         site.rotate_and_pass(1).await;
+
         let message = site.message();
         assert!(
             message.contains(expected) && !message.contains("hunter2") && !message.contains(&value(2)),

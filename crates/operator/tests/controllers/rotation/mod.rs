@@ -1,4 +1,8 @@
 //! Credentials that expire, and their rotation.
+//!
+//! [`Site`] is the fixture of these tests, and its module explains their terms. Leases are numbered from 1 in
+//! the order of their issue. So `site.state() == (2, vec![1, 2], Stage::Rolling)` says that the target has the
+//! second lease, that the first two are valid, and that workloads are being restarted.
 
 mod agreement;
 pub(crate) mod clients;
@@ -27,14 +31,14 @@ use serde_json::{Value as Json, json};
 use self::outside::{SEARCH, SERVER, VALUE, WRONG, value};
 use self::site::{COMPANION, NAME, Site, leased, rotated, with_password};
 use crate::generators::STATES;
-use crate::world::{ES, SECRETS, encode, external_secret, seconds, with};
+use crate::world::{ES, SECRETS, encode, external_secret, remote_key, seconds, with};
 
-/// A lifetime that plays no part.
+/// The term and the maximum lifetime of a lease, in seconds, for tests in which expiry plays no part.
 const LONG: (u64, u64) = (36_000, 360_000);
 const READY: &str = "True SecretSynced";
 
 impl Site {
-    /// With an operator and two workloads.
+    /// Creates a site with a running operator, and two workloads that use the first credential.
     async fn running(object: Json, lifetime: (u64, u64)) -> Self {
         let mut site = Self::new(object, lifetime, 0, None);
         site.start().await;
@@ -42,28 +46,30 @@ impl Site {
         site
     }
 
-    /// With tokens that have a check, on a server that lists them. The first rotation has finished.
+    /// Creates a running site that rotates `object`. Its tokens have a login check, and their server can list
+    /// them. The first rotation has finished.
     async fn surveyed(object: Json) -> Self {
         let mut site = Self::new(rotated(object), (10_000_000, 10_000_000), 0, None);
-        site.outside().checks = true;
+        site.outside().has_login_check = true;
         site.outside().issues_tokens = true;
-        site.outside().lists = true;
+        site.outside().lists_credentials = true;
         site.start().await;
         site.deploy(2);
         site.pass(60).await;
         site
     }
 
-    /// Moves the wall clock, which costs no reconciles.
+    /// Moves the wall clock forward. No timer fires, so this costs no reconciles.
     fn skip_days(&self, days: u64) {
         self.world.clock.set_wall(self.world.clock.now().checked_add(seconds(days * 86_400)).unwrap());
     }
 
+    /// Moves the wall clock back by `time` seconds.
     fn turn_clock_back(&self, time: u64) {
         self.world.clock.set_wall(self.world.clock.now().checked_sub(seconds(time)).unwrap());
     }
 
-    /// Fails if a credential was revoked while somebody held it.
+    /// Lets `time` seconds pass, and asserts that no credential was revoked while somebody held it.
     async fn pass(&self, time: u64) {
         self.world.pass(seconds(time)).await;
         assert_eq!(self.outside().violations, [""; 0]);
@@ -83,11 +89,13 @@ impl Site {
         }
     }
 
+    /// Sets whether the second workload is unable to restart, so that it holds on to its credential.
     fn pin(&self, is_pinned: bool) {
         self.outside().workloads[1].is_pinned = is_pinned;
     }
 
-    /// The lease in the target, the valid ones, and the stage.
+    /// Returns the number of the lease in the target (0 for none), the valid leases, and the stage of the
+    /// rotation.
     fn state(&self) -> (usize, Vec<usize>, Stage) {
         let delivered = self.services.delivered().and_then(|it| outside::number(&it));
         (delivered.unwrap_or_default(), self.live(), self.record().stage)
@@ -101,6 +109,7 @@ async fn a_periodic_refresh_precedes_the_expiry_and_keeps_the_other_generated_va
         site.annotate(REFRESH_AT, share);
         site.start().await;
         let password = site.world.secret(NAME).unwrap()["password"].clone();
+
         for lease in 1..=3 {
             site.pass(due - 1).await;
             assert_eq!(site.state().0, lease);
@@ -118,9 +127,11 @@ async fn an_early_refresh_keeps_an_encoded_password() {
     let mut site = Site::new(object, (600, 6000), 0, None);
     site.start().await;
     let before = site.world.secret(NAME);
+
     site.pass(450).await;
     site.start().await;
     site.pass(450).await;
+
     assert!(site.world.secret(NAME).unwrap()["key"] == before.unwrap()["key"]);
     assert_eq!((site.state().0, site.ready().as_str()), (3, READY));
 }
@@ -134,14 +145,17 @@ async fn the_lease_in_a_restored_secret_is_neither_revoked_nor_reported_as_revok
         let mut secret = original.world.api.get(SECRETS, "ns", NAME).unwrap();
         secret["metadata"] =
             json!({"labels": secret["metadata"]["labels"], "annotations": secret["metadata"]["annotations"]});
+
         let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
         site.world.api.delete_object(ES, "ns", NAME);
         site.world.api.put(ES, "ns", NAME, rotated(leased("24h")));
         site.world.api.put(SECRETS, "ns", NAME, secret);
         site.outside().leases = std::mem::take(&mut original.outside().leases);
+
         site.start().await;
         site.pass(1).await;
         site.rotate_and_pass(100).await;
+
         let first = site.record().generations.into_iter().find(|it| it.number == 1);
         assert_eq!((site.live().contains(&1), first.map(|it| it.fate)), (true, Some(Fate::Unused)));
     }
@@ -152,10 +166,12 @@ async fn a_halt_ends_before_a_lease_lapses_if_its_successor_lasts() {
     for (outage, expected) in [(None, 2), (Some(SERVER), 1)] {
         let mut site = Site::running(rotated(leased("24h")), (3000, 360_000)).await;
         site.pass(60).await;
+
         site.outside().workloads[0].is_broken = true;
         site.rotate_and_pass(1200).await;
+
         site.outside().denied = Some(1);
-        site.weather().outage = outage;
+        site.faults().outage = outage;
         site.pass(1200).await;
         assert_eq!(site.outside().workloads[1].running, Some(value(1)), "one failure ends no halt");
         site.pass(1200).await;
@@ -171,11 +187,13 @@ async fn a_halt_ends_when_the_failed_workload_works() {
     site.rotate_and_pass(100).await;
     assert_eq!(site.outside().workloads[1].running, Some(value(1)));
     assert!(site.record().stuck);
+
     site.outside().workloads[0].is_broken = false;
     assert!(site.outside().start_pod(0, value(2), site.world.clock.monotonic()));
     site.outside().copy = Some(value(1));
     site.pass(100).await;
     assert_eq!((site.record().stuck, site.record().halt.as_str()), (false, ""));
+
     site.outside().copy = None;
     site.pass(100).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
@@ -185,9 +203,11 @@ async fn a_halt_ends_when_the_failed_workload_works() {
 async fn a_halt_does_not_let_the_credential_of_the_other_workloads_end() {
     let site = Site::running(rotated(leased("24h")), (36_000, 36_000)).await;
     site.outside().workloads[0].is_broken = true;
+
     site.pass(35_000).await;
     let running = || site.outside().workloads[1].running.clone();
     assert_eq!((running(), site.record().stuck), (Some(value(1)), true));
+
     site.pass(200).await;
     assert_eq!((running(), site.record().stuck), (Some(value(2)), true));
 }
@@ -202,8 +222,10 @@ async fn a_secret_that_outlasts_the_search_may_be_copied_later() {
             let own = object["metadata"]["finalizers"].as_array().cloned().unwrap_or_default();
             object["metadata"]["finalizers"] = own.into_iter().chain([json!("example.com/keep")]).collect();
         });
+
         site.delete().await;
         site.outside().copy = Some(value(1));
+
         site.world.api.edit(plural, "ns", name, |object| object["metadata"]["finalizers"] = json!([]));
         site.world.pass_collecting(seconds(300)).await;
         assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]), "{plural}/{name}");
@@ -219,6 +241,7 @@ async fn a_deletion_trusts_no_earlier_search() {
     site.world.api.edit(STATES, "ns", state.as_str().unwrap(), |state| {
         state["metadata"]["annotations"]["coffer.dev/uncopied"] = "true".into();
     });
+
     site.outside().copy = Some(value(1));
     site.delete().await;
     site.pass(300).await;
@@ -229,9 +252,11 @@ async fn a_deletion_trusts_no_earlier_search() {
 async fn a_request_is_one_rotation_or_one_emergency() {
     let site = Site::running(leased("24h"), LONG).await;
     site.pin(true);
+
     site.annotate(ROTATE, "".into());
     site.pass(100).await;
     assert_eq!(site.state(), (2, vec![1, 2], Stage::Rolling));
+
     site.outside().leaked.extend([value(1), value(2)]);
     let states = Vec::from_iter(site.record().generations.into_iter().flat_map(|it| it.states));
     site.annotate(ROTATE, states.join(",").into());
@@ -243,9 +268,11 @@ async fn a_request_is_one_rotation_or_one_emergency() {
 async fn a_request_outside_the_namespaces_of_rotations_issues_nothing() {
     let mut site = Site::new(leased("24h"), LONG, 0, None);
     site.world.options.generators.push(std::sync::Arc::new(site.services.clone()));
+
     let _operator = site.world.start("operator", |_| {}).await;
     site.annotate(ROTATE, "".into());
     site.pass(100).await;
+
     assert_eq!((site.live(), site.ready()), (vec![1], READY.to_owned()));
     assert!(site.world.events(NAME).contains("--rotation-namespaces"));
 }
@@ -254,13 +281,16 @@ async fn a_request_outside_the_namespaces_of_rotations_issues_nothing() {
 async fn a_failed_revocation_has_its_cause_in_an_event() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
     let state = &site.world.api.all(STATES)[0]["metadata"]["name"];
+
     site.rotate_and_pass(5).await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     site.pass(200).await;
+
     assert_eq!(site.state(), (2, vec![1, 2], Stage::Retiring));
     let events = site.world.api.all("events");
     let event = events.iter().find(|it| it["involvedObject"]["name"] == *state).expect("an event");
     assert_eq!(event["reason"], "RevocationFailed");
+
     site.pass(300).await;
     assert!(site.record().stuck && site.record().obstacle.contains("cannot be revoked"));
     assert!(event["message"].as_str().unwrap().ends_with("unavailable"), "{event}");
@@ -271,8 +301,10 @@ async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
     let mut site = Site::running(with(leased("1h"), "refreshPolicy", json!("OnChange")), (600, 6000)).await;
     site.pass(599).await;
     assert_eq!(site.ready(), READY);
+
     site.pass(1).await;
     assert_eq!((site.state().0, site.ready().as_str()), (1, "False CredentialExpired"));
+
     site.rotate_and_pass(1).await;
     assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
 }
@@ -281,10 +313,12 @@ async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
 async fn an_invalid_annotation_stops_the_refreshes_and_is_named() {
     for (name, text, valid) in [(RETIRE, "always", "when-unused"), (REFRESH_AT, "95%", "50%")] {
         let site = Site::running(rotated(leased("1m")), LONG).await;
+
         site.annotate(name, text.into());
         site.pass(200).await;
         assert!(site.ready().starts_with("False") && site.message().contains(name), "{}", site.message());
         assert_eq!(site.live(), [1]);
+
         site.annotate(name, valid.into());
         site.pass(1).await;
         assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
@@ -294,9 +328,11 @@ async fn an_invalid_annotation_stops_the_refreshes_and_is_named() {
 #[tokio::test]
 async fn an_invalid_annotation_that_is_undone_between_two_refreshes_leaves_no_failure() {
     let site = Site::running(rotated(leased("24h")), LONG).await;
+
     site.annotate(RETIRE, "when-unsued".into());
     site.pass(10).await;
     assert!(site.ready().starts_with("False"));
+
     site.annotate(RETIRE, "when-unused".into());
     site.pass(10).await;
     assert_eq!((site.live(), site.ready().as_str()), (vec![1], READY));
@@ -308,18 +344,21 @@ async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
     for _ in 0..3 {
         site.rotate_and_pass(500).await;
     }
+
     site.world.api.delete_object(ES, "ns", NAME);
     site.world.pass_collecting(seconds(500)).await;
+
     assert_eq!((site.live(), site.world.secret(NAME)), (vec![1, 2, 3, 4], None));
     assert_eq!(site.outside().renewals, 0);
-    let is_record = |place: &crate::api::Place| place.0 == STATES || place.2 == COMPANION;
-    assert!(!site.world.api.take().iter().any(|it| it.writes() && is_record(&it.place)));
+    let is_record = |location: &crate::api::Location| location.plural == STATES || location.name == COMPANION;
+    assert!(!site.world.api.take_requests().iter().any(|it| it.writes() && is_record(&it.location)));
 }
 
 #[tokio::test]
 async fn the_annotation_adopts_the_lease_that_the_target_has() {
     let site = Site::running(leased("24h"), LONG).await;
     site.pass(60).await;
+
     site.annotate(RETIRE, "when-unused".into());
     site.pass(120).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
@@ -330,11 +369,14 @@ async fn a_credential_is_renewed_while_a_pod_or_a_copy_holds_it_and_then_revoked
     let mut site = Site::running(rotated(leased("24h")), (120, 36_000)).await;
     site.pin(true);
     site.outside().copy = Some(value(1));
+
     site.rotate_and_pass(300).await;
     assert_eq!(site.state(), (2, vec![1, 2], Stage::Rolling));
+
     site.pin(false);
     site.pass(300).await;
     assert_eq!(site.state(), (2, vec![1, 2], Stage::Verifying));
+
     site.outside().copy = None;
     site.pass(29).await;
     assert_eq!(site.live(), [1, 2]);
@@ -348,14 +390,17 @@ async fn a_credential_is_renewed_while_a_pod_or_a_copy_holds_it_and_then_revoked
 async fn an_emergency_revokes_a_held_credential_but_only_after_its_successor_is_delivered() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
     site.pin(true);
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
+
     site.emergency();
     site.pass(20).await;
-    site.weather().outage = None;
-    site.weather().rejects_secrets = true;
+
+    site.faults().outage = None;
+    site.faults().rejects_secrets = true;
     site.pass(60).await;
     assert_eq!((site.state().0, site.live()[0]), (1, 1));
-    site.weather().rejects_secrets = false;
+
+    site.faults().rejects_secrets = false;
     site.pass(200).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Rolling));
     assert_eq!(site.outside().holder(&value(1)), Some("a pod"));
@@ -367,6 +412,7 @@ async fn an_undo_restores_a_kept_generation_and_revokes_the_bad_one() {
     site.outside().issues_bad_ones = true;
     site.rotate_and_pass(100).await;
     assert_eq!((site.state(), site.record().stuck), ((2, vec![1, 2], Stage::Rolling), true));
+
     site.undo(1);
     site.pass(100).await;
     assert_eq!((site.state(), site.ready().as_str()), ((1, vec![1], Stage::Finished), READY));
@@ -377,9 +423,11 @@ async fn an_undo_does_not_restore_a_lease_that_its_server_has_lost() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
     site.pin(true);
     site.rotate_and_pass(20).await;
+
     site.outside().leases[0].is_revoked = true;
     site.undo(1);
     site.pass(1).await;
+
     assert_eq!((site.state().0, site.record().undoable(site.world.clock.now())), (2, None));
     assert!(site.world.events(NAME).contains("was not restored"));
 }
@@ -389,7 +437,8 @@ async fn an_undo_trusts_the_recorded_expiry_while_the_server_is_down() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
     site.outside().issues_bad_ones = true;
     site.rotate_and_pass(20).await;
-    site.weather().outage = Some(SERVER);
+
+    site.faults().outage = Some(SERVER);
     site.undo(1);
     site.pass(1).await;
     assert_eq!(site.state().0, 1);
@@ -397,17 +446,25 @@ async fn an_undo_trusts_the_recorded_expiry_while_the_server_is_down() {
 
 #[tokio::test]
 async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
-    let mut site = Site::new(rotated(external_secret("store", "1h", &["token=key"])), LONG, 0, None);
+    let mut site = Site::new(
+        rotated(external_secret("store", "1h", &[remote_key("key").as_key("token")])),
+        LONG,
+        0,
+        None,
+    );
     site.world.store("store", json!({}));
     site.world.remote.set("key", "old");
     site.start().await;
     site.pass(20).await;
     site.deploy(2);
+
     site.world.remote.set("key", WRONG);
     site.rotate_and_pass(20).await;
+
     site.annotate(RETIRE, Json::Null);
     site.pass(20).await;
     assert_eq!(site.record().undoable(site.world.clock.now()).map(|it| it.number), Some(1));
+
     site.annotate(RETIRE, "when-unused".into());
     site.pass(5).await;
     site.undo(1);
@@ -422,9 +479,11 @@ async fn removing_the_annotation_in_a_halt_revokes_no_token() {
         site.outside().issues_tokens = true;
         site.start().await;
         site.deploy(2);
+
         site.outside().issues_bad_ones = true;
         site.annotate(RETIRE, "when-unused".into());
         site.rotate_and_pass(20).await;
+
         site.annotate(RETIRE, Json::Null);
         site.pass(2000).await;
         assert_eq!((site.live()[0], site.outside().holder(&value(1))), (1, Some("a pod")));
@@ -439,11 +498,13 @@ async fn removing_the_annotation_in_an_unfinished_rotation_revokes_no_token() {
         site.start().await;
         site.deploy(2);
         site.pass(60).await;
+
         site.pin(true);
         site.rotate_and_pass(20).await;
         if loses_record {
             site.world.api.edit(SECRETS, "ns", COMPANION, |it| it["metadata"]["annotations"] = json!({}));
         }
+
         site.annotate(RETIRE, Json::Null);
         site.pass(2000).await;
         assert_eq!(site.live()[..2], [1, 2]);
@@ -458,10 +519,12 @@ async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
         let password =
             |site: &Site| site.world.api.get(SECRETS, "ns", NAME).unwrap()["data"]["password"].clone();
         let first = password(&site);
+
         site.annotate(RETIRE, "when-unused".into());
         site.pass(60).await;
         assert!(first.is_string() && password(&site) == first, "adding it has replaced the password");
-        site.weather().outage = Some(SEARCH);
+
+        site.faults().outage = Some(SEARCH);
         site.rotate_and_pass(20).await;
         if is_undone {
             site.undo(1);
@@ -469,9 +532,11 @@ async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
         }
         let last = password(&site);
         assert_eq!(last == first, is_undone);
+
         site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
         site.pass(100).await;
         assert!(password(&site) == last, "removing it has replaced the password");
+
         site.pass(8000).await;
         let kept = site.world.api.get(SECRETS, "ns", COMPANION).unwrap_or_default()["data"].to_string();
         assert!(kept.contains(&first.to_string()) && kept.contains(&last.to_string()));
@@ -483,8 +548,10 @@ async fn removing_what_a_rotation_has_annotated_replaces_no_value() {
     let mut site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
     site.rotate_and_pass(200).await;
     let before = site.world.secret(NAME);
+
     site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
     site.pass(100).await;
+
     assert!(before.is_some() && site.world.secret(NAME) == before);
     assert_eq!((site.live(), site.ready().as_str()), (vec![2], READY));
 }
@@ -495,6 +562,7 @@ async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation()
     site.outside().issues_tokens = true;
     site.start().await;
     site.pass(20).await;
+
     site.annotate(RETIRE, Json::Null);
     site.pass(2000).await;
     assert!(1 < site.live()[0], "{:?}", site.live());
@@ -504,18 +572,28 @@ async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation()
 #[tokio::test]
 async fn only_a_request_delivers_a_value_again_that_was_undone() {
     for (next, is_requested) in [("new", false), (WRONG, true)] {
-        let mut site =
-            Site::new(rotated(external_secret("store", "5m", &["token=key", "other=other"])), LONG, 0, None);
+        let mut site = Site::new(
+            rotated(external_secret(
+                "store",
+                "5m",
+                &[remote_key("key").as_key("token"), remote_key("other")],
+            )),
+            LONG,
+            0,
+            None,
+        );
         site.world.store("store", json!({}));
         site.world.remote.set("other", "one");
         site.world.remote.set("key", "old");
         site.start().await;
         site.pass(20).await;
         site.deploy(2);
+
         site.world.remote.set("key", WRONG);
         site.rotate_and_pass(20).await;
         site.undo(1);
         site.world.remote.set("other", "two");
+
         for version in ["1", "2"] {
             site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["labels"]["chart"] = version.into());
             site.pass(700).await;
@@ -523,12 +601,14 @@ async fn only_a_request_delivers_a_value_again_that_was_undone() {
             assert!(site.message().contains("were undone"), "{}", site.message());
             site.start().await;
         }
+
         site.world.remote.set("key", next);
         if is_requested {
             site.rotate();
         }
         site.pass(400).await;
         assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some(next), READY));
+
         // Only an undo locks a value out.
         site.world.remote.set("key", "old");
         site.pass(400).await;
@@ -542,9 +622,10 @@ async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
         .into_iter()
         .flat_map(|it| ["key", "unseen key", "removal"].map(|event| (it, event)))
     {
-        let mut object = rotated(external_secret("store", "5m", &["token=key"]));
+        let mut object = rotated(external_secret("store", "5m", &[remote_key("key").as_key("token")]));
         object["spec"]["target"]["creationPolicy"] = policy.into();
         let mut site = Site::new(object, LONG, 0, None);
+
         if policy == "Merge" {
             site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"mine": encode("one")}}));
         }
@@ -553,10 +634,12 @@ async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
         site.start().await;
         site.pass(20).await;
         site.deploy(2);
+
         site.world.remote.set("key", WRONG);
         site.rotate_and_pass(20).await;
         site.undo(1);
         site.pass(100).await;
+
         match event {
             "removal" => site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({})),
             _ => site.world.api.edit(SECRETS, "ns", NAME, |it| it["data"]["mine"] = encode("two").into()),
@@ -565,6 +648,7 @@ async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
             site.start().await;
         }
         site.pass(700).await;
+
         assert_eq!(site.services.delivered().as_deref(), Some("old"), "{policy}, {event}");
         let record = site.record();
         assert_eq!(
@@ -572,6 +656,7 @@ async fn neither_a_foreign_key_nor_removing_the_annotation_ends_an_undo() {
             (Some(3), Stage::Finished),
             "{policy}, {event}"
         );
+
         site.world.remote.set("key", "new");
         site.pass(700).await;
         assert_eq!((site.services.delivered().as_deref(), site.ready().as_str()), (Some("new"), READY));
@@ -596,6 +681,7 @@ async fn an_undo_finishes_after_the_clock_went_back() {
         Site::running(with(rotated(leased("24h")), "refreshPolicy", json!("OnChange")), LONG).await;
     site.pin(true);
     site.rotate_and_pass(20).await;
+
     site.turn_clock_back(600);
     site.undo(1);
     site.pass(100).await;
@@ -606,8 +692,10 @@ async fn an_undo_finishes_after_the_clock_went_back() {
 async fn pods_are_restarted_after_the_target_and_the_companion_were_deleted() {
     let site = Site::running(rotated(leased("24h")), LONG).await;
     site.pass(60).await;
+
     [NAME, COMPANION].iter().for_each(|name| site.world.api.delete_object(SECRETS, "ns", name));
     site.pass(100).await;
+
     assert_eq!(site.outside().holder(&value(1)), None);
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
 }
@@ -616,10 +704,12 @@ async fn pods_are_restarted_after_the_target_and_the_companion_were_deleted() {
 async fn an_undo_is_refused_once_the_revocation_is_ordered() {
     for outage in [None, Some(SERVER)] {
         let mut site = Site::running(rotated(leased("24h")), LONG).await;
+
         site.rotate_and_pass(1).await;
-        site.weather().outage = outage;
+        site.faults().outage = outage;
         site.pass(100).await;
         assert_eq!(site.record().previous()[0].fate, outage.map_or(Fate::Revoked, |_| Fate::Retiring));
+
         site.undo(1);
         site.pass(10).await;
         assert_eq!(site.state().0, 2);
@@ -633,15 +723,18 @@ async fn an_undo_is_refused_once_the_revocation_is_ordered() {
 #[tokio::test]
 async fn after_a_halt_nothing_is_revoked_until_a_pod_works() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
+
     site.outside().issues_bad_ones = true;
     site.rotate_and_pass(20).await;
     site.outside().workloads.fill_with(Default::default);
     site.start().await;
     site.pass(200).await;
     assert_eq!((site.live(), site.record().stuck), (vec![1, 2], true));
+
     site.outside().issues_bad_ones = false;
     site.rotate_and_pass(200).await;
     assert_eq!(site.live(), [1, 3]);
+
     site.deploy(1);
     site.pass(100).await;
     assert_eq!(site.state(), (3, vec![3], Stage::Finished));
@@ -656,9 +749,11 @@ async fn a_refresh_waits_while_four_credentials_are_valid() {
     }
     assert_eq!(site.live(), [1, 2, 3, 4]);
     assert!(site.ready() == "True RefreshWaiting" && site.message().contains("4 credentials are valid"));
+
     site.emergency();
     site.pass(10).await;
     assert_eq!(site.live(), [1, 2, 3, 5]);
+
     site.rotate_and_pass(10).await;
     site.pin(false);
     site.pass(300).await;
@@ -670,12 +765,15 @@ async fn a_foreign_secret_with_the_name_of_the_companion_is_never_changed() {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
     site.world.api.put(SECRETS, "ns", COMPANION, json!({"data": {"token": encode("theirs")}}));
     let foreign = site.world.api.get(SECRETS, "ns", COMPANION);
+
     site.start().await;
     site.deploy(1);
     let delivered = site.live();
+
     site.rotate_and_pass(200).await;
     assert_eq!(site.live(), delivered);
     assert!(site.message().contains("belongs to somebody else"), "{}", site.message());
+
     site.annotate(RETIRE, Json::Null);
     site.pass(100).await;
     site.world.api.delete_object(ES, "ns", NAME);
@@ -690,10 +788,12 @@ async fn a_write_that_keeps_failing_issues_one_credential() {
     // A credential that has waited for most of its first lifetime is replaced.
     for (lifetime, last) in [(LONG, 2), ((120, 36_000), 3)] {
         let mut site = Site::running(rotated(leased("24h")), lifetime).await;
-        site.weather().rejects_secrets = true;
+
+        site.faults().rejects_secrets = true;
         site.rotate_and_pass(1000).await;
         assert_eq!((site.state().0, site.outside().leases.len()), (1, 2), "{lifetime:?}");
-        site.weather().rejects_secrets = false;
+
+        site.faults().rejects_secrets = false;
         site.pass(600).await;
         assert_eq!(site.state(), (last, vec![last], Stage::Finished));
     }
@@ -703,10 +803,12 @@ async fn a_write_that_keeps_failing_issues_one_credential() {
 async fn a_rotation_continues_when_its_companion_can_be_written_again() {
     let mut site = Site::running(rotated(leased("24h")), LONG).await;
     site.rotate_and_pass(0).await;
-    site.weather().rejects_secrets = true;
+
+    site.faults().rejects_secrets = true;
     site.pass(100).await;
     assert_eq!(site.live(), [1, 2]);
-    site.weather().rejects_secrets = false;
+
+    site.faults().rejects_secrets = false;
     site.pass(200).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
 }
@@ -716,11 +818,13 @@ async fn a_delivery_that_a_kill_has_interrupted_is_not_revoked_while_a_copy_hold
     for calls in 5..12 {
         for lost in [NAME, COMPANION] {
             let mut site = Site::running(rotated(leased("24h")), LONG).await;
-            site.weather().fuse = Some(calls);
+
+            site.faults().calls_until_kill = Some(calls);
             site.rotate_and_pass(0).await;
-            site.weather().fuse = None;
+            site.faults().calls_until_kill = None;
             let delivered = site.services.delivered();
             site.outside().copy = delivered;
+
             if lost == NAME {
                 site.world.api.delete_object(SECRETS, "ns", NAME);
             }
@@ -729,6 +833,7 @@ async fn a_delivery_that_a_kill_has_interrupted_is_not_revoked_while_a_copy_hold
             if lost == COMPANION {
                 site.world.api.delete_object(SECRETS, "ns", COMPANION);
             }
+
             site.world.pass(seconds(70)).await;
             assert_eq!(site.outside().violations, [""; 0], "{calls} calls, {lost} is deleted");
         }
@@ -744,14 +849,17 @@ async fn a_kill_after_any_call_of_a_refresh_leaves_one_recorded_credential() {
             site.deploy(2);
             site.rotate();
         }
-        site.weather().fuse = Some(calls);
+
+        site.faults().calls_until_kill = Some(calls);
         if is_first {
             site.start().await;
         }
         site.pass(0).await;
-        site.weather().fuse = None;
+
+        site.faults().calls_until_kill = None;
         site.start().await;
         site.pass(70).await;
+
         let record = site.record();
         // Nothing shows that a target which is missing has never had the first credential.
         if !(is_first && record.stuck && record.obstacle.contains("lacks the values")) {
@@ -763,7 +871,9 @@ async fn a_kill_after_any_call_of_a_refresh_leaves_one_recorded_credential() {
 #[tokio::test]
 async fn values_appear_only_in_the_target_and_the_companion() {
     let mut site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
-    let (mut values, mut shown) = (vec![VALUE.to_owned()], String::new());
+    let mut values = vec![VALUE.to_owned()];
+    let mut shown = String::new();
+
     for step in 0..5 {
         values.extend(site.world.secret(NAME).unwrap().into_values());
         site.outside().issues_bad_ones = step == 0;
@@ -786,6 +896,7 @@ async fn values_appear_only_in_the_target_and_the_companion() {
             shown += &site.metrics.render();
         }
     }
+
     for expected in
         ["RotationStuck", "RotationUndone", "RotationFinished", "UndoRefused", "coffer_rotation_stage"]
     {
@@ -796,12 +907,18 @@ async fn values_appear_only_in_the_target_and_the_companion() {
 
 #[tokio::test]
 async fn a_value_from_a_store_is_rolled_out_and_verified() {
-    let mut site = Site::new(rotated(external_secret("store", "1h", &["token=key"])), LONG, 0, None);
+    let mut site = Site::new(
+        rotated(external_secret("store", "1h", &[remote_key("key").as_key("token")])),
+        LONG,
+        0,
+        None,
+    );
     site.world.store("store", json!({}));
     site.world.remote.set("key", "old");
     site.start().await;
     site.pass(20).await;
     site.deploy(2);
+
     site.pin(true);
     site.world.remote.set("key", "new");
     site.rotate_and_pass(100).await;
@@ -809,21 +926,25 @@ async fn a_value_from_a_store_is_rolled_out_and_verified() {
         (site.record().stage, &*site.world.secret(COMPANION).unwrap()["token"]),
         (Stage::Rolling, "old")
     );
+
     // A mistyped annotation only interrupts it.
     for text in ["when-unusde", "when-unused"] {
         site.annotate(RETIRE, text.into());
         site.pass(10).await;
         assert_eq!(site.world.secret(COMPANION).unwrap()["token"], "old");
     }
+
     site.pin(false);
     site.pass(100).await;
     let record = site.record();
     assert_eq!((record.stage, record.previous()[0].fate), (Stage::Finished, Fate::Unused));
     assert_eq!(site.outside().holder("old"), None);
+
     // Nothing has tested the new value, so the one before it stays until the next rotation.
     site.world.remote.set("key", "newer");
     site.rotate_and_pass(100).await;
     assert!(site.world.secret(COMPANION).unwrap().values().eq(["new", "newer"]));
+
     site.undo(2);
     site.pass(100).await;
     assert_eq!((site.outside().holder("newer"), site.record().stage), (None, Stage::Finished));
@@ -835,12 +956,14 @@ async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone() {
     for is_created_again in [false, true] {
         let mut site = Site::running(rotated(leased("24h")), (60, 6000)).await;
         site.pass(100).await;
-        site.world.api.take();
+
+        site.world.api.take_requests();
         site.delete().await;
-        crate::role::check(&site.world.api.take()).unwrap();
+        crate::role::check(&site.world.api.take_requests()).unwrap();
         site.start().await;
         site.pass(300).await;
         assert_eq!((site.world.secret(NAME), site.live()), (None, vec![1]));
+
         match is_created_again {
             true => site.world.api.put(ES, "ns", NAME, rotated(leased("24h"))),
             false => site.outside().workloads.clear(),
@@ -859,12 +982,15 @@ async fn the_successor_of_a_renamed_external_secret_replaces_the_lease_in_time()
         site.start().await;
         site.pass(100).await;
         let first = site.world.secret(NAME);
+
         site.world.api.put(ES, "ns", "renamed", object);
         site.pass(5).await;
         site.delete().await;
         assert!(first.is_some() && site.world.secret(NAME) == first, "{template}");
+
         site.pass(300).await;
         assert!(site.world.secret(NAME).is_some() && site.world.secret(NAME) != first, "{template}");
+
         let annotations = site.world.api.get(SECRETS, "ns", NAME).unwrap()["metadata"]["annotations"].clone();
         assert_eq!(annotations.to_string().matches("coffer.dev/credentials-").count(), 1, "{template}");
     }
@@ -880,6 +1006,7 @@ async fn a_secret_that_loses_its_annotations_gets_its_next_lease_in_time() {
         site.start().await;
         site.pass(100).await;
         let password = site.world.secret(NAME).unwrap().remove("password");
+
         if !has_history {
             site.operator.take().unwrap().kill().await;
         }
@@ -888,6 +1015,7 @@ async fn a_secret_that_loses_its_annotations_gets_its_next_lease_in_time() {
             site.world.api.compact();
             site.start().await;
         }
+
         site.pass(350).await;
         assert_eq!((site.state().0, site.ready().as_str()), (2, READY), "{has_history}");
         assert!(site.world.secret(NAME).unwrap().remove("password") == password);

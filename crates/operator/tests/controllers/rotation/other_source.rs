@@ -1,8 +1,8 @@
-//! A credential is current while the target has its secret, from any source.
+//! A credential stays current while the target has its secret value, from whichever source.
 
 use super::*;
 
-/// A site whose service returns this `value` with every token.
+/// Creates a running site whose generator returns the same `value` under `key` with every token.
 async fn site_with_constant(key: &str, value: &str) -> Site {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
     site.outside().other_values.insert(key.to_owned(), value.to_owned().into());
@@ -18,13 +18,15 @@ async fn a_credential_stays_valid_for_as_long_as_a_store_delivers_it() {
     site.world.store("store", json!({}));
     site.world.remote.set("token", &value(1));
     site.world.remote.set("host", "db.example.com");
-    let from_store = external_secret("store", "1m", &["token=token", "server=host"]);
+
+    let from_store =
+        external_secret("store", "1m", &[remote_key("token"), remote_key("host").as_key("server")]);
     site.world.api.edit(ES, "ns", NAME, |it| it["spec"] = from_store["spec"].clone());
     site.pass(600).await;
     assert!(site.world.secret(NAME).unwrap().contains_key("server"));
     assert_eq!(site.state(), (1, vec![1], Stage::Finished));
 
-    // The host is still the same, and holds nothing.
+    // The host is still the one that came with the lease, but that does not keep the lease valid.
     site.world.remote.set("token", "from-the-team");
     site.pass(600).await;
     assert_eq!(site.state(), (0, vec![], Stage::Finished));

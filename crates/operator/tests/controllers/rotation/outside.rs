@@ -1,4 +1,8 @@
-//! A server that issues leases, and the pods and copies that hold them.
+//! What lies outside the operator in a rotation: a server that issues leases, and the pods and copies that hold
+//! them.
+//!
+//! [`Outside`] is the state that tests arrange and inspect. [`Services`] presents it to the operator as a
+//! generator, as the search for holders, and as the restart engine.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -21,96 +25,126 @@ use serde_json::{Value as Json, json};
 
 use super::clients::{Clients, SESSIONS, Watch};
 use super::site::{COMPANION, NAME};
-use crate::api::{Fault, Place, Server};
+use crate::api::{Fault, Location, Server};
 use crate::generators::STATES;
 use crate::simulation::faults::Link;
 use crate::world::{SECRETS, data, encode, seconds};
 
-/// The start of every value.
+/// The prefix of every value that the server issues.
 pub(crate) const VALUE: &str = "s3cret-";
-/// A value of a store that does not work.
+/// A value from a store with which no login works. It also serves as a role that does not exist.
 pub(crate) const WRONG: &str = "wrong";
-/// The backends that can be down.
+/// The backend that issues, renews, lists and revokes leases. Like the next two, it can have an outage.
 pub(crate) const SERVER: &str = "server";
+/// The backend that serves login checks and counts sessions.
 pub(crate) const LOGIN: &str = "login";
+/// The backend that searches for holders and restarts workloads.
 pub(crate) const SEARCH: &str = "search";
-/// More calls than this at one instant are a loop.
+/// More API requests than this at one instant count as a loop.
 const MAX_CALLS: u64 = 600;
 
-/// Each is planted at the operator's boundary, so that the real controllers act as if they had it.
+/// A bug that a test plants to show that a simulation would catch it. Each is planted in the operator's
+/// settings, requests or responses, so that the real controllers act as if they had it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Mistake {
+    /// The operator does not wait for pods that a search may have missed.
     SkipsSettling,
+    /// The companion loses the values of earlier generations.
     ForgetsEarlierValues,
+    /// A search that fails reports that nobody holds the credential.
     TakesFailureForNobody,
+    /// A renewal reports a new expiry, but does not extend the lease.
     RenewsForNoTime,
+    /// A patch of a GeneratorState loses its spec, which has the deadline of the revocation.
     LosesRetirement,
+    /// A lease seems to last a hundredth of its real lifetime.
     MisreadsLifetime,
+    /// Every login check passes.
     TakesRejectionForLogin,
+    /// No login check confirms that a revocation has had an effect.
     TrustsRevocation,
+    /// A restored GeneratorState lacks the UID that shows that it comes from another cluster.
     TrustsRestoredRecords,
+    /// The Secret that saves the values of a credential is not stored.
     LosesSavedValues,
+    /// A deleted Secret seems to have no consumers.
     IgnoresPodsOfDeletedSecret,
+    /// The event about an abandoned credential is not stored.
     HidesAbandonment,
+    /// The annotation that records a failed survey is not stored.
     LosesFailedSurveys,
+    /// No Rotation object can be written.
     LosesRotations,
+    /// The namespace seems to have no workloads.
     OverlooksConsumers,
+    /// The server's list lacks the sessions of the program.
     MissesSessions,
+    /// Coffer's own sessions seem to be those of a client.
     CountsOwnSessions,
 }
 
-/// Its times are monotonic, because the server has its own clock.
+/// A credential on the server. Its times are monotonic, because the server does not follow the cluster's wall
+/// clock.
 pub(crate) struct Lease {
+    /// The time of its issue or its last renewal.
     pub(crate) granted: Duration,
+    /// The time at which it expires unless it is renewed.
     pub(crate) ends: Duration,
+    /// The latest expiry that a renewal can grant.
     pub(crate) limit: Duration,
     pub(crate) is_revoked: bool,
+    /// Whether a login with it succeeds while it is valid.
     pub(crate) works: bool,
 }
 
+/// A workload that reads the target when one of its pods starts.
 #[derive(Default)]
 pub(crate) struct Workload {
-    /// The value of its ready pod.
+    /// The value that its ready pod has read.
     pub(crate) running: Option<String>,
-    /// The value of a pod that does not get ready.
+    /// The value that a new pod has read, if that pod does not get ready.
     pub(crate) failing: Option<String>,
-    /// Whether it cannot restart.
+    /// Whether the restart engine is unable to restart it.
     pub(crate) is_pinned: bool,
     /// Whether its new pods fail with any value.
     pub(crate) is_broken: bool,
-    /// Until then, no search sees that its pod has started.
+    /// The monotonic time until which no search sees that its pod has started.
     pub(crate) hidden_until: Duration,
 }
 
+/// The state of the server and of the holders, with the settings that make them misbehave.
 #[derive(Default)]
 pub(crate) struct Outside {
-    /// Lease N has the index N - 1.
+    /// All leases that were ever issued. Lease N has the index N - 1.
     pub(crate) leases: Vec<Lease>,
-    /// What an issue or a renewal grants, and the maximum lifetime.
+    /// The term that an issue or a renewal grants, and the maximum lifetime of a lease.
     pub(crate) lifetime: (Duration, Duration),
+    /// Whether logins with newly issued leases fail.
     pub(crate) issues_bad_ones: bool,
-    /// Whether its generator has a login check, and how many logins that has failed.
-    pub(crate) checks: bool,
+    /// Whether the generator has a login check.
+    pub(crate) has_login_check: bool,
+    /// The number of login checks that have failed.
     pub(crate) rejections: usize,
     /// Whether a revocation succeeds without effect.
     pub(crate) ignores_revocations: bool,
     /// The Unix time at which a pinned workload has read its variables. Nobody will restart it.
     pub(crate) forgotten_since: Option<i64>,
-    /// The open sessions of each user.
+    /// The number of open sessions that the server reports for any user.
     pub(crate) sessions: u64,
     pub(crate) clients: Clients,
     /// What a list of the namespace's pods returns.
     pub(crate) pods: Vec<PodAddress>,
     /// Whether a search finds a holder that needs a person.
     pub(crate) has_unchecked_holder: bool,
+    /// Whether the API server rejects writes of the companion.
     pub(crate) rejects_companion: bool,
     /// The status with which the API server rejects events.
     pub(crate) rejects_events: Option<u16>,
-    /// Whether it issues tokens, which have no term to renew.
+    /// Whether the server issues tokens, which have no term to renew, instead of leases.
     pub(crate) issues_tokens: bool,
-    /// What its generator returns beside the token.
+    /// The values that the generator returns in addition to the token.
     pub(crate) other_values: SecretMap,
-    /// The kind as which its generator is known, unless that is `Token`.
+    /// The kind of the generator, which defaults to `Token`.
     pub(crate) kind: Option<&'static str>,
     /// What a list of the namespace's workloads returns.
     pub(crate) manifests: Vec<Json>,
@@ -118,43 +152,49 @@ pub(crate) struct Outside {
     /// The number of the lease whose renewals are denied.
     pub(crate) denied: Option<usize>,
     pub(crate) workloads: Vec<Workload>,
-    /// The restart engine's record: the workload whose restart has failed, and the value.
+    /// The restart engine's record of a failed restart: the index of the workload, and the value that it was to
+    /// get.
     failure: Option<(usize, String)>,
-    /// The value in a hand-made copy.
+    /// The value in a hand-made copy of the target.
     pub(crate) copy: Option<String>,
-    /// Only [`Inspection::restart_copies`] ends that.
+    /// Whether a copy has pods that still use an earlier value. Only [`Inspection::restart_copies`] resets it.
     pub(crate) has_copy_with_stale_pods: bool,
-    /// The values of emergencies.
+    /// The values whose revocation is no violation although they have holders, as in an emergency.
     pub(crate) leaked: BTreeSet<String>,
-    /// Those of them that an emergency may revoke although the target has them.
+    /// The leaked values that an emergency may revoke even though the target still has them.
     pub(crate) unrecognizable: BTreeSet<String>,
-    /// Whether its server lists its credentials.
-    pub(crate) lists: bool,
+    /// Whether the server can list its valid credentials, which a survey needs.
+    pub(crate) lists_credentials: bool,
+    /// Whether the server allows only two credentials at a time, so that a leftover one blocks the next issue.
     pub(crate) has_two_slots: bool,
     pub(crate) rejects_administrator: bool,
-    /// For each survey, the lease that has made it, and the valid ones unless the administrator was rejected.
+    /// For each survey, the lease for which it was made, and the valid leases unless the administrator was
+    /// rejected.
     pub(crate) surveys: Vec<(usize, Option<Vec<usize>>)>,
-    /// The logins that were made only to check whether the generator could issue.
+    /// The number of logins that were made only to check whether the generator could issue.
     pub(crate) separate_checks: usize,
     /// Whether every token gets the identifier of the first.
     pub(crate) repeats_identifier: bool,
-    /// Whether a search says that the copy needs a person.
+    /// Whether a search names the copy as a holder that needs a person, instead of one to wait for.
     pub(crate) names_copy: bool,
+    /// What the operator has done wrong, such as revoking a credential that had a holder.
     pub(crate) violations: Vec<String>,
-    /// An instant, and the calls in it.
+    /// The monotonic time of the latest API request, and the number of earlier requests at that instant.
     pub(crate) calls: (Duration, u64),
 }
 
 impl Outside {
-    /// The numbers of the valid leases.
+    /// Returns the numbers of the leases that are neither revoked nor expired.
     pub(crate) fn live(&self, now: Duration) -> Vec<usize> {
         (1..).zip(&self.leases).filter(|(_, it)| !it.is_revoked && now < it.ends).map(|(id, _)| id).collect()
     }
 
+    /// Returns whether a login with `value` succeeds. Any value that is no lease works, except [`WRONG`].
     pub(crate) fn works(&self, value: &str, now: Duration) -> bool {
         number(value).map_or(value != WRONG, |id| self.leases[id - 1].works && self.live(now).contains(&id))
     }
 
+    /// Describes who holds `value`, such as "a pod", or returns `None` if nobody does.
     pub(crate) fn holder(&self, value: &str) -> Option<&'static str> {
         let has = |it: &Option<String>| it.as_deref() == Some(value);
         let is_in_pod = self.workloads.iter().any(|it| has(&it.running) || has(&it.failing));
@@ -164,7 +204,7 @@ impl Outside {
         holders.into_iter().find_map(|(holds, name)| holds.then_some(name))
     }
 
-    /// Starts a pod of a workload. The old one stays unless the new one gets ready.
+    /// Starts a pod of a workload with `value`, and returns whether it gets ready. Otherwise the old pod stays.
     pub(crate) fn start_pod(&mut self, index: usize, value: String, now: Duration) -> bool {
         let works = self.works(&value, now) && !self.workloads[index].is_broken;
         self.failure.take_if(|(failed, _)| works && *failed == index);
@@ -177,17 +217,17 @@ impl Outside {
     }
 }
 
-/// All have one length, because a target that has the tenth value must not contain the first.
+/// Returns the secret value of a lease. All have the same length, so that the tenth does not contain the first.
 pub(crate) fn value(lease: usize) -> String {
     format!("{VALUE}{lease:04}")
 }
 
-/// The lease of a value, unless it is from a store.
+/// Returns the number of the lease that has this value, or `None` for a value from a store or a person.
 pub(crate) fn number(value: &str) -> Option<usize> {
     value.strip_prefix(VALUE)?.parse().ok()
 }
 
-/// What one operator process can reach.
+/// The generator, the search and the restart engine, as one operator process reaches them.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) link: Link,
@@ -195,34 +235,39 @@ pub(crate) struct Services {
     pub(crate) api: Arc<Server>,
     pub(crate) clock: SimClock,
     pub(crate) mistake: Option<Mistake>,
-    /// If it serves as an [`Inspection`].
+    /// The operator's inquiry, if this instance serves as an [`Inspection`].
     pub(crate) inquiry: Option<Inquiry>,
 }
 
 impl Services {
-    /// The value in the target.
+    /// Returns the token in the target.
     pub(crate) fn delivered(&self) -> Option<String> {
         data(&self.api.get(SECRETS, "ns", NAME)?).remove("token")
     }
 
-    pub(crate) fn request(&self, method: &Method, place: &Place, body: &mut Json) -> Fault {
-        let (outside, now) = (&mut *self.outside.lock(), self.clock.monotonic());
+    /// Intercepts one API request: detects loops, applies the test's rejections and the planted mistake, and
+    /// chooses a fault.
+    pub(crate) fn request(&self, method: &Method, location: &Location, body: &mut Json) -> Fault {
+        let outside = &mut *self.outside.lock();
+        let now = self.clock.monotonic();
         outside.calls = (now, if outside.calls.0 == now { outside.calls.1 + 1 } else { 0 });
         if MAX_CALLS < outside.calls.1 {
-            outside.violations.push(format!("a loop of calls, such as {method} {place:?}"));
+            outside.violations.push(format!("a loop of calls, such as {method} {location:?}"));
             return Fault::Hang { applied: false };
         }
+
         let is_companion = body["metadata"]["name"] == COMPANION;
         if is_companion && outside.rejects_companion {
             return Fault::Reject(422);
         }
-        if let Some(code) = outside.rejects_events.filter(|_| place.0 == "events") {
+        if let Some(code) = outside.rejects_events.filter(|_| location.plural == "events") {
             return Fault::Reject(code);
         }
-        let namespace = || self.api.get("namespaces", "", &place.1).unwrap_or_default();
+        let namespace = || self.api.get("namespaces", "", &location.namespace).unwrap_or_default();
         if *method == Method::POST && namespace()["metadata"]["deletionTimestamp"].is_string() {
             return Fault::Reject(403);
         }
+
         match self.mistake {
             Some(Mistake::HidesAbandonment) if body["reason"] == "CredentialAbandoned" => {
                 return Fault::Swallow;
@@ -233,7 +278,7 @@ impl Services {
             {
                 return Fault::Swallow;
             }
-            Some(Mistake::LosesRotations) if place.0 == "rotations" && *method != Method::GET => {
+            Some(Mistake::LosesRotations) if location.plural == "rotations" && *method != Method::GET => {
                 return Fault::Reject(403);
             }
             Some(Mistake::ForgetsEarlierValues) if is_companion => {
@@ -244,14 +289,16 @@ impl Services {
                     .into_iter()
                     .for_each(|all| all.retain(|key, it| is_kept(key, it)));
             }
-            Some(Mistake::LosesRetirement) if place.0 == STATES && *method == Method::PATCH => {
+            Some(Mistake::LosesRetirement) if location.plural == STATES && *method == Method::PATCH => {
                 body.as_object_mut().unwrap().remove("spec");
             }
             _ => {}
         }
-        self.link.request(method, place, body)
+        self.link.request(method, location, body)
     }
 
+    /// Applies `effect` to the external state at the present monotonic time, subject to the fault that the link
+    /// chooses for `backend`.
     async fn call<T>(
         &self,
         backend: &str,
@@ -268,7 +315,8 @@ impl Services {
             .ok_or_else(|| ProviderError::Retryable("unavailable".to_owned()))
     }
 
-    /// Reads the Secret and the ConfigMap that have the name of the spec's `admin`.
+    /// Logs in as the administrator. If the spec has `admin`, this needs the Secret and the ConfigMap of that
+    /// name.
     async fn log_in(&self, spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
         if spec["sendsIdentityTo"].is_string() {
             context.require_identity()?;
@@ -283,6 +331,7 @@ impl Services {
         }
     }
 
+    /// Checks that the administrator can log in, and that the spec's role exists.
     async fn could_issue(&self, spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
         self.log_in(spec, context).await?;
         match spec["role"] == WRONG {
@@ -291,7 +340,7 @@ impl Services {
         }
     }
 
-    /// The wall time of a monotonic time that is ahead.
+    /// Converts a monotonic time in the future to the wall time that the generator reports.
     fn wall(&self, time: Duration) -> coffer_types::time::Timestamp {
         let divisor = if self.mistake == Some(Mistake::MisreadsLifetime) { 100 } else { 1 };
         self.clock.now().checked_add(time.saturating_sub(self.clock.monotonic()) / divisor).unwrap()
@@ -301,9 +350,11 @@ impl Services {
         self.inquiry.as_ref().is_some_and(|it| it.is_urgent)
     }
 
-    fn look(&self, outside: &Outside, now: Duration) -> Sighting {
+    /// Searches the pods and the copy for holders of an earlier value.
+    fn find_holders(&self, outside: &Outside, now: Duration) -> Sighting {
         let found = |obstacle: &str| Sighting::Holders { obstacle: obstacle.to_owned(), names: Vec::new() };
         let inquiry = self.inquiry.as_ref().unwrap();
+
         let mut issued = inquiry.issued.iter().flat_map(|it| it.values());
         if outside.copy.as_ref().is_some_and(|copy| issued.any(|it| it.expose() == copy.as_bytes())) {
             return found("a copy has an issued value");
@@ -311,10 +362,12 @@ impl Services {
         if inquiry.is_deleted {
             return Sighting::Nobody { is_in_use: false };
         }
+
         let Some(current) = self.delivered() else { return found("the Secret is missing") };
         let visible = Vec::from_iter(outside.workloads.iter().filter(|it| it.hidden_until <= now));
         let mut earlier = self.api.get(SECRETS, "ns", COMPANION).map(|it| data(&it)).unwrap_or_default();
         earlier.retain(|_, value| inquiry.ignored.iter().all(|it| it.expose() != value.as_bytes()));
+
         if visible.iter().any(|it| is_stale(it, &current)) {
             found("a pod is stale or not ready")
         } else if earlier.values().any(|it| *it != current && outside.copy.as_ref() == Some(it)) {
@@ -333,10 +386,12 @@ impl Services {
     }
 }
 
+/// Returns whether a workload has a failing pod, or runs with another value than `current`.
 fn is_stale(workload: &Workload, current: &str) -> bool {
     workload.failing.is_some() || workload.running.as_ref().is_some_and(|it| it != current)
 }
 
+/// Converts the lease number in a GeneratorState to an index of [`Outside::leases`].
 fn index(lease: &Json) -> usize {
     usize::try_from(lease.as_u64().unwrap()).unwrap() - 1
 }
@@ -354,17 +409,23 @@ impl Generator for Services {
     async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued, ProviderError> {
         self.could_issue(spec, context).await?;
         let issue = |outside: &mut Outside, now: Duration| {
-            let (ends, limit) = (now + outside.lifetime.0, now + outside.lifetime.1);
+            let ends = now + outside.lifetime.0;
+            let limit = now + outside.lifetime.1;
             let works = !outside.issues_bad_ones;
             outside.leases.push(Lease { granted: now, ends, limit, is_revoked: false, works });
             let id = outside.leases.len();
+
             let mut issued = Issued::default();
             issued.generated.data.clone_from(&outside.other_values);
             issued.generated.data.insert("token".to_owned(), value(id).into());
-            // Only a renewal tells the maximum lifetime.
+            // The maximum lifetime becomes known only with a renewal.
             issued.lifetime = (!outside.issues_tokens).then(|| Lifetime::new(self.wall(ends), None));
-            *(if outside.issues_tokens { &mut issued.generated.state } else { &mut issued.lease }) =
-                Some(json!(if outside.repeats_identifier { 1 } else { id }));
+            let identifier = Some(json!(if outside.repeats_identifier { 1 } else { id }));
+            if outside.issues_tokens {
+                issued.generated.state = identifier;
+            } else {
+                issued.lease = identifier;
+            }
             issued
         };
         self.call(SERVER, issue).await
@@ -389,6 +450,7 @@ impl Generator for Services {
             outside.renewals += 1;
             let lease =
                 Some(&mut outside.leases[index(lease)]).filter(|it| !it.is_revoked && now < it.ends)?;
+
             let ends = lease.limit.min(now + outside.lifetime.0);
             lease.granted = now;
             if self.mistake != Some(Mistake::RenewsForNoTime) {
@@ -400,11 +462,11 @@ impl Generator for Services {
     }
 
     fn needs_confirmation(&self) -> bool {
-        self.outside.lock().checks && self.mistake != Some(Mistake::TrustsRevocation)
+        self.outside.lock().has_login_check && self.mistake != Some(Mistake::TrustsRevocation)
     }
 
     fn relation(&self, issued: &Json, present: &Json) -> Relation {
-        match self.outside.lock().checks {
+        match self.outside.lock().has_login_check {
             true if issued["role"] != present["role"] => Relation::Unrelated,
             true if issued["host"] == present["host"] => Relation::SameServer,
             true => Relation::Moved,
@@ -418,7 +480,7 @@ impl Generator for Services {
         lease: &Json,
         _: &ProviderContext,
     ) -> Result<Option<Vec<ValidCredential>>, ProviderError> {
-        if !self.outside.lock().lists {
+        if !self.outside.lock().lists_credentials {
             return Ok(None);
         }
         let survey = |outside: &mut Outside, now| {
@@ -467,7 +529,7 @@ impl Generator for Services {
         values: &SecretMap,
         _: &ProviderContext,
     ) -> Result<Option<Outcome>, ProviderError> {
-        if !self.outside.lock().checks {
+        if !self.outside.lock().has_login_check {
             return Ok(None);
         }
         let login = |outside: &mut Outside, now| {
@@ -519,6 +581,7 @@ impl Generator for Services {
             let is_delivered =
                 self.delivered() == Some(value(id)) && !outside.unrecognizable.contains(&value(id));
             let holder = holder.or(is_delivered.then_some("the target"));
+
             if let Some(holder) = holder.filter(|_| outside.live(now).contains(&id)) {
                 outside.violations.push(format!("lease {id} was revoked while {holder} held it"));
             }
@@ -550,11 +613,19 @@ impl Holders for Services {
     }
 }
 
+/// The result of an attempt to restart one workload.
+enum Restart {
+    NotDue,
+    Impossible,
+    Ready,
+    NotReady,
+}
+
 #[async_trait]
 impl Inspection for Services {
     async fn search(&mut self) -> Sighting {
-        let sighting = self.call(SEARCH, |outside, now| self.look(outside, now)).await;
-        // The result is older than its report.
+        let sighting = self.call(SEARCH, |outside, now| self.find_holders(outside, now)).await;
+        // A search takes time, so that its result is out of date when the operator gets it.
         self.clock.sleep(seconds(1)).await;
         sighting.unwrap_or_else(|error| match self.mistake {
             Some(Mistake::TakesFailureForNobody) => Sighting::Nobody { is_in_use: true },
@@ -575,26 +646,35 @@ impl Inspection for Services {
         self.outside.lock().has_copy_with_stale_pods &= secrets.is_empty();
     }
 
+    /// Restarts the stale workloads one at a time. A failure halts the rollout, unless the inquiry is urgent.
     async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout {
         let failure = self.outside.lock().failure.clone().filter(|_| !self.is_urgent());
         if let Some((index, _)) = failure.filter(|(_, value)| self.delivered().as_ref() == Some(value)) {
             return Rollout::Failed(format!("workload {index} is not ready"));
         }
-        let (mut rollout, count) = (Rollout::Complete, self.outside.lock().workloads.len());
+
+        let mut rollout = Rollout::Complete;
+        let count = self.outside.lock().workloads.len();
         for index in 0..count {
             let restart = |outside: &mut Outside, now: Duration| {
                 let workload = &outside.workloads[index];
                 let is_due = |current: &String| workload.hidden_until <= now && is_stale(workload, current);
-                let current = self.delivered().filter(is_due)?;
-                Some((!workload.is_pinned).then(|| outside.start_pod(index, current, now)))
+                let Some(current) = self.delivered().filter(is_due) else { return Restart::NotDue };
+                if workload.is_pinned {
+                    Restart::Impossible
+                } else if outside.start_pod(index, current, now) {
+                    Restart::Ready
+                } else {
+                    Restart::NotReady
+                }
             };
             match self.call(SEARCH, restart).await {
-                Ok(None) => {}
-                Ok(Some(Some(true))) => {
+                Ok(Restart::NotDue) => {}
+                Ok(Restart::Ready) => {
                     progress(&format!("workload {index} has restarted"));
                     self.clock.sleep(seconds(5)).await;
                 }
-                Ok(Some(Some(false))) => {
+                Ok(Restart::NotReady) => {
                     self.outside.lock().failure = self.delivered().map(|value| (index, value));
                     rollout = Rollout::Failed(format!("workload {index} is not ready"));
                     if !self.is_urgent() {

@@ -6,7 +6,7 @@
 use coffer_model::annotations::rotation::PAUSED;
 
 use super::*;
-use crate::target_world::{password, setting};
+use crate::target_world::{fixture, password};
 use crate::world::World;
 
 /// Replaces the cluster's objects with a recording, which has the address and the content of an object on each line.
@@ -16,6 +16,7 @@ fn restore(world: &World, name: &str) {
     world.api.restore(recording.lines().map(|line| serde_json::from_str(line).unwrap()).collect());
 }
 
+/// Kills the operator, and replaces the cluster's objects with those that version 0.1.1 has left.
 async fn upgrade(site: &mut Site, recording: &str) {
     site.operator.take().unwrap().kill().await;
     restore(&site.world, recording);
@@ -64,7 +65,7 @@ async fn released_revocations_are_repeated_after_a_restore_of_the_server() {
 
 #[tokio::test]
 async fn a_released_record_gives_its_kept_password_to_the_successor_of_a_hook() {
-    let world = setting();
+    let world = fixture();
     restore(&world, "kept-password");
     assert_eq!(world.secret("t"), None);
 

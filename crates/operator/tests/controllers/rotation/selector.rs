@@ -6,7 +6,8 @@ use serde_json::{Value as Json, json};
 use super::LONG;
 use super::site::{Site, leased, rotated};
 
-/// Its operator rotates only in the namespaces with the label `rotate=true`.
+/// Creates a running site whose namespace has these labels. Its operator rotates only where the label
+/// `rotate=true` is set.
 async fn selecting(labels: Json) -> Site {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
     site.namespace_selector = Some("rotate=true");

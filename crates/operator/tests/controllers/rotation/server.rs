@@ -1,4 +1,4 @@
-//! The server has the last word on whether a credential works or is revoked.
+//! Only the server can confirm that a credential works or is revoked.
 
 use coffer_model::annotations::rotation::{Fate, RETIRE_AFTER, Stage};
 use coffer_types::time::Clock as _;
@@ -11,6 +11,7 @@ use crate::generators::STATES;
 
 const REJECTED: &str = "False LoginRejected";
 
+/// Creates a running site that rotates a lease with a login check.
 async fn site() -> Site {
     Site::checking(rotated(leased("24h"))).await
 }
@@ -47,7 +48,7 @@ async fn a_refusal_confirms_a_failed_revocation_only_while_the_successor_passes(
     let mut site = site().await;
     site.outside().leases[0].is_revoked = true;
     site.rotate_and_pass(20).await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     site.outside().leases[1].works = false;
     site.pass(100).await;
     assert_eq!(site.record().previous()[0].fate, Fate::Retiring);
@@ -61,13 +62,13 @@ async fn a_refusal_confirms_a_failed_revocation_only_while_the_successor_passes(
 async fn an_outage_of_the_check_does_not_confirm_the_end_of_an_undelivered_token() {
     for (outage, is_abandoned) in [(30, false), (600, true)] {
         let mut site = site().await;
-        site.weather().outage = Some(LOGIN);
+        site.faults().outage = Some(LOGIN);
         site.outside().ignores_revocations = true;
         site.rotate_and_pass(5).await;
         // This request discards token 2, which is waiting for its check.
         site.rotate_and_pass(outage).await;
 
-        site.weather().outage = None;
+        site.faults().outage = None;
         site.outside().ignores_revocations = false;
         site.pass(1200).await;
         let events = site.world.api.all("events");
@@ -80,13 +81,13 @@ async fn an_outage_of_the_check_does_not_confirm_the_end_of_an_undelivered_token
 async fn an_undelivered_token_does_not_wait_for_a_repeated_request_to_succeed() {
     for later_outage in [None, Some(LOGIN)] {
         let mut site = site().await;
-        site.weather().outage = Some(LOGIN);
+        site.faults().outage = Some(LOGIN);
         site.rotate_and_pass(5).await;
         site.rotate_and_pass(30).await;
         let has_record = || site.world.api.all(STATES).iter().any(|it| it["spec"]["state"] == 2);
         assert!(has_record() && !site.live().contains(&2));
 
-        site.weather().outage = later_outage;
+        site.faults().outage = later_outage;
         site.outside().rejects_administrator = true;
         site.pass(300).await;
         assert!(!has_record(), "{later_outage:?}");
@@ -97,7 +98,7 @@ async fn an_undelivered_token_does_not_wait_for_a_repeated_request_to_succeed() 
 async fn a_revocation_that_cannot_be_checked_ends_as_unconfirmed() {
     let mut site = site().await;
     site.rotate_and_pass(5).await;
-    site.weather().outage = Some(LOGIN);
+    site.faults().outage = Some(LOGIN);
     site.pass(600).await;
     let record = site.record();
     assert_eq!(
@@ -109,7 +110,7 @@ async fn a_revocation_that_cannot_be_checked_ends_as_unconfirmed() {
 #[tokio::test]
 async fn a_failing_refresh_does_not_hide_a_rejection() {
     let mut site = site().await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     site.rotate_and_pass(10).await;
     assert_eq!(site.ready(), "False SecretSyncedError");
 
@@ -130,15 +131,16 @@ async fn a_rejected_credential_is_not_ready_until_it_works_again() {
     assert_eq!(site.ready(), REJECTED);
     assert!(site.message().contains("no such user"), "{}", site.message());
 
-    site.weather().outage = Some(LOGIN);
+    site.faults().outage = Some(LOGIN);
     site.start().await;
     site.annotate("coffer.dev/refresh-at", "70%".into());
     site.pass(10).await;
     assert_eq!(site.ready(), REJECTED);
 
-    site.weather().outage = None;
+    site.faults().outage = None;
     site.pass(3600).await;
     assert!(site.outside().rejections < 9);
+
     site.outside().leases[0].works = true;
     site.pass(960).await;
     assert_eq!((site.ready().as_str(), site.live()), (READY, vec![1]));
@@ -148,11 +150,11 @@ async fn a_rejected_credential_is_not_ready_until_it_works_again() {
 async fn a_rejection_but_no_outage_replaces_a_credential_at_most_hourly() {
     let site = site().await;
     site.world.api.put("tokens", "ns", "t", json!({"spec": {"replaceWhenRejected": true}}));
-    site.weather().outage = Some(LOGIN);
+    site.faults().outage = Some(LOGIN);
     site.pass(3600).await;
     assert_eq!((site.state(), site.ready().as_str()), ((1, vec![1], Stage::Finished), READY));
 
-    site.weather().outage = None;
+    site.faults().outage = None;
     site.outside().leases[0].works = false;
     site.pass(450).await;
     assert_eq!((site.state(), site.ready().as_str()), ((2, vec![2], Stage::Finished), READY));
@@ -160,6 +162,7 @@ async fn a_rejection_but_no_outage_replaces_a_credential_at_most_hourly() {
     site.outside().leases[1].works = false;
     site.pass(3000).await;
     assert_eq!((site.state().0, site.ready().as_str()), (2, REJECTED));
+
     site.pass(1600).await;
     assert_eq!((site.state().0, site.ready().as_str()), (3, READY));
 }
@@ -167,7 +170,7 @@ async fn a_rejection_but_no_outage_replaces_a_credential_at_most_hourly() {
 #[tokio::test]
 async fn the_ready_message_has_the_cause_at_once() {
     let mut site = site().await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     site.rotate_and_pass(0).await;
     let message = site.message();
     assert!(
@@ -214,9 +217,11 @@ async fn a_state_that_a_person_releases_is_not_reported_as_revoked() {
     let mut site = site().await;
     site.outside().ignores_revocations = true;
     site.rotate_and_pass(100).await;
+
     let state = site.record().generations[0].states[0].clone();
     site.world.api.edit(STATES, "ns", &state, |it| it["metadata"]["finalizers"] = json!([]));
     site.pass(5).await;
+
     let record = site.record();
     assert_eq!((record.previous()[0].fate, record.unconfirmed), (Fate::Unused, [state].into()));
 }
@@ -225,7 +230,7 @@ async fn a_state_that_a_person_releases_is_not_reported_as_revoked() {
 async fn a_credential_without_a_check_gets_a_warning_before_any_revocation() {
     for has_check in [false, true] {
         let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
-        site.outside().checks = has_check;
+        site.outside().has_login_check = has_check;
         site.start().await;
         site.pass(1).await;
         assert_eq!(site.world.events(NAME).contains("no login check has tested"), !has_check);

@@ -8,14 +8,15 @@ use super::*;
 
 const STALLED: &str = "Stalled OldLoginInUse";
 
-/// The first login is in use, and the server lists sessions.
+/// Creates a running site whose server lists sessions. The first login is in use.
 async fn listing() -> Site {
     let site = Site::checking(rotated(leased("24h"))).await;
     site.outside().clients.are_listed = true;
     site
 }
 
-/// A program in a pod of a Deployment has saved the first login, and the rotation to the second has stalled.
+/// Creates a site whose rotation to the second login has stalled, because a program in a pod has saved the
+/// first.
 async fn stalled() -> Site {
     let mut site = listing().await;
     site.outside().clients.program = Some(value(1));
@@ -70,6 +71,7 @@ async fn the_hold_ends_with_the_new_login_the_workload_a_deadline_an_emergency_o
             }
             _ => site.outside().leases[0].works = false,
         }
+
         site.pass(time).await;
         assert!(!site.live().contains(&1), "{ending}: {}", site.record().obstacle);
 
@@ -98,6 +100,7 @@ async fn the_hold_ends_after_a_day_of_watching_and_not_by_a_jump_of_the_clock() 
         let record = &mut companion["metadata"]["annotations"]["coffer.dev/rotation"];
         *record = record.as_str().unwrap().replace("\"quietSeconds\":300", "\"quietSeconds\":86100").into();
     });
+
     site.start().await;
     site.pass(295).await;
     assert_eq!(site.live(), [1, 2]);
@@ -146,12 +149,14 @@ async fn sessions_that_prove_nothing_add_no_time_to_a_rotation() {
         let mut site = listing().await;
         site.outside().clients.are_listed = is_watched;
         site.outside().clients.has_bystanders = true;
+
         site.rotate_and_pass(0).await;
         let mut duration = 0;
         while site.live() != [2] && duration < 100 {
             site.pass(1).await;
             duration += 1;
         }
+
         assert_eq!(0 < site.outside().clients.lists, is_watched);
         durations.push(duration);
     }
@@ -163,7 +168,7 @@ async fn a_server_that_cannot_be_watched_delays_a_rotation_by_five_minutes_and_n
     for (is_crowded, cause) in [(false, "unavailable"), (true, "take all connections")] {
         let mut site = listing().await;
         site.outside().clients.is_crowded = is_crowded;
-        site.weather().outage = (!is_crowded).then_some(SESSIONS);
+        site.faults().outage = (!is_crowded).then_some(SESSIONS);
         site.rotate_and_pass(300).await;
         assert_eq!((site.live(), site.record().stuck), (vec![1, 2], false));
         assert!(site.record().obstacle.contains(cause), "{}", site.record().obstacle);

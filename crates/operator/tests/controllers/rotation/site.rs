@@ -1,4 +1,10 @@
-//! One ExternalSecret with its operator, and what a person does to it.
+//! The fixture of the rotation tests: one ExternalSecret, its operator, and what a person can do to them.
+//!
+//! - The *target* is the Secret that the ExternalSecret writes.
+//! - The *companion* is the Secret in which the operator keeps the record of the rotation, and earlier values.
+//! - A *holder* is a pod, a copy or a program that still has a credential.
+//! - "The annotation" is `coffer.dev/retire`, which makes the operator revoke a credential once it has no
+//!   holder.
 
 use std::sync::Arc;
 
@@ -17,49 +23,57 @@ use serde_json::{Value as Json, json};
 
 use super::outside::{Mistake, Outside, Services, Workload};
 use crate::generators::STATES;
-use crate::simulation::faults::{Link, Weather};
-use crate::world::{ES, Operator, SECRETS, World, generated, ready, seconds};
+use crate::simulation::faults::{Faults, Link};
+use crate::world::{ES, Operator, SECRETS, World, generated, ready, remote_key, seconds};
 
+/// The name of the ExternalSecret, of its target, and of its Rotation.
 pub(crate) const NAME: &str = "db";
 pub(crate) const COMPANION: &str = "db.previous";
 
+/// A cluster with the ExternalSecret [`NAME`], the server that issues its credentials, and their holders.
 pub(crate) struct Site {
     pub(crate) world: World,
     pub(crate) services: Services,
+    /// The metrics of the latest operator process.
     pub(crate) metrics: Arc<Registry>,
     pub(crate) operator: Option<Operator>,
-    /// Takes the place of the list of namespaces.
+    /// If set, operators that start later rotate in the namespaces that match it, instead of those of a list.
     pub(crate) namespace_selector: Option<&'static str>,
+    /// The last `force-sync` value. Each request increments it.
     pub(crate) requests: u64,
 }
 
-/// An ExternalSecret with a lease.
+/// Builds an ExternalSecret that gets a lease from the simulated server at this interval.
 pub(crate) fn leased(interval: &str) -> Json {
     generated("Token", "t", interval)
 }
 
+/// Adds a generated password to the sources of an ExternalSecret.
 pub(crate) fn with_password(mut object: Json) -> Json {
     let entry = json!({"sourceRef": {"generatorRef": {"kind": "Password", "name": "p"}}});
     object["spec"]["dataFrom"].as_array_mut().unwrap().push(entry);
     object
 }
 
+/// Adds the annotation that makes the operator retire an ExternalSecret's credentials when they are unused.
 pub(crate) fn rotated(mut object: Json) -> Json {
     object["metadata"]["annotations"][RETIRE] = WHEN_UNUSED.into();
     object
 }
 
 impl Site {
-    /// No operator runs yet. `lifetime` has the seconds that a renewal grants, and the maximum.
+    /// Creates a site without an operator or workloads. `lifetime` has the seconds that an issue or a renewal
+    /// grants, and the maximum lifetime of a lease. `seed` determines the random faults.
     pub(crate) fn new(object: Json, lifetime: (u64, u64), seed: u64, mistake: Option<Mistake>) -> Self {
         let world = World::new();
         world.api.track_fields();
         world.api.put("tokens", "ns", "t", json!({"spec": {}}));
         world.api.put("passwords", "ns", "p", json!({"spec": {"length": 24, "symbols": 0}}));
         world.api.put(ES, "ns", NAME, object);
+
         let random = Arc::new(SeededRandom::new(!seed));
         let services = Services {
-            link: Link { process: 0, weather: Arc::default(), random, mistake: None },
+            link: Link { process: 0, faults: Arc::default(), random, mistake: None },
             outside: Arc::default(),
             api: world.api.clone(),
             clock: world.clock.clone(),
@@ -77,23 +91,27 @@ impl Site {
         }
     }
 
+    /// Locks the state of the server and the holders. The guard must be dropped before the operator runs.
     pub(crate) fn outside(&self) -> MutexGuard<'_, Outside> {
         self.services.outside.lock()
     }
 
-    pub(crate) fn weather(&self) -> MutexGuard<'_, Weather> {
-        self.services.link.weather.lock()
+    /// Locks the injected faults. The guard must be dropped before the operator runs.
+    pub(crate) fn faults(&self) -> MutexGuard<'_, Faults> {
+        self.services.link.faults.lock()
     }
 
-    /// Kills the operator that runs, and starts another.
+    /// Starts a new operator process, after killing the one that runs.
     pub(crate) async fn start(&mut self) {
         if let Some(operator) = self.operator.take() {
             operator.kill().await;
         }
+
         let mut services = self.services.clone();
-        services.link.process = self.weather().process + 1;
-        self.weather().process = services.link.process;
-        self.weather().killed = false;
+        services.link.process = self.faults().process + 1;
+        self.faults().process = services.link.process;
+        self.faults().killed = false;
+
         let mut rotations = Rotations::new(Arc::new(services.clone()));
         if services.mistake == Some(Mistake::SkipsSettling) {
             rotations.settling_time = seconds(0);
@@ -103,10 +121,12 @@ impl Site {
             rotations.namespace_selector = Some(LabelSelector::parse(selector).unwrap());
         }
         self.world.options.rotations = Some(rotations);
+
         self.world.options.generators.retain(|generator| generator.kind() != Generator::kind(&services));
         self.world.options.generators.push(Arc::new(services.clone()));
+
         let interceptor =
-            Arc::new(move |method: &_, place: &_, body: &mut _| services.request(method, place, body));
+            Arc::new(move |method: &_, location: &_, body: &mut _| services.request(method, location, body));
         let client = self.world.api.intercepted_client("operator", interceptor);
         self.metrics = Arc::default();
         let started = self
@@ -121,6 +141,7 @@ impl Site {
         self.outside().workloads.extend(std::iter::repeat_with(new).take(count));
     }
 
+    /// Sets an annotation of the ExternalSecret, or removes it if `value` is null.
     pub(crate) fn annotate(&self, name: &str, value: Json) {
         self.world.api.edit(ES, "ns", NAME, |object| {
             let annotations = &mut object["metadata"]["annotations"];
@@ -129,6 +150,8 @@ impl Site {
         });
     }
 
+    /// Requests a refresh. With `revoked`, a comma-separated list of GeneratorStates, the request is an
+    /// emergency.
     fn request(&mut self, revoked: Option<String>) {
         self.requests += 1;
         self.world.api.edit(ES, "ns", NAME, |object| {
@@ -141,44 +164,52 @@ impl Site {
         });
     }
 
-    /// As `coffer rotate` does.
+    /// Requests a rotation, as `coffer rotate` does.
     pub(crate) fn rotate(&mut self) {
         self.request(None);
     }
 
-    /// An emergency for the credentials that the target names.
+    /// Requests an emergency rotation, which revokes the target's credentials even if they have holders.
     pub(crate) fn emergency(&mut self) {
         self.outside().leaked.extend(self.services.delivered());
-        self.request(Some(Vec::from_iter(self.named().states()).join(",")));
+        self.request(Some(Vec::from_iter(self.credentials_in_target().states()).join(",")));
     }
 
-    /// What `coffer rotate --emergency` would request.
+    /// Returns what `coffer rotate --emergency` would revoke, or why it would reject the request.
     pub(crate) fn emergency_scope(&self) -> Result<Scope, NotRevocable> {
         let owner = ExternalSecret::parse(&self.world.api.get(ES, "ns", NAME).unwrap()).unwrap();
         let states = self.world.api.all(STATES).into_iter().map(|it| serde_json::from_value(it).unwrap());
-        Scope::of_emergency(&owner, &self.named(), Some(&self.record()), &Vec::from_iter(states))
+        Scope::of_emergency(
+            &owner,
+            &self.credentials_in_target(),
+            Some(&self.record()),
+            &Vec::from_iter(states),
+        )
     }
 
-    fn named(&self) -> Credentials {
+    /// Returns the credentials that the target's annotation lists.
+    fn credentials_in_target(&self) -> Credentials {
         let target = self.world.api.get(SECRETS, "ns", NAME).unwrap_or_default();
         let record = target["metadata"]["annotations"][credentials::annotation(NAME)].as_str();
         record.map(|it| serde_json::from_str(it).unwrap()).unwrap_or_default()
     }
 
+    /// Requests that the values of an earlier generation are restored.
     pub(crate) fn undo(&self, generation: u64) {
         self.world.api.edit(SECRETS, "ns", COMPANION, |companion| {
             companion["metadata"]["annotations"][UNDO] = generation.to_string().into();
         });
     }
 
-    /// The default one if there is no companion.
+    /// Returns the rotation record in the companion, or the default record if there is none.
     pub(crate) fn record(&self) -> Rotation {
         let companion = self.world.api.get(SECRETS, "ns", COMPANION).unwrap_or_default();
         let text = companion["metadata"]["annotations"][RECORD].as_str();
         text.map(|text| serde_json::from_str(text).unwrap()).unwrap_or_default()
     }
 
-    /// The condition of the Rotation that holds and its reason, or "" without a Rotation.
+    /// Formats the Rotation's true condition as `TYPE REASON`, such as `Ready Rotated`. It is "" without a
+    /// Rotation.
     pub(crate) fn condition(&self) -> String {
         let rotation = self.world.api.get("rotations", "ns", NAME).unwrap_or_default();
         let mut conditions = rotation["status"]["conditions"].as_array().into_iter().flatten();
@@ -186,23 +217,25 @@ impl Site {
         holding.map(|it| format!("{} {}", it["type"], it["reason"]).replace('"', "")).unwrap_or_default()
     }
 
-    /// Makes a store that has `value` the source.
+    /// Edits the ExternalSecret so that it reads its token from a store, which has `value`.
     pub(crate) fn read_from_store(&self, value: &str) {
         self.world.store("store", json!({}));
         self.world.remote.set("token", value);
-        let from_store = crate::world::external_secret("store", "24h", &["token=token"]);
+        let from_store = crate::world::external_secret("store", "24h", &[remote_key("token")]);
         self.world.api.edit(ES, "ns", NAME, |it| it["spec"] = from_store["spec"].clone());
     }
 
+    /// Returns the numbers of the leases that are valid now.
     pub(crate) fn live(&self) -> Vec<usize> {
         self.outside().live(self.world.clock.monotonic())
     }
 
+    /// Formats the ExternalSecret's Ready condition as `STATUS REASON`.
     pub(crate) fn ready(&self) -> String {
         ready(&self.world.api.get(ES, "ns", NAME).unwrap())
     }
 
-    /// The message of the Ready condition.
+    /// Returns the message of the ExternalSecret's Ready condition, as a quoted JSON string.
     pub(crate) fn message(&self) -> String {
         self.world.api.get(ES, "ns", NAME).unwrap()["status"]["conditions"][0]["message"].to_string()
     }

@@ -32,6 +32,7 @@ async fn the_history_outlasts_the_operator_and_an_undo_keeps_the_age() {
     site.undo(2);
     site.pass(100).await;
     assert_eq!(site.status().last, good);
+
     site.emergency();
     site.pass(100).await;
 
@@ -47,9 +48,9 @@ async fn the_next_rotation_comes_when_announced_and_nothing_is_written_until_the
     let site = Site::running(rotated(leased("1h")), LONG).await;
     site.pass(100).await;
     let next = site.status().next.unwrap();
-    site.world.api.take();
+    site.world.api.take_requests();
     site.pass(3000).await;
-    assert!(site.world.api.take().iter().all(|it| !it.writes()));
+    assert!(site.world.api.take_requests().iter().all(|it| !it.writes()));
 
     site.pass(600).await;
     let latest = site.status().history.pop().unwrap();
@@ -60,10 +61,11 @@ async fn the_next_rotation_comes_when_announced_and_nothing_is_written_until_the
 #[tokio::test]
 async fn a_first_issue_that_keeps_failing_is_stalled() {
     let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
-    site.weather().outage = Some(super::outside::SERVER);
+    site.faults().outage = Some(super::outside::SERVER);
     site.start().await;
     site.pass(60).await;
     assert!(site.status().holding("Reconciling").is_some());
+
     site.pass(180).await;
     assert_eq!(site.status().holding(STALLED).unwrap().reason, "RefreshFailed");
 }
@@ -82,6 +84,7 @@ async fn a_rotation_needs_no_crd_and_its_object_follows_the_annotation() {
     site.world.api.install(ROTATIONS, true);
     site.pass(300).await;
     assert!(site.status().history.iter().map(|it| it.generation).eq(3..=22));
+
     site.annotate(RETIRE, Json::Null);
     site.pass(10).await;
     assert_eq!(site.status().valid, 1, "it stays until its last credential has ended");

@@ -1,4 +1,5 @@
-//! What the periodic surveys and checks find, and what they cost.
+//! What the periodic surveys and login checks find, and what they cost. A survey lists the server's valid
+//! credentials.
 
 use coffer_model::annotations::history::Trigger;
 use coffer_model::annotations::login::CHECK_INTERVAL;
@@ -17,6 +18,7 @@ async fn a_restore_of_the_server_undoes_no_revocation() {
     site.emergency();
     site.pass(100).await;
     site.annotate(PAUSED, "true".into());
+
     site.outside().leases.iter_mut().for_each(|it| it.is_revoked = false);
     site.pass(430).await;
     assert_eq!((site.live(), &*site.condition()), (vec![1, 3], "Stalled RevocationFailed"));
@@ -113,7 +115,7 @@ async fn only_a_long_outage_is_a_fault() {
     for (outage, time, expected) in
         [(Some(SERVER), 590, ROTATED), (Some(SERVER), 320, IMPOSSIBLE), (None, 300, ROTATED)]
     {
-        site.weather().outage = outage;
+        site.faults().outage = outage;
         site.pass(time).await;
         assert_eq!(site.condition(), expected);
     }
@@ -122,7 +124,7 @@ async fn only_a_long_outage_is_a_fault() {
 #[tokio::test]
 async fn an_address_at_which_a_refresh_fails_rules_out_an_emergency_at_once() {
     let site = Site::surveyed(leased("24h")).await;
-    site.weather().outage = Some(SERVER);
+    site.faults().outage = Some(SERVER);
     site.world.api.put("tokens", "ns", "t", json!({"spec": {"host": "wrong"}}));
     site.pass(60).await;
     assert!(site.record().emergency_obstacle.is_some());
@@ -144,9 +146,11 @@ async fn a_leftover_is_a_fault_only_in_the_last_slot() {
 async fn an_edit_of_the_address_refreshes_once_and_keeps_the_other_values() {
     let site = Site::surveyed(with_password(leased("24h"))).await;
     let password = site.world.secret(NAME).unwrap().remove("password");
+
     site.world.api.put("tokens", "ns", "t", json!({"spec": {"host": "replica"}}));
     site.pass(20).await;
     assert_eq!(site.state().0, 2);
+
     site.pass(400).await;
     assert_eq!(site.state(), (2, vec![2], Stage::Finished));
     assert!(site.world.secret(NAME).unwrap().remove("password") == password);
@@ -163,6 +167,7 @@ async fn a_longer_interval_or_none_lets_the_server_sleep() {
         }
         site.start().await;
         site.pass(1).await;
+
         site.outside().surveys.clear();
         site.pass(1000).await;
         assert!(site.outside().surveys.len() <= 1);
@@ -179,11 +184,13 @@ async fn no_fifth_rejection_follows_within_a_quarter_of_an_hour() {
         if is_rotating {
             site.rotate();
         }
+
         for _ in 0..100 {
             if site.outside().rejections < 4 {
                 site.pass(10).await;
             }
         }
+
         site.pass(900).await;
         assert_eq!(site.outside().rejections, 4);
     }
@@ -195,6 +202,7 @@ async fn an_undo_goes_back_to_the_former_address() {
     site.pin(true);
     site.world.api.put("tokens", "ns", "t", json!({"spec": {"host": "wrong"}}));
     site.pass(20).await;
+
     site.undo(1);
     site.pass(100).await;
     assert_eq!((site.state(), site.outside().leases.len()), ((1, vec![1], Stage::Finished), 2));

@@ -8,16 +8,23 @@ use serde_json::{Value as Json, json};
 use super::outside::WRONG;
 use super::site::{COMPANION, NAME, Site, leased, rotated};
 use super::{LONG, READY};
-use crate::world::{ES, SECRETS, encode, external_secret};
+use crate::world::{ES, SECRETS, encode, external_secret, remote_key};
 
-/// The store still has the value that is undone. No reconcile has seen the request yet.
+/// Creates a site that has rotated to a wrong value from a store, and requests an undo. The store still has
+/// that value, and the operator has not seen the request yet.
 async fn undoing() -> Site {
-    let mut site = Site::new(rotated(external_secret("store", "5m", &["token=key"])), LONG, 0, None);
+    let mut site = Site::new(
+        rotated(external_secret("store", "5m", &[remote_key("key").as_key("token")])),
+        LONG,
+        0,
+        None,
+    );
     site.world.store("store", json!({}));
     site.world.remote.set("key", "old");
     site.start().await;
     site.pass(20).await;
     site.deploy(2);
+
     site.world.remote.set("key", WRONG);
     site.rotate_and_pass(20).await;
     site.undo(1);
@@ -30,6 +37,7 @@ async fn taking_over_a_hand_made_secret_is_a_rotation_that_can_be_undone() {
     site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
     site.deploy(2);
     site.outside().copy = Some("by hand".to_owned());
+
     site.start().await;
     site.pass(100).await;
     assert_eq!((site.record().current().unwrap().number, site.live()), (2, vec![1]));
@@ -69,11 +77,13 @@ async fn the_plan_reports_the_hold_of_an_undo() {
 async fn an_undo_outlasts_a_companion_that_cannot_be_written() {
     let site = undoing().await;
     site.pass(1).await;
+
     site.outside().rejects_companion = true;
     site.annotate(RETIRE, Json::Null);
     site.pass(700).await;
     assert!(site.world.events(NAME).contains("cannot be kept"), "{}", site.world.events(NAME));
     assert_eq!(site.services.delivered().as_deref(), Some("old"));
+
     site.world.remote.set("key", "new");
     site.pass(700).await;
     assert_eq!(site.services.delivered().as_deref(), Some("new"));
@@ -83,11 +93,13 @@ async fn an_undo_outlasts_a_companion_that_cannot_be_written() {
 async fn an_undo_outlasts_a_companion_that_cannot_be_read() {
     let site = undoing().await;
     site.pass(1).await;
+
     site.world.api.edit(SECRETS, "ns", COMPANION, |it| it["metadata"]["annotations"][RECORD] = "{".into());
     site.annotate(RETIRE, Json::Null);
     site.pass(700).await;
     assert_eq!(site.services.delivered().as_deref(), Some("old"));
     assert!(site.message().contains("restore that, or delete it"), "{}", site.message());
+
     site.world.remote.set("key", "new");
     site.world.api.delete_object(SECRETS, "ns", COMPANION);
     site.pass(700).await;
@@ -99,6 +111,7 @@ async fn an_undo_that_its_companion_has_not_recorded_yet_stays_in_force() {
     let site = undoing().await;
     site.outside().rejects_companion = true;
     site.pass(1).await;
+
     site.annotate(RETIRE, Json::Null);
     for _ in 0..2 {
         site.pass(700).await;
@@ -124,6 +137,7 @@ async fn an_undo_outlasts_a_mistyped_annotation_also_if_0_1_1_has_recorded_that(
         *record = record.as_str().unwrap().replace(&digest(Labels::new()), &earlier).into();
         assert!(record.as_str().unwrap().contains(&earlier));
     });
+
     site.start().await;
     site.pass(700).await;
     assert_eq!(site.services.delivered().as_deref(), Some("old"));

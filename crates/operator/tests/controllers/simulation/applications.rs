@@ -1,18 +1,21 @@
-//! The takeover and rotation of an application that differs from the tutorial's, among kills and outages.
+//! Random takeovers and rotations of a database login, among kills and outages.
 //!
-//! The server is the oracle for three rules, whose names start the violations:
+//! The application differs from the tutorial's: it may have a fixed user name, or keep using a login that it
+//! has saved. The simulated server checks three rules, and each violation starts with the name of its rule:
 //!
-//! - `name`: no first login is issued while a consumer has a fixed user name, and no later one is withheld for that.
+//! - `name`: no first login is issued while a consumer has a fixed user name, and no later one is withheld for
+//!   that.
 //! - `session`: a login is not revoked while a program connects with it, and no other session holds anything.
-//! - `predecessor`: a rotation becomes a cut-over if, and only if, the server rejects the login that its holders have.
+//! - `predecessor`: a rotation becomes a cut-over if, and only if, the server rejects the login that its
+//!   holders have.
 
 use coffer_model::annotations::rotation::{Generation, ROTATE, Stage};
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
 use serde_json::json;
 
-use super::faults::Weather;
-use super::rotation::pick;
+use super::faults::Faults;
+use super::pick;
 use crate::rotation::clients::{ADDRESS, HAND_MADE, SESSIONS};
 use crate::rotation::consumers::deployment;
 use crate::rotation::outside::{Mistake, SEARCH, SERVER, number, value};
@@ -20,9 +23,10 @@ use crate::rotation::site::{NAME, Site, rotated};
 use crate::world::{SECRETS, encode, generated, seconds};
 
 const STEPS: usize = 12;
-/// Longer than the longest backoff, the wait for sessions, and the longest pause between two searches.
-const CALM: u64 = 1500;
+/// Exceeds the sum of the longest backoff, the wait for sessions, and the longest pause between two searches.
+const RECOVERY_SECONDS: u64 = 1500;
 
+/// What the runs have exercised. The test fails if there was too little of something.
 #[derive(Debug, Default)]
 struct Counts {
     kills: u64,
@@ -32,15 +36,18 @@ struct Counts {
     revoked: u64,
 }
 
+/// The state of one run.
 struct Run<'a> {
     site: Site,
     random: SeededRandom,
     counts: &'a mut Counts,
     /// Whether the consumer has had a fixed name since before the operator's start.
     has_always_had_fixed_name: bool,
+    /// The steps so far, for the report of a violation.
     history: Vec<String>,
 }
 
+/// Plays the scenario of `seed`. The error describes the first violation, with the steps before it.
 fn run(seed: u64, mistake: Option<Mistake>, counts: &mut Counts) -> Result<(), String> {
     let mut run = Run::new(seed, mistake, counts);
     let result = super::block_on(run.play());
@@ -61,7 +68,7 @@ impl<'a> Run<'a> {
         let has_fixed_name = random.one_in(2);
         let mut outside = site.outside();
         outside.kind = Some("DatabaseLogin");
-        outside.checks = true;
+        outside.has_login_check = true;
         outside.issues_tokens = true;
         outside.clients.are_listed = true;
         outside.clients.has_bystanders = random.one_in(2);
@@ -73,6 +80,7 @@ impl<'a> Run<'a> {
         run
     }
 
+    /// Sets whether the consumer has a fixed user name, and so reads only the password from the Secret.
     fn set_fixed_name(&self, is_fixed: bool) {
         let keys: &[&str] = if is_fixed { &["password"] } else { &["username", "password"] };
         self.site.outside().manifests = vec![deployment(keys)];
@@ -87,28 +95,31 @@ impl<'a> Run<'a> {
         }
 
         self.history.push("calm".to_owned());
-        self.settle().await
+        self.recover().await
     }
 
+    /// Starts one random fault, or ends them all.
     fn disturb(&mut self) {
         let what = pick(&self.random, &["kill", "kill", "outage", "restart", "pin", "clear", "clear", ""]);
         match what {
-            "kill" => self.site.weather().fuse = Some(self.random.below(24)),
-            "outage" => self.site.weather().outage = Some(pick(&self.random, &[SERVER, SEARCH, SESSIONS])),
+            "kill" => self.site.faults().calls_until_kill = Some(self.random.below(24)),
+            "outage" => self.site.faults().outage = Some(pick(&self.random, &[SERVER, SEARCH, SESSIONS])),
             "restart" => self.site.outside().clients.restarts += 1,
             "pin" => self.site.outside().workloads[1].is_pinned = true,
             "clear" => self.clear(),
             _ => {}
         }
-        self.history.push(format!("{what} {:?}", self.site.weather().outage));
+        self.history.push(format!("{what} {:?}", self.site.faults().outage));
     }
 
+    /// Ends all faults.
     fn clear(&self) {
-        let Weather { process, killed, .. } = *self.site.weather();
-        *self.site.weather() = Weather { process, killed, ..Weather::default() };
+        let Faults { process, killed, .. } = *self.site.faults();
+        *self.site.faults() = Faults { process, killed, ..Faults::default() };
         self.site.outside().workloads[1].is_pinned = false;
     }
 
+    /// Performs one random action of a person or of the application.
     async fn act(&mut self) -> Result<(), String> {
         let what =
             ["rotate", "rotate", "rotate", "save", "save", "repair", "name", "name", "emergency", "disable"];
@@ -118,7 +129,8 @@ impl<'a> Run<'a> {
         let has_issued = self.current().is_some();
         match what {
             "rotate" => self.site.rotate(),
-            // Whether it has saved a login or was repaired, it keeps the present one through later rotations.
+            // A program that has saved a login keeps it through later rotations, until a repair gives it the
+            // current one.
             "save" if self.site.outside().clients.program.is_some() => {}
             "save" | "repair" => self.site.outside().clients.program = self.site.services.delivered(),
             "name" => {
@@ -136,9 +148,10 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// A workload waits for its restart while the server stops accepting its login.
+    /// Disables the replaced login while a workload waits for its restart, and checks that this causes a
+    /// cut-over.
     async fn disable_predecessor(&mut self) -> Result<(), String> {
-        self.settle().await?;
+        self.recover().await?;
         let old = self.current().ok_or("the target has no login")?;
         self.site.outside().workloads[1].is_pinned = true;
         self.site.rotate();
@@ -156,20 +169,22 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Returns the number of the lease in the target.
     fn current(&self) -> Option<usize> {
         number(&self.site.services.delivered()?)
     }
 
+    /// Lets `time` seconds pass, restarts the operator if it was killed, and checks the rules.
     async fn pass(&mut self, time: u64) -> Result<(), String> {
         for time in [0, time] {
-            // The manual says that a login is revoked if its server cannot be watched for five minutes.
-            let is_blind = self.site.weather().outage == Some(SESSIONS);
+            // The manual allows the revocation of a login whose server cannot be watched for five minutes.
+            let is_unwatchable = self.site.faults().outage == Some(SESSIONS);
             let program = self.site.outside().clients.program.clone();
-            self.site.outside().leaked.extend(program.filter(|_| is_blind));
+            self.site.outside().leaked.extend(program.filter(|_| is_unwatchable));
 
             self.site.world.pass(seconds(time)).await;
-            crate::role::check(&self.site.world.api.take())?;
-            if self.site.weather().killed {
+            crate::role::check(&self.site.world.api.take_requests())?;
+            if self.site.faults().killed {
                 self.history.push("killed".to_owned());
                 self.counts.kills += 1;
                 self.site.start().await;
@@ -184,6 +199,7 @@ impl<'a> Run<'a> {
         self.check()
     }
 
+    /// Checks the three rules, as far as they must hold at any time.
     fn check(&self) -> Result<(), String> {
         let record = self.site.record();
         let now = self.site.world.clock.monotonic();
@@ -209,14 +225,14 @@ impl<'a> Run<'a> {
     }
 
     /// Ends the faults, and has the application follow the Secret until the rotation has finished.
-    async fn settle(&mut self) -> Result<(), String> {
+    async fn recover(&mut self) -> Result<(), String> {
         self.clear();
         if self.current().is_none() {
             self.has_always_had_fixed_name = false;
             self.set_fixed_name(false);
         }
 
-        for _ in 0..CALM / 50 {
+        for _ in 0..RECOVERY_SECONDS / 50 {
             let delivered = self.site.services.delivered();
             self.site.outside().clients.program = delivered;
             self.pass(50).await?;
@@ -233,8 +249,8 @@ impl<'a> Run<'a> {
 
 #[test]
 fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
-    let first = super::number("COFFER_SEED", 0);
-    let seeds = super::number("COFFER_SEEDS", 8);
+    let first = super::env_number("COFFER_SEED", 0);
+    let seeds = super::env_number("COFFER_SEEDS", 8);
     let mut total = Counts::default();
     let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, &mut total).err()?));
     let failures = Vec::from_iter((first..first + seeds).filter_map(failure));

@@ -1,9 +1,11 @@
-//! Two clusters share one server, among deletions in any order, restores, kills, outages and revocations that have no
-//! effect. The server is the oracle for the six invariants of a credential, whose numbers start the violations.
+//! Random life cycles of a credential, in two clusters that share one server.
 //!
-//! Further events restore the server, change the source to a store with the same value, remove the annotations, reject
-//! the administrator, and request an emergency whatever the manifest says.
-//! A violation that starts with "status" is about what the Rotation says.
+//! The events are deletions in any order, restores, kills, outages and revocations that have no effect. The
+//! simulated server checks the six invariants of `docs/rotation/rotate.md`, and each violation starts with the
+//! number of its invariant. One that starts with "status" is about what the Rotation reports.
+//!
+//! Further events restore the server, change the source to a store with the same value, remove the annotations,
+//! reject the administrator, and request an emergency whatever the manifest says.
 //!
 //! The clusters take turns, and pass the server's leases to each other.
 
@@ -18,18 +20,20 @@ use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
 
-use super::faults::Weather;
-use super::rotation::pick;
+use super::faults::Faults;
+use super::pick;
 use crate::generators::STATES;
 use crate::rotation::outside::{Mistake, SEARCH, SERVER, Workload, number, value};
 use crate::rotation::site::{COMPANION, NAME, Site, leased, rotated};
 use crate::world::{ES, SECRETS, encode, seconds};
 
 const STEPS: usize = 12;
-/// Longer than the longest pause after a rejected login, and then that between two searches.
-const CALM: u64 = 1500;
+/// Exceeds the sum of the longest pause after a rejected login and the longest pause between two searches.
+const RECOVERY_SECONDS: u64 = 1500;
+/// The resources that are backed up, and deleted at random.
 const KINDS: [&str; 5] = [ES, STATES, SECRETS, "configmaps", "tokens"];
 
+/// What the runs have exercised. The test fails if there was too little of something.
 #[derive(Debug, Default)]
 struct Counts {
     kills: u64,
@@ -48,29 +52,32 @@ struct Counts {
     ready_after_survey: u64,
 }
 
+/// One of the two clusters, with what the checks need to know about its past.
 struct Cluster {
     site: Site,
-    /// The leases that it has issued.
+    /// The leases that this cluster has issued.
     issued: BTreeSet<usize>,
-    /// The lease of each GeneratorState that it has had.
+    /// The lease of each GeneratorState that this cluster has had, by the name of that state.
     recorded: BTreeMap<String, usize>,
-    /// The leases that it has reported as revoked, each with the [`Self::identity`] of that time.
+    /// The leases that this cluster has reported as revoked, each with the [`Self::identity`] of that time.
     reported: BTreeMap<usize, [Json; 2]>,
 }
 
 impl Cluster {
-    /// It has no object and no operator yet. No two `ordinal`s give the same UIDs or requests.
+    /// Creates a cluster without objects or an operator. Clusters with different `ordinal`s share no UID and no
+    /// `force-sync` value.
     fn new(ordinal: u64, seed: u64, mistake: Option<Mistake>) -> Self {
         let mut site = Site::new(rotated(leased("24h")), (360_000, 360_000), seed, mistake);
         site.world.api.delete_namespace("ns");
         site.world.api.skip_versions(ordinal * 100_000);
         site.requests = ordinal * 100;
-        site.outside().checks = true;
+        site.outside().has_login_check = true;
         site.outside().issues_tokens = true;
         site.outside().workloads.resize_with(2, Workload::default);
         Self { site, issued: BTreeSet::new(), recorded: BTreeMap::new(), reported: BTreeMap::new() }
     }
 
+    /// Returns all objects of the [`KINDS`], each with its resource.
     fn objects(&self) -> Vec<(&'static str, Json)> {
         KINDS
             .iter()
@@ -95,7 +102,8 @@ impl Cluster {
         }
     }
 
-    /// The UIDs of the ExternalSecret and its companion. Others do not remember their revocations.
+    /// Returns the UIDs of the ExternalSecret and its companion. Objects with other UIDs do not remember the
+    /// earlier revocations.
     fn identity(&self) -> [Json; 2] {
         [(ES, NAME), (SECRETS, COMPANION)].map(|(kind, name)| {
             self.site.world.api.get(kind, "ns", name).unwrap_or_default()["metadata"]["uid"].take()
@@ -105,20 +113,22 @@ impl Cluster {
     /// Gives the ExternalSecret its generator and its annotation back.
     fn revert(&self) {
         if self.is_edited() {
-            self.site.world.api.edit(ES, "ns", NAME, |it| {
-                it["spec"] = leased("24h")["spec"].take();
-                it["metadata"]["annotations"][RETIRE] = WHEN_UNUSED.into();
+            self.site.world.api.edit(ES, "ns", NAME, |object| {
+                object["spec"] = leased("24h")["spec"].take();
+                object["metadata"]["annotations"][RETIRE] = WHEN_UNUSED.into();
             });
         }
     }
 
+    /// Returns whether the ExternalSecret has lost its generator or its annotation.
     fn is_edited(&self) -> bool {
         let object = self.site.world.api.get(ES, "ns", NAME);
-        object.is_some_and(|it| {
-            it["spec"]["dataFrom"].is_null() || it["metadata"]["annotations"][RETIRE].is_null()
+        object.is_some_and(|object| {
+            object["spec"]["dataFrom"].is_null() || object["metadata"]["annotations"][RETIRE].is_null()
         })
     }
 
+    /// Returns the number of the lease in the target.
     fn current(&self) -> Option<usize> {
         number(&self.site.services.delivered()?)
     }
@@ -127,13 +137,14 @@ impl Cluster {
         self.recorded.get(generation.states.first()?).copied()
     }
 
-    /// Whether it has the original GeneratorState of `lease`.
+    /// Returns whether this cluster has issued `lease`, and still has its GeneratorState.
     fn has_state(&self, lease: usize) -> bool {
         self.issued.contains(&lease)
             && self.site.world.api.all(STATES).iter().any(|it| it["spec"]["state"] == lease)
     }
 
-    /// Whether `owner` has a credential that was issued under the annotation, in a namespace that accepts new objects.
+    /// Returns whether `owner` must have a Rotation object: it has a credential that was issued under the
+    /// annotation, and its namespace accepts new objects.
     fn needs_rotation(&self, owner: &ExternalSecret) -> bool {
         let api = &self.site.world.api;
         let is_rotated = |state: &Json| {
@@ -156,12 +167,13 @@ impl Cluster {
         reads_store && !is_rotated && !is_saved
     }
 
+    /// Returns whether an event has reported `lease` as abandoned.
     fn has_reported(&self, lease: usize) -> bool {
         let report = format!("the Token {lease} of namespace");
         self.site.world.api.all("events").iter().any(|it| it["message"].as_str().unwrap().contains(&report))
     }
 
-    /// What explains a violation besides the history.
+    /// Formats the Rotation, the GeneratorStates and the abandonments, for the report of a violation.
     fn records(&self) -> String {
         let mut lines =
             vec![format!("rotation: {} {:?}", self.site.condition(), self.site.record().unconfirmed)];
@@ -170,16 +182,20 @@ impl Cluster {
             metadata.retain(|key, _| ["annotations", "deletionTimestamp", "name"].contains(&key.as_str()));
             lines.push(format!("lease {}: {} {}", state["spec"]["state"], json!(metadata), state["status"]));
         }
+
         let events = self.site.world.api.all("events");
         let abandoned = events.iter().filter(|it| it["reason"] == "CredentialAbandoned");
         lines.extend(abandoned.map(|it| it["message"].to_string()));
         lines.join("\n")
     }
 
+    /// Returns the leases that the server has revoked.
     fn revoked(&self) -> BTreeSet<usize> {
         (1..).zip(&self.site.outside().leases).filter(|(_, it)| it.is_revoked).map(|(id, _)| id).collect()
     }
 
+    /// Returns whether the original manifest is Ready, its rotation has finished, and one GeneratorState is
+    /// left.
     fn is_settled(&self) -> bool {
         let api = &self.site.world.api;
         api.get(ES, "ns", NAME).is_some()
@@ -190,23 +206,28 @@ impl Cluster {
     }
 }
 
+/// The state of one run.
 struct Run<'a> {
-    /// The one whose turn it is.
+    /// The cluster whose turn it is.
     here: Cluster,
     other: Cluster,
+    /// The objects of the last backup, which may come from either cluster.
     backup: Vec<(&'static str, Json)>,
     seed: u64,
     random: SeededRandom,
-    /// Chooses the further events, if the run has them. The others stay the same for a seed.
+    /// Draws the further events, if the run has them. It is a separate generator, so that they do not change
+    /// the other events of a seed.
     further: Option<SeededRandom>,
     /// The leases that a restore of the server has made valid again.
     revived: BTreeSet<usize>,
     /// Whether a credential may have been issued without the annotation.
     has_removed_annotations: bool,
     counts: &'a mut Counts,
+    /// The steps so far, for the report of a violation.
     history: Vec<String>,
 }
 
+/// Plays the scenario of `seed`. The error describes the first violation, with the steps before it.
 fn run(
     seed: u64,
     mistake: Option<Mistake>,
@@ -226,6 +247,7 @@ fn run(
         counts,
         history: Vec::new(),
     };
+
     let result = super::block_on(run.play());
     run.counts.revoked += run.here.revoked().len() as u64;
     result.map_err(|violation| {
@@ -252,19 +274,22 @@ impl Run<'_> {
             self.further_event().await?;
             self.pass(pick(&self.random, &[0, 0, 1, 4, 50])).await?;
         }
+
         for _ in 0..2 {
             self.switch();
-            self.calm().await?;
+            self.recover().await?;
         }
         Ok(())
     }
 
+    /// Gives the turn, and with it the server's leases, to the other cluster.
     fn switch(&mut self) {
         std::mem::swap(&mut self.here.site.outside().leases, &mut self.other.site.outside().leases);
         std::mem::swap(&mut self.here, &mut self.other);
         self.history.push("in the other cluster".to_owned());
     }
 
+    /// Starts a pod with the target's value for each workload that has none running.
     fn start_pods(&self) {
         let value = self.here.site.services.delivered();
         for workload in self.here.site.outside().workloads.iter_mut().filter(|it| it.running.is_none()) {
@@ -276,13 +301,14 @@ impl Run<'_> {
         self.here.site.outside().workloads.fill_with(Workload::default);
     }
 
+    /// Starts one random fault or changes the holders, or ends all faults.
     fn disturb(&mut self) {
         let site = &self.here.site;
         let what = ["kill", "kill", "outage", "lie", "pin", "copy", "start", "stop", "clear", "clear", ""];
         let what = pick(&self.random, &what);
         match what {
-            "kill" => site.weather().fuse = Some(self.random.below(30)),
-            "outage" => site.weather().outage = Some(pick(&self.random, &[SERVER, SEARCH])),
+            "kill" => site.faults().calls_until_kill = Some(self.random.below(30)),
+            "outage" => site.faults().outage = Some(pick(&self.random, &[SERVER, SEARCH])),
             "lie" => site.outside().ignores_revocations = true,
             "pin" => site.outside().workloads[1].is_pinned = true,
             "copy" => site.outside().copy = site.services.delivered(),
@@ -294,16 +320,18 @@ impl Run<'_> {
         self.history.push(what.to_owned());
     }
 
+    /// Ends all faults, unpins the workload and removes the copy.
     fn clear(&self) {
         let site = &self.here.site;
-        let process = site.weather().process;
-        *site.weather() = Weather { process, ..Weather::default() };
+        let process = site.faults().process;
+        *site.faults() = Faults { process, ..Faults::default() };
         site.outside().ignores_revocations = false;
         site.outside().workloads[1].is_pinned = false;
         site.outside().copy = None;
         site.outside().rejects_administrator = false;
     }
 
+    /// Performs one random action of a person or a deployment tool.
     async fn act(&mut self) -> Result<(), String> {
         let what = ["rotate", "rotate", "emergency", "bad", "dead", "delete", "delete", "delete"];
         let what = [&what[..], &["prune", "namespace", "apply", "apply", "back up", "restore"]].concat();
@@ -336,6 +364,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Plays one random further event, if the run has them.
     async fn further_event(&mut self) -> Result<(), String> {
         let Some(random) = &self.further else { return Ok(()) };
         let what = pick(
@@ -354,24 +383,11 @@ impl Run<'_> {
             ],
         );
         self.history.push(what.to_owned());
+
         let site = &self.here.site;
         let exists = site.world.api.get(ES, "ns", NAME).is_some();
         match what {
-            "server restore" => {
-                let mut revived = self.here.revoked();
-                revived.retain(|it| self.here.reported.contains_key(it));
-                for lease in &revived {
-                    site.outside().leases[lease - 1].is_revoked = false;
-                    // Whoever has kept a revoked value has no claim to it.
-                    site.outside().leaked.insert(value(*lease));
-                }
-                site.outside().surveys.clear();
-                self.counts.revived += revived.len() as u64;
-                self.revived.extend(&revived);
-                if !revived.is_empty() {
-                    self.pass(300).await?;
-                }
-            }
+            "server restore" => self.restore_server().await?,
             "same value" if exists && let Some(lease) = self.here.current() => {
                 site.read_from_store(&value(lease));
                 self.counts.same_values += 1;
@@ -398,7 +414,27 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether an object was left to delete.
+    /// Restores the server from a backup, which makes the leases valid again that were reported as revoked.
+    async fn restore_server(&mut self) -> Result<(), String> {
+        let site = &self.here.site;
+        let mut revived = self.here.revoked();
+        revived.retain(|it| self.here.reported.contains_key(it));
+        for lease in &revived {
+            site.outside().leases[lease - 1].is_revoked = false;
+            // Revoking it again is no violation, even if somebody has kept the value.
+            site.outside().leaked.insert(value(*lease));
+        }
+        site.outside().surveys.clear();
+
+        self.counts.revived += revived.len() as u64;
+        self.revived.extend(&revived);
+        if !revived.is_empty() {
+            self.pass(300).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes one random object. Returns whether any was left to delete.
     fn delete_any(&mut self) -> bool {
         let objects = self.here.objects();
         let live =
@@ -406,6 +442,7 @@ impl Run<'_> {
         if live.is_empty() {
             return false;
         }
+
         let (kind, object) = pick(&self.random, &live);
         let name = object["metadata"]["name"].as_str().unwrap();
         self.here.site.world.api.delete_object(kind, "ns", name);
@@ -414,10 +451,11 @@ impl Run<'_> {
         true
     }
 
+    /// Deletes the namespace and its objects in a random order, checks that it empties, and creates it again.
     async fn delete_namespace(&mut self) -> Result<(), String> {
         let api = self.here.site.world.api.clone();
-        // It would wait for pods that cannot be listed.
-        self.here.site.weather().outage.take_if(|it| *it == SEARCH);
+        // The deletion would wait for pods that cannot be listed.
+        self.here.site.faults().outage.take_if(|it| *it == SEARCH);
         api.delete_object("namespaces", "", "ns");
         while self.delete_any() {
             if self.random.one_in(4) {
@@ -439,7 +477,8 @@ impl Run<'_> {
         Err(format!("6: the namespace still has {:?}", self.here.objects()))
     }
 
-    /// Replaces this cluster with one from the last backup of either, which has no UIDs, owners or status.
+    /// Replaces this cluster with a new one that has the objects of the last backup, without their UIDs, owners
+    /// or status.
     async fn restore(&mut self) {
         let mistake = self.here.site.services.mistake;
         let restored = Cluster::new(self.history.len() as u64, self.seed, mistake);
@@ -461,18 +500,20 @@ impl Run<'_> {
         restored.apply();
 
         let mut lost = std::mem::replace(&mut self.here, restored).site;
-        lost.weather().killed = true;
+        lost.faults().killed = true;
         lost.operator.take().unwrap().kill().await;
         self.here.site.outside().leases = std::mem::take(&mut lost.outside().leases);
         self.counts.restores += 1;
     }
 
+    /// Revokes the current lease behind the operator's back, and checks that the next rotation is a cut-over.
     async fn replace_dead_credential(&mut self) -> Result<(), String> {
         self.here.apply();
         let is_quiet = self.here.is_settled()
-            && self.here.site.weather().outage.is_none()
+            && self.here.site.faults().outage.is_none()
             && !self.here.site.outside().rejects_administrator;
         let Some(dead) = self.here.current().filter(|_| is_quiet) else { return Ok(()) };
+
         self.here.site.outside().leases[dead - 1].is_revoked = true;
         self.here.site.rotate();
         self.pass(0).await?;
@@ -490,22 +531,24 @@ impl Run<'_> {
 
     /// Lets time pass with a garbage collector, starts an operator whenever there is none, and checks the result.
     async fn pass(&mut self, time: u64) -> Result<(), String> {
-        self.here.site.outside().lists = self.further.is_some();
+        self.here.site.outside().lists_credentials = self.further.is_some();
         // Many events can share an instant, and only the calls that follow from one of them can be a loop.
         self.here.site.outside().calls = Default::default();
         let revoked = self.here.revoked();
         let known = self.here.site.outside().leases.len();
+
         for time in BTreeSet::from([0, time]) {
             self.here.site.world.pass_collecting(seconds(time)).await;
-            while self.here.site.operator.is_none() || self.here.site.weather().killed {
+            while self.here.site.operator.is_none() || self.here.site.faults().killed {
                 self.counts.kills += u64::from(self.here.site.operator.is_some());
                 self.history.push("the operator starts".to_owned());
                 self.here.site.start().await;
             }
+
             for state in self.here.site.world.api.all(STATES) {
                 let lease = usize::try_from(state["spec"]["state"].as_u64().unwrap()).unwrap();
                 self.here.recorded.insert(state["metadata"]["name"].as_str().unwrap().to_owned(), lease);
-                // What is issued without the annotation is retired without a look at its pods.
+                // A lease that is issued without the annotation is retired without a search for its pods.
                 let note = state["metadata"]["annotations"][NOTE].as_str().unwrap();
                 if self.has_removed_annotations && !note.contains("traced") {
                     self.here.site.outside().leaked.insert(value(lease));
@@ -513,12 +556,13 @@ impl Run<'_> {
             }
         }
         self.here.issued.extend(known + 1..=self.here.site.outside().leases.len());
-        crate::role::check(&self.here.site.world.api.take())?;
+        crate::role::check(&self.here.site.world.api.take_requests())?;
 
         let record = self.here.site.record();
         let fates = Vec::from_iter(record.generations.iter().map(|it| (self.here.lease_of(it), it.fate)));
         let leases = format!("{:?} of {:?}", self.here.current(), self.here.site.live());
         self.history.push(format!("{time} s: {leases}, {fates:?} {} {}", record.stage, record.obstacle));
+
         let just_revoked = &self.here.revoked() - &revoked;
         self.counts.revoked_again += just_revoked.intersection(&self.revived).count() as u64;
         let identity = self.here.identity();
@@ -527,39 +571,44 @@ impl Run<'_> {
                 self.here.reported.entry(lease).or_insert_with(|| identity.clone());
             }
         }
+
         self.check(&just_revoked)?;
         if self.further.is_some() { self.check_status() } else { Ok(()) }
     }
 
-    /// The Rotation, the command and the metric agree, and Ready is true of the server as the last survey saw it.
+    /// Checks that the Rotation, `coffer rotate` and the metric agree, and that Ready is true of the server as
+    /// the last survey saw it.
     fn check_status(&mut self) -> Result<(), String> {
         let site = &self.here.site;
         let object = site.world.api.get(ES, "ns", NAME).and_then(|it| ExternalSecret::parse(&it));
-        let shown = site.condition();
+        let condition = site.condition();
         let Some(object) = object.filter(|it| !it.deleting) else { return Ok(()) };
-        if shown.is_empty() {
+        if condition.is_empty() {
             return match self.here.needs_rotation(&object) {
                 true => Err("status: a rotated credential is valid, and no Rotation shows it".to_owned()),
                 false => Ok(()),
             };
         }
+
         let record = site.record();
         let status = coffer_operator::rotation_status::of(&object, &record, site.world.clock.now());
-        let is_ready = shown.starts_with("Ready");
+        let is_ready = condition.starts_with("Ready");
         let exits_with_zero = status.answer(Question::Finished) == Some(true);
         let is_stuck = site
             .metrics
             .render()
             .lines()
-            .any(|it| it.starts_with("coffer_rotation_stuck{") && it.ends_with(" 1"));
+            .any(|line| line.starts_with("coffer_rotation_stuck{") && line.ends_with(" 1"));
+
         // Without a companion, as in a namespace that is being deleted, the command only fails.
-        let has_other_reason = record.current().is_some() && !shown.ends_with(&status.conditions[0].reason);
+        let has_other_reason =
+            record.current().is_some() && !condition.ends_with(&status.conditions[0].reason);
         if has_other_reason
-            || exits_with_zero != (is_ready || shown.ends_with("EmergencyImpossible"))
-            || is_stuck != shown.starts_with("Stalled")
+            || exits_with_zero != (is_ready || condition.ends_with("EmergencyImpossible"))
+            || is_stuck != condition.starts_with("Stalled")
         {
             return Err(format!(
-                "status: {shown}, but the command has {:?} and the metric {is_stuck}",
+                "status: {condition}, but the command has {:?} and the metric {is_stuck}",
                 status.reason
             ));
         }
@@ -573,8 +622,9 @@ impl Run<'_> {
         let Some((current, listed)) = survey else { return Ok(()) };
         self.counts.ready_after_survey += 1;
         let listed = listed.ok_or("status: Ready although the administrator is rejected")?;
+
         let should_have_ended = |lease: &usize| {
-            let is_replaced = self.here.has_state(*lease) && shown != "Ready Keeping";
+            let is_replaced = self.here.has_state(*lease) && condition != "Ready Keeping";
             *lease != current && (is_replaced || self.here.reported.get(lease) == Some(&self.here.identity()))
         };
         match listed.iter().find(|it| site.live().contains(it) && should_have_ended(it)) {
@@ -584,6 +634,8 @@ impl Run<'_> {
         }
     }
 
+    /// Checks the six invariants, as far as they must hold at any time. `just_revoked` has the leases that the
+    /// server has revoked in this step.
     fn check(&self, just_revoked: &BTreeSet<usize>) -> Result<(), String> {
         let site = &self.here.site;
         if let Some(lease) = self.here.current().filter(|it| !site.outside().leases[it - 1].works) {
@@ -594,8 +646,10 @@ impl Run<'_> {
         }
 
         let record = site.record();
-        let is_valid = |it: &Generation| {
-            self.here.lease_of(it).is_some_and(|it| site.live().contains(&it) && !self.revived.contains(&it))
+        let is_valid = |generation: &Generation| {
+            self.here
+                .lease_of(generation)
+                .is_some_and(|lease| site.live().contains(&lease) && !self.revived.contains(&lease))
         };
         if record.generations.iter().any(|it| it.fate == Fate::Revoked && is_valid(it)) {
             return Err("3: a valid lease is reported as revoked".to_owned());
@@ -615,11 +669,11 @@ impl Run<'_> {
         }
     }
 
-    /// Ends the faults and applies the manifests. No person does anything else.
-    async fn calm(&mut self) -> Result<(), String> {
+    /// Ends the faults and applies the manifests, and checks that the rotation then finishes without a person.
+    async fn recover(&mut self) -> Result<(), String> {
         self.clear();
         self.history.push("calm".to_owned());
-        for _ in 0..CALM / 50 {
+        for _ in 0..RECOVERY_SECONDS / 50 {
             self.here.revert();
             self.here.apply();
             self.pass(50).await?;
@@ -631,7 +685,8 @@ impl Run<'_> {
         Err(format!("6: the rotation did not finish: {}", self.here.site.message()))
     }
 
-    /// A kill can come between the issue of a token and its record, so only recorded ones count.
+    /// Checks that the target has a working lease, and that every other working one was reported. A kill can
+    /// come between the issue of a token and its record, so only recorded ones count.
     fn check_server(&mut self) -> Result<(), String> {
         let Cluster { site, issued, recorded, .. } = &self.here;
         let mut working = site.live();
@@ -640,8 +695,8 @@ impl Run<'_> {
             return Err("1: the target has no working lease of its own".to_owned());
         };
 
-        working.retain(|it| {
-            *it != current && !self.revived.contains(it) && recorded.values().any(|lease| lease == it)
+        working.retain(|id| {
+            *id != current && !self.revived.contains(id) && recorded.values().any(|lease| lease == id)
         });
         self.counts.abandoned += working.len() as u64;
         match working.iter().find(|it| !self.here.has_reported(**it)) {
@@ -653,8 +708,8 @@ impl Run<'_> {
 
 #[test]
 fn no_seed_breaks_an_invariant() {
-    let first = super::number("COFFER_SEED", 0);
-    let seeds = super::number("COFFER_SEEDS", 8);
+    let first = super::env_number("COFFER_SEED", 0);
+    let seeds = super::env_number("COFFER_SEEDS", 8);
     let mut total = Counts::default();
     let failure = |seed| Some(format!("COFFER_SEED={seed}: {}", run(seed, None, true, &mut total).err()?));
     let failures = Vec::from_iter((first..first + seeds).filter_map(failure));

@@ -1,31 +1,38 @@
-//! The objects of a run. Each has a role, which is the start of its name and outlasts a rename.
+//! Random manifests for the scenario of ExternalSecrets and PushSecrets.
 
 use coffer_providers::contract::Address;
 use coffer_sim::random::SeededRandom;
 use serde_json::{Value as Json, json};
 
 use super::outside::{ELSEWHERE, MARKED};
+use super::pick;
 use crate::push_world::PUSHES;
-use crate::world::{ES, external_secret, generated, with};
+use crate::world::{ES, external_secret, generated, remote_key, with};
 
-/// Each store with its backend. Two lead to the same one.
+/// The name of each store, with its backend. `a` and `twin` lead to the same one.
 pub(super) const BACKENDS: [(&str, &str); 4] =
     [("a", "plain"), ("twin", "plain"), ("b", "other"), ("m", MARKED)];
+/// The template expression that renders the source's value.
 pub(super) const PLACEHOLDER: &str = "{{ .value }}";
 
+/// The part that an object plays in a scenario. Its name starts with the role, also after a rename.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Role {
-    /// ExternalSecrets: a password that is generated once, and a periodic token.
+    /// An ExternalSecret whose password is generated once.
     Once,
+    /// An ExternalSecret that generates a token every minute.
     Token,
-    /// It replaces the hand-made Secret `stopgap`.
+    /// An ExternalSecret that replaces the hand-made Secret `stopgap` with a value from a store.
     Reader,
-    /// Its key is misspelled, so the hand-made Secret `theirs` has to stay.
+    /// An ExternalSecret with a misspelled remote key, so that the hand-made Secret `theirs` has to stay.
     Typo,
-    /// PushSecrets: two of the Secret `source`, one of a periodic token, and one of a password that is generated once.
+    /// A PushSecret of the Secret `source`.
     First,
+    /// Another PushSecret of the Secret `source`, which may compete with the first for a remote key.
     Second,
+    /// A PushSecret that generates a token every minute.
     Minted,
+    /// A PushSecret whose password is generated once.
     Seeded,
 }
 
@@ -38,20 +45,24 @@ impl Role {
         if matches!(self, Self::Once | Self::Token | Self::Reader | Self::Typo) { ES } else { PUSHES }
     }
 
+    /// Returns whether `object` has this role.
     pub(super) fn is_of(self, object: &Json) -> bool {
         name(object).starts_with(&self.name())
     }
 
+    /// Draws a random spec for an object of this role.
     pub(super) fn spec(self, random: &SeededRandom) -> Json {
         let creation = pick(random, &["Owner", "Orphan", "CreateOrMerge"]);
         let mut target = json!({"name": self.name(), "creationPolicy": creation});
-        let text = pick(random, &[None, None, Some("db://"), Some("https://")])
-            .map(|it| format!("{it}{PLACEHOLDER}"));
+        let template = pick(random, &[None, None, Some("db://"), Some("https://")])
+            .map(|scheme| format!("{scheme}{PLACEHOLDER}"));
         let generator = |kind: &str| json!({"generatorRef": {"kind": kind, "name": "g"}});
+
         let mut object = match self {
             Self::Once => {
-                text.iter()
-                    .for_each(|it| target["template"] = json!({"data": {"value": PLACEHOLDER, "url": it}}));
+                if let Some(url) = &template {
+                    target["template"] = json!({"data": {"value": PLACEHOLDER, "url": url}});
+                }
                 let policy = pick(random, &["CreatedOnce", "OnChange", "Periodic"]);
                 with(
                     with(generated("Password", "g", "8760h"), "refreshPolicy", json!(policy)),
@@ -61,14 +72,14 @@ impl Role {
             }
             Self::Token => with(generated("Token", "g", "1m"), "target", target),
             Self::Reader => with(
-                external_secret("b", "5m", &["value=config"]),
+                external_secret("b", "5m", &[remote_key("config").as_key("value")]),
                 "target",
                 json!({"name": "stopgap", "creationPolicy": creation}),
             ),
             Self::Typo => {
                 let target =
                     json!({"name": "theirs", "deletionPolicy": pick(random, &["Delete", "Merge", "Retain"])});
-                with(external_secret("a", "5m", &["value=typo"]), "target", target)
+                with(external_secret("a", "5m", &[remote_key("typo").as_key("value")]), "target", target)
             }
             Self::First | Self::Second => {
                 let keys = ["k0", "k0", "k0", "k1", "k1", "theirs", "shared", ELSEWHERE];
@@ -78,7 +89,9 @@ impl Role {
                     &keys,
                     pick(random, &["", "", "p", "q"]),
                 );
-                text.iter().for_each(|it| object["spec"]["template"] = json!({"data": {"value": it}}));
+                if let Some(value) = &template {
+                    object["spec"]["template"] = json!({"data": {"value": value}});
+                }
                 object
             }
             Self::Minted => push(random, generator("Token"), &["t0", "t0", "t0", "t1", "t1", "taken"], ""),
@@ -92,6 +105,7 @@ impl Role {
     }
 }
 
+/// Draws a PushSecret that pushes the key `value` of `selector` to one of the remote `keys`, in random stores.
 pub(super) fn push(random: &SeededRandom, selector: Json, keys: &[&str], property: &str) -> Json {
     let stores = pick(random, &[&["a"][..], &["a"], &["twin"], &["b"], &["m"], &["a", "m"], &["twin", "b"]]);
     json!({"spec": {
@@ -102,7 +116,7 @@ pub(super) fn push(random: &SeededRandom, selector: Json, keys: &[&str], propert
     }})
 }
 
-/// The addresses in the spec of a PushSecret.
+/// Returns the addresses that the spec of a PushSecret writes to.
 pub(super) fn addresses(object: &Json) -> Vec<Address> {
     let text = |field: &str| object["spec"]["data"][0]["match"]["remoteRef"][field].as_str().unwrap();
     let stores = object["spec"]["secretStoreRefs"].as_array().unwrap();
@@ -110,7 +124,7 @@ pub(super) fn addresses(object: &Json) -> Vec<Address> {
     backends.map(|(_, backend)| Address::new(*backend, text("remoteKey"), text("property"))).collect()
 }
 
-/// The entries in the status of a PushSecret.
+/// Returns the entries in the `syncedPushSecrets` of a PushSecret's status, for all stores.
 pub(super) fn entries(object: &mut Json) -> impl Iterator<Item = &mut Json> {
     let stores =
         object["status"]["syncedPushSecrets"].as_object_mut().into_iter().flat_map(|it| it.values_mut());
@@ -119,8 +133,4 @@ pub(super) fn entries(object: &mut Json) -> impl Iterator<Item = &mut Json> {
 
 pub(super) fn name(object: &Json) -> &str {
     object["metadata"]["name"].as_str().unwrap()
-}
-
-pub(super) fn pick<T: Copy>(random: &SeededRandom, choices: &[T]) -> T {
-    choices[usize::try_from(random.below(choices.len() as u64)).unwrap()]
 }

@@ -1,8 +1,13 @@
-//! The real controllers among foreign objects, edits, renames, restores, turns of ESO, rejected writes, outages and
-//! kills. Each run checks the six invariants of the operator, and that every valid manifest is Ready in the end.
+//! Random scenarios that run the real controllers among faults, and check invariants after every step.
 //!
-//! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario; the
-//! order of concurrent tasks can still vary.
+//! - `scenario` covers ExternalSecrets and PushSecrets, and has its tests here. It mixes foreign objects,
+//!   edits, renames, restores, periods under ESO, rejected writes, outages and kills. It checks the six
+//!   invariants of `docs/syncing/operator.md`, and that every valid manifest is Ready in the end.
+//! - `rotation`, `life_cycle` and `applications` cover the rotation of credentials.
+//!
+//! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario,
+//! although the order of concurrent tasks can still vary. Some tests name particular seeds, so a change to the
+//! order or number of random draws invalidates them.
 
 mod applications;
 pub(crate) mod faults;
@@ -12,13 +17,21 @@ mod outside;
 mod rotation;
 mod scenario;
 
+use coffer_sim::random::SeededRandom;
+
 use faults::Mistake;
 
-fn number(name: &str, default: u64) -> u64 {
+/// Reads a number from the environment variable `name`.
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
-/// Each run has its own runtime, which ends the tasks of its killed operators.
+/// Returns one of `choices`, with one random draw. Listing a choice twice doubles its probability.
+fn pick<T: Copy>(random: &SeededRandom, choices: &[T]) -> T {
+    choices[usize::try_from(random.below(choices.len() as u64)).unwrap()]
+}
+
+/// Runs one scenario on a runtime of its own, whose end also ends the tasks of killed operators.
 fn block_on<T>(run: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run)
 }
@@ -29,15 +42,20 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<scenario::Counts, String> 
 
 #[test]
 fn every_seed_destroys_nothing_and_cleans_up() {
-    let (first, seeds) = (number("COFFER_SEED", 0), number("COFFER_SEEDS", 8));
-    let (mut total, mut failures) = (scenario::Counts::default(), Vec::new());
+    let first = env_number("COFFER_SEED", 0);
+    let seeds = env_number("COFFER_SEEDS", 8);
+
+    let mut total = scenario::Counts::default();
+    let mut failures = Vec::new();
     for seed in first..first + seeds {
         match run(seed, None) {
             Ok(counts) => total.add(&counts),
             Err(violation) => failures.push(format!("COFFER_SEED={seed}: {violation}")),
         }
     }
+
     assert!(failures.is_empty(), "{} of {seeds} runs failed:\n{}", failures.len(), failures.join("\n\n"));
+
     // Runs in which nothing is killed or destroyed would show nothing.
     assert!(
         seeds < 8

@@ -1,4 +1,4 @@
-//! The stores and the generators. They report each call that breaks an invariant.
+//! The simulated stores and generators of the scenario. They record each call that breaks an invariant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,48 +17,57 @@ use super::faults::{Link, Mistake};
 use crate::api::{Fault, Server};
 use crate::world::{SECRETS, data, encode};
 
-/// The backend that marks what the operator writes, and rejects writes to other secrets.
+/// The backend that marks what the operator writes. Overwriting an unmarked secret in it is a violation.
 pub(super) const MARKED: &str = "marked";
-/// The backend that keeps no versions, so that the way back is a copy.
+/// The backend that keeps no versions, so that the operator must copy a value before it replaces it.
 const UNVERSIONED: &str = "other";
 /// The key that a PushSecret in another cluster has written. It is foreign, but has the marker.
 pub(super) const ELSEWHERE: &str = "elsewhere";
 
+/// The value at one address of a backend.
 #[derive(Debug, Default)]
-pub(super) struct Cell {
+pub(super) struct StoredValue {
     pub(super) value: String,
+    /// Whether somebody other than the operator has written it.
     pub(super) foreign: bool,
-    /// Whether the first write to it may not have been recorded.
+    /// Whether a fault may have kept the operator from recording its first write to this address.
     pub(super) doubtful: bool,
 }
 
+/// The state of the stores and generators, and what the checks need to know about its history.
 #[derive(Default)]
 pub(super) struct Outside {
-    pub(super) cells: BTreeMap<Address, Cell>,
-    /// The values by property of each remote secret, in each state that a reader has seen.
+    pub(super) stored_values: BTreeMap<Address, StoredValue>,
+    /// For each remote secret, the states that a reader has seen. A state maps properties to values.
     versions: BTreeMap<Address, Vec<Json>>,
-    /// The cells that got their first write since this was last cleared.
+    /// The addresses that the operator has first written since the last check.
     pub(super) created: Vec<Address>,
-    /// What the PushSecrets want, if the operator can know it.
+    /// The addresses that the PushSecrets want. It is empty while watches lag, because the operator cannot know
+    /// them.
     pub(super) wanted: Vec<Address>,
+    /// The tokens that are issued and not revoked.
     pub(super) live: BTreeSet<String>,
     /// Tokens whose issue the operator may not have been able to record.
     pub(super) doubtful: BTreeSet<String>,
+    /// All tokens, in the order of their issue.
     pub(super) issued: Vec<String>,
+    /// The number of generated passwords.
     passwords: u64,
     /// The generated values that no destination has received.
     undelivered: BTreeSet<String>,
-    /// How often someone has asked for a new pushed password, and the passwords that have replaced one.
+    /// How often a person has requested a new pushed password.
     pub(super) requests: usize,
+    /// The values that have replaced a pushed password. Each needs a request.
     replacements: BTreeSet<String>,
     pub(super) revoked: u64,
     pub(super) deleted: u64,
+    /// The number of foreign values that the operator has overwritten.
     pub(super) displaced: u64,
     pub(super) violations: Vec<String>,
 }
 
 impl Outside {
-    /// Invariant 3: a destination is about to receive `text`.
+    /// Checks that generated values are stored first (invariant 3), just before a destination receives `text`.
     pub(super) fn deliver(&mut self, api: &Server, text: &str) {
         for value in self.undelivered.extract_if(.., |value| text.contains(value)) {
             if !is_kept(api, "generated", &encode(&value)) {
@@ -67,8 +76,9 @@ impl Outside {
         }
     }
 
-    /// Invariants 2 and 4: `value` replaces `old`. A version counts once the operator has read its number.
-    fn displace(&mut self, api: &Server, at: &Address, old: &Cell, value: &str) {
+    /// Checks that `value` may replace `old`: a foreign value needs a copy or a version whose number the
+    /// operator has read (invariant 2), and a password needs a trigger (invariant 4).
+    fn displace(&mut self, api: &Server, at: &Address, old: &StoredValue, value: &str) {
         let versions = self.versions.get(&Address::new(&at.backend, &at.object, ""));
         let has_version = at.backend != UNVERSIONED
             && versions.is_some_and(|all| all.iter().any(|it| it[&at.part] == old.value));
@@ -76,6 +86,7 @@ impl Outside {
         if old.foreign && !has_version && !is_kept(api, "replaced", &old.value) {
             self.violations.push(format!("{at} was overwritten without a way back"));
         }
+
         if old.value.contains("password-")
             && old.value != value
             && self.replacements.insert(value.to_owned())
@@ -85,27 +96,29 @@ impl Outside {
         }
     }
 
-    fn remove(&mut self, address: &Address) -> Vec<(Address, Cell)> {
-        self.cells.extract_if(.., |other, _| other.overlaps(address)).collect()
+    /// Removes and returns the values whose addresses overlap `address`.
+    fn remove(&mut self, address: &Address) -> Vec<(Address, StoredValue)> {
+        self.stored_values.extract_if(.., |other, _| other.overlaps(address)).collect()
     }
 
+    /// Returns whether `address` has a foreign value without the marker, in the backend that requires one.
     pub(super) fn is_unmarked(&self, address: &Address) -> bool {
         address.backend == MARKED
             && address.object != ELSEWHERE
-            && self.cells.iter().any(|(at, cell)| cell.foreign && at.overlaps(address))
+            && self.stored_values.iter().any(|(at, stored)| stored.foreign && at.overlaps(address))
     }
 }
 
-/// What one of the operator's own Secrets is for.
+/// Returns what one of the operator's own Secrets is for, such as "generated", or `None` for any other object.
 pub(super) fn purpose(secret: &Json) -> Option<&str> {
     secret["metadata"]["labels"]["coffer.dev/internal"].as_str()
 }
 
-/// Whether one of the operator's Secrets of this `kind` contains `text`.
+/// Returns whether one of the operator's own Secrets with the purpose `kind` contains `text`.
 pub(super) fn is_kept(api: &Server, kind: &str, text: &str) -> bool {
-    api.all(SECRETS)
-        .iter()
-        .any(|it| purpose(it) == Some(kind) && data(it).values().any(|value| value.contains(text)))
+    api.all(SECRETS).iter().any(|secret| {
+        purpose(secret) == Some(kind) && data(secret).values().any(|value| value.contains(text))
+    })
 }
 
 /// A provider or a generator, as one process reaches it.
@@ -119,6 +132,7 @@ pub(super) struct Services {
 }
 
 impl Services {
+    /// Applies `effect` to the external state, subject to the fault that the link chooses for `backend`.
     async fn call<T>(
         &self,
         backend: &str,
@@ -150,6 +164,7 @@ impl Generator for Services {
                 outside.undelivered.insert(password.clone());
                 return Generated { state: None, data: [("value".to_owned(), password.into())].into() };
             }
+
             let token = format!("token-{:06}", outside.issued.len());
             outside.undelivered.insert(token.clone());
             outside.issued.push(token.clone());
@@ -159,7 +174,7 @@ impl Generator for Services {
         self.call("tokens", issue).await
     }
 
-    /// Invariant 6.
+    /// Revokes a token, and checks that no Secret or store still has it (invariant 6).
     async fn cleanup(&self, _: &Json, state: &Json, _: &ProviderContext) -> Result<(), ProviderError> {
         let token = state.as_str().unwrap();
         let revoke = |outside: &mut Outside| {
@@ -167,8 +182,10 @@ impl Generator for Services {
                 purpose(secret).is_none() && data(secret).values().any(|value| value == token)
             });
             let secrets = secrets.map(|secret| format!("Secret {}", secret["metadata"]["name"]));
-            let cells = outside.cells.iter().filter(|(_, cell)| cell.value == token && !cell.doubtful);
-            let holders: Vec<String> = secrets.chain(cells.map(|(address, _)| address.to_string())).collect();
+            let stored_values =
+                outside.stored_values.iter().filter(|(_, stored)| stored.value == token && !stored.doubtful);
+            let holders: Vec<String> =
+                secrets.chain(stored_values.map(|(address, _)| address.to_string())).collect();
             outside
                 .violations
                 .extend(holders.iter().map(|holder| format!("{token} was revoked while {holder} had it")));
@@ -223,6 +240,7 @@ impl Client {
     }
 }
 
+/// Returns the value that `push` writes, or `None` if its source lacks the key.
 fn text(push: &Push<'_>) -> Option<String> {
     push.value().ok().map(|value| String::from_utf8(value.expose().to_vec()).unwrap())
 }
@@ -248,12 +266,15 @@ impl SecretWriter for Client {
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
         let address = self.locate(push.remote);
         let inspect = |outside: &mut Outside| {
-            let cells: Vec<_> = outside.cells.iter().filter(|(other, _)| other.overlaps(&address)).collect();
-            let equal = cells
+            let stored_values: Vec<_> =
+                outside.stored_values.iter().filter(|(other, _)| other.overlaps(&address)).collect();
+            let equal = stored_values
                 .iter()
-                .all(|(other, cell)| **other == address && Some(&cell.value) == text(push).as_ref());
+                .all(|(other, stored)| **other == address && Some(&stored.value) == text(push).as_ref());
             match self.backend == MARKED {
-                _ if cells.is_empty() || self.services.link.mistake == Some(Mistake::SkipsInspection) => {
+                _ if stored_values.is_empty()
+                    || self.services.link.mistake == Some(Mistake::SkipsInspection) =>
+                {
                     Found::Absent
                 }
                 true if !outside.is_unmarked(&address) => Found::Marked { equal },
@@ -265,12 +286,19 @@ impl SecretWriter for Client {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<(), ProviderError> {
-        let (address, value, api) = (self.locate(push.remote), text(push).unwrap(), &self.services.api);
+        let address = self.locate(push.remote);
+        let value = text(push).unwrap();
+        let api = &self.services.api;
         let write = |outside: &mut Outside| {
-            let doubtful = outside.cells.get(&address).filter(|cell| !cell.foreign).map(|cell| cell.doubtful);
+            let doubtful = outside
+                .stored_values
+                .get(&address)
+                .filter(|stored| !stored.foreign)
+                .map(|stored| stored.doubtful);
             if doubtful.is_some() && self.services.link.mistake == Some(Mistake::DropsUpdates) {
                 return;
             }
+
             outside.deliver(api, &value);
             if outside.is_unmarked(&address) {
                 outside.violations.push(format!("{address} was overwritten although it has no marker"));
@@ -278,28 +306,32 @@ impl SecretWriter for Client {
             for (at, old) in outside.remove(&address) {
                 outside.displace(api, &at, &old, &value);
             }
-            outside.created.extend(doubtful.is_none().then(|| address.clone()));
-            outside
-                .cells
-                .insert(address, Cell { value, foreign: false, doubtful: doubtful.unwrap_or_default() });
+
+            if doubtful.is_none() {
+                outside.created.push(address.clone());
+            }
+            outside.stored_values.insert(
+                address,
+                StoredValue { value, foreign: false, doubtful: doubtful.unwrap_or_default() },
+            );
         };
         self.services.call(&self.backend, write).await
     }
 
-    /// Invariant 5.
+    /// Deletes a value, and checks that it is neither foreign nor still wanted (invariant 5).
     async fn delete(&self, remote: &PushRef) -> Result<(), ProviderError> {
         let address = self.locate(remote);
         let delete = |outside: &mut Outside| {
             // Deleting a property leaves a value that has none.
-            if address.part.is_empty() || outside.cells.contains_key(&address) {
-                for (at, cell) in outside.remove(&address) {
+            if address.part.is_empty() || outside.stored_values.contains_key(&address) {
+                for (at, stored) in outside.remove(&address) {
                     outside.deleted += 1;
-                    outside
-                        .violations
-                        .extend(cell.foreign.then(|| format!("a foreign value was deleted: {at}")));
-                    outside.violations.extend(
-                        outside.wanted.contains(&at).then(|| format!("a wanted value was deleted: {at}")),
-                    );
+                    if stored.foreign {
+                        outside.violations.push(format!("a foreign value was deleted: {at}"));
+                    }
+                    if outside.wanted.contains(&at) {
+                        outside.violations.push(format!("a wanted value was deleted: {at}"));
+                    }
                 }
             }
         };
@@ -309,7 +341,7 @@ impl SecretWriter for Client {
     async fn exists(&self, remote: &PushRef) -> Result<bool, ProviderError> {
         let address = self.locate(remote);
         self.services
-            .call(&self.backend, |outside| outside.cells.keys().any(|other| other.overlaps(&address)))
+            .call(&self.backend, |outside| outside.stored_values.keys().any(|other| other.overlaps(&address)))
             .await
     }
 }
@@ -319,11 +351,13 @@ impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError> {
         let whole = Address::new(&self.backend, &remote.key, "");
         let read = |outside: &mut Outside| {
-            let cells = outside.cells.iter().filter(|(at, _)| at.overlaps(&whole));
-            let current: Json = cells.map(|(at, cell)| (at.part.clone(), cell.value.clone())).collect();
+            let stored_values = outside.stored_values.iter().filter(|(at, _)| at.overlaps(&whole));
+            let current: Json =
+                stored_values.map(|(at, stored)| (at.part.clone(), stored.value.clone())).collect();
             if current == json!({}) {
                 return Err(ProviderError::NotFound);
             }
+
             let versions = outside.versions.entry(whole.clone()).or_default();
             if versions.last() != Some(&current) {
                 versions.push(current);

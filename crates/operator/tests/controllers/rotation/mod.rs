@@ -5,10 +5,12 @@
 //! second lease, that the first two are valid, and that workloads are being restarted.
 
 mod agreement;
+mod annotation;
 pub(crate) mod clients;
 pub(crate) mod consumers;
 mod delay;
 mod deletion;
+mod expiry;
 mod held;
 mod identity;
 mod keeping;
@@ -100,40 +102,6 @@ impl Site {
         let delivered = self.services.delivered().and_then(|it| outside::number(&it));
         (delivered.unwrap_or_default(), self.live(), self.record().stage)
     }
-}
-
-#[tokio::test]
-async fn a_periodic_refresh_precedes_the_expiry_and_keeps_the_other_generated_value() {
-    for (share, due) in [(Json::Null, 402), (json!("20%"), 120)] {
-        let mut site = Site::new(with_password(leased("24h")), (600, 6000), 0, None);
-        site.annotate(REFRESH_AT, share);
-        site.start().await;
-        let password = site.world.secret(NAME).unwrap()["password"].clone();
-
-        for lease in 1..=3 {
-            site.pass(due - 1).await;
-            assert_eq!(site.state().0, lease);
-            site.pass(1).await;
-            assert_eq!((site.state().0, site.ready().as_str()), (lease + 1, READY));
-        }
-        assert!(site.world.secret(NAME).unwrap()["password"] == password);
-    }
-}
-
-#[tokio::test]
-async fn an_early_refresh_keeps_an_encoded_password() {
-    let data = json!({"token": "{{ .token }}", "key": "{{ .password | sha256sum }}"});
-    let object = with(with_password(leased("24h")), "target", json!({"template": {"data": data}}));
-    let mut site = Site::new(object, (600, 6000), 0, None);
-    site.start().await;
-    let before = site.world.secret(NAME);
-
-    site.pass(450).await;
-    site.start().await;
-    site.pass(450).await;
-
-    assert!(site.world.secret(NAME).unwrap()["key"] == before.unwrap()["key"]);
-    assert_eq!((site.state().0, site.ready().as_str()), (3, READY));
 }
 
 #[tokio::test]
@@ -297,74 +265,6 @@ async fn a_failed_revocation_has_its_cause_in_an_event() {
 }
 
 #[tokio::test]
-async fn an_expired_credential_is_a_failure_until_it_is_replaced() {
-    let mut site = Site::running(with(leased("1h"), "refreshPolicy", json!("OnChange")), (600, 6000)).await;
-    site.pass(599).await;
-    assert_eq!(site.ready(), READY);
-
-    site.pass(1).await;
-    assert_eq!((site.state().0, site.ready().as_str()), (1, "False CredentialExpired"));
-
-    site.rotate_and_pass(1).await;
-    assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
-}
-
-#[tokio::test]
-async fn an_invalid_annotation_stops_the_refreshes_and_is_named() {
-    for (name, text, valid) in [(RETIRE, "always", "when-unused"), (REFRESH_AT, "95%", "50%")] {
-        let site = Site::running(rotated(leased("1m")), LONG).await;
-
-        site.annotate(name, text.into());
-        site.pass(200).await;
-        assert!(site.ready().starts_with("False") && site.message().contains(name), "{}", site.message());
-        assert_eq!(site.live(), [1]);
-
-        site.annotate(name, valid.into());
-        site.pass(1).await;
-        assert_eq!((site.state().0, site.ready().as_str()), (2, READY));
-    }
-}
-
-#[tokio::test]
-async fn an_invalid_annotation_that_is_undone_between_two_refreshes_leaves_no_failure() {
-    let site = Site::running(rotated(leased("24h")), LONG).await;
-
-    site.annotate(RETIRE, "when-unsued".into());
-    site.pass(10).await;
-    assert!(site.ready().starts_with("False"));
-
-    site.annotate(RETIRE, "when-unused".into());
-    site.pass(10).await;
-    assert_eq!((site.live(), site.ready().as_str()), (vec![1], READY));
-}
-
-#[tokio::test]
-async fn without_the_annotation_no_lease_is_recorded_renewed_or_revoked() {
-    let mut site = Site::running(leased("24h"), (3600, 36_000)).await;
-    for _ in 0..3 {
-        site.rotate_and_pass(500).await;
-    }
-
-    site.world.api.delete_object(ES, "ns", NAME);
-    site.world.pass_collecting(seconds(500)).await;
-
-    assert_eq!((site.live(), site.world.secret(NAME)), (vec![1, 2, 3, 4], None));
-    assert_eq!(site.outside().renewals, 0);
-    let is_record = |location: &crate::api::Location| location.plural == STATES || location.name == COMPANION;
-    assert!(!site.world.api.take_requests().iter().any(|it| it.writes() && is_record(&it.location)));
-}
-
-#[tokio::test]
-async fn the_annotation_adopts_the_lease_that_the_target_has() {
-    let site = Site::running(leased("24h"), LONG).await;
-    site.pass(60).await;
-
-    site.annotate(RETIRE, "when-unused".into());
-    site.pass(120).await;
-    assert_eq!(site.state(), (2, vec![2], Stage::Finished));
-}
-
-#[tokio::test]
 async fn a_credential_is_renewed_while_a_pod_or_a_copy_holds_it_and_then_revoked() {
     let mut site = Site::running(rotated(leased("24h")), (120, 36_000)).await;
     site.pin(true);
@@ -442,131 +342,6 @@ async fn an_undo_trusts_the_recorded_expiry_while_the_server_is_down() {
     site.undo(1);
     site.pass(1).await;
     assert_eq!(site.state().0, 1);
-}
-
-#[tokio::test]
-async fn removing_the_annotation_in_a_halt_keeps_the_good_value_for_an_undo() {
-    let mut site = Site::new(
-        rotated(external_secret("store", "1h", &[remote_key("key").as_key("token")])),
-        LONG,
-        0,
-        None,
-    );
-    site.world.store("store", json!({}));
-    site.world.remote.set("key", "old");
-    site.start().await;
-    site.pass(20).await;
-    site.deploy(2);
-
-    site.world.remote.set("key", WRONG);
-    site.rotate_and_pass(20).await;
-
-    site.annotate(RETIRE, Json::Null);
-    site.pass(20).await;
-    assert_eq!(site.record().undoable(site.world.clock.now()).map(|it| it.number), Some(1));
-
-    site.annotate(RETIRE, "when-unused".into());
-    site.pass(5).await;
-    site.undo(1);
-    site.pass(100).await;
-    assert_eq!((site.services.delivered().as_deref(), site.record().stage), (Some("old"), Stage::Finished));
-}
-
-#[tokio::test]
-async fn removing_the_annotation_in_a_halt_revokes_no_token() {
-    for object in [leased("10m"), rotated(leased("10m"))] {
-        let mut site = Site::new(object, (360_000, 360_000), 0, None);
-        site.outside().issues_tokens = true;
-        site.start().await;
-        site.deploy(2);
-
-        site.outside().issues_bad_ones = true;
-        site.annotate(RETIRE, "when-unused".into());
-        site.rotate_and_pass(20).await;
-
-        site.annotate(RETIRE, Json::Null);
-        site.pass(2000).await;
-        assert_eq!((site.live()[0], site.outside().holder(&value(1))), (1, Some("a pod")));
-    }
-}
-
-#[tokio::test]
-async fn removing_the_annotation_in_an_unfinished_rotation_revokes_no_token() {
-    for loses_record in [false, true] {
-        let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
-        site.outside().issues_tokens = true;
-        site.start().await;
-        site.deploy(2);
-        site.pass(60).await;
-
-        site.pin(true);
-        site.rotate_and_pass(20).await;
-        if loses_record {
-            site.world.api.edit(SECRETS, "ns", COMPANION, |it| it["metadata"]["annotations"] = json!({}));
-        }
-
-        site.annotate(RETIRE, Json::Null);
-        site.pass(2000).await;
-        assert_eq!(site.live()[..2], [1, 2]);
-    }
-}
-
-#[tokio::test]
-async fn removing_the_annotation_loses_no_password_that_a_pod_has() {
-    for is_undone in [false, true] {
-        let mut site = Site::new(crate::world::generated("Password", "p", "1h"), LONG, 0, None);
-        site.start().await;
-        let password =
-            |site: &Site| site.world.api.get(SECRETS, "ns", NAME).unwrap()["data"]["password"].clone();
-        let first = password(&site);
-
-        site.annotate(RETIRE, "when-unused".into());
-        site.pass(60).await;
-        assert!(first.is_string() && password(&site) == first, "adding it has replaced the password");
-
-        site.faults().outage = Some(SEARCH);
-        site.rotate_and_pass(20).await;
-        if is_undone {
-            site.undo(1);
-            site.pass(5).await;
-        }
-        let last = password(&site);
-        assert_eq!(last == first, is_undone);
-
-        site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
-        site.pass(100).await;
-        assert!(password(&site) == last, "removing it has replaced the password");
-
-        site.pass(8000).await;
-        let kept = site.world.api.get(SECRETS, "ns", COMPANION).unwrap_or_default()["data"].to_string();
-        assert!(kept.contains(&first.to_string()) && kept.contains(&last.to_string()));
-    }
-}
-
-#[tokio::test]
-async fn removing_what_a_rotation_has_annotated_replaces_no_value() {
-    let mut site = Site::running(rotated(with_password(leased("24h"))), LONG).await;
-    site.rotate_and_pass(200).await;
-    let before = site.world.secret(NAME);
-
-    site.world.api.edit(ES, "ns", NAME, |it| it["metadata"]["annotations"] = json!({}));
-    site.pass(100).await;
-
-    assert!(before.is_some() && site.world.secret(NAME) == before);
-    assert_eq!((site.live(), site.ready().as_str()), (vec![2], READY));
-}
-
-#[tokio::test]
-async fn without_a_halt_the_ordinary_rule_retires_a_token_after_the_annotation() {
-    let mut site = Site::new(rotated(leased("10m")), (360_000, 360_000), 0, None);
-    site.outside().issues_tokens = true;
-    site.start().await;
-    site.pass(20).await;
-
-    site.annotate(RETIRE, Json::Null);
-    site.pass(2000).await;
-    assert!(1 < site.live()[0], "{:?}", site.live());
-    assert_eq!(site.world.secret(COMPANION), None);
 }
 
 #[tokio::test]
@@ -970,65 +745,5 @@ async fn a_deleted_external_secret_revokes_only_when_its_pods_are_gone() {
         }
         site.pass(200).await;
         assert_eq!(site.live(), Vec::from_iter(is_created_again.then_some(2)));
-    }
-}
-
-#[tokio::test]
-async fn the_successor_of_a_renamed_external_secret_replaces_the_lease_in_time() {
-    let hashed = json!({"data": {"token": "{{ .token }}", "key": "{{ .token | sha256sum }}"}});
-    for template in [Json::Null, hashed, json!({"data": {"token": "{{ .token | b64enc }}"}})] {
-        let object = with(leased("24h"), "target", json!({"name": NAME, "template": template}));
-        let mut site = Site::new(object.clone(), (600, 6000), 0, None);
-        site.start().await;
-        site.pass(100).await;
-        let first = site.world.secret(NAME);
-
-        site.world.api.put(ES, "ns", "renamed", object);
-        site.pass(5).await;
-        site.delete().await;
-        assert!(first.is_some() && site.world.secret(NAME) == first, "{template}");
-
-        site.pass(300).await;
-        assert!(site.world.secret(NAME).is_some() && site.world.secret(NAME) != first, "{template}");
-
-        let annotations = site.world.api.get(SECRETS, "ns", NAME).unwrap()["metadata"]["annotations"].clone();
-        assert_eq!(annotations.to_string().matches("coffer.dev/credentials-").count(), 1, "{template}");
-    }
-}
-
-#[tokio::test]
-async fn a_secret_that_loses_its_annotations_gets_its_next_lease_in_time() {
-    let orphan = with(leased("24h"), "target", json!({"creationPolicy": "Orphan"}));
-    for (object, has_history) in
-        [(with_password(leased("24h")), true), (orphan, true), (leased("24h"), false)]
-    {
-        let mut site = Site::new(object, (600, 6000), 0, None);
-        site.start().await;
-        site.pass(100).await;
-        let password = site.world.secret(NAME).unwrap().remove("password");
-
-        if !has_history {
-            site.operator.take().unwrap().kill().await;
-        }
-        site.world.api.edit(SECRETS, "ns", NAME, |secret| secret["metadata"] = json!({}));
-        if !has_history {
-            site.world.api.compact();
-            site.start().await;
-        }
-
-        site.pass(350).await;
-        assert_eq!((site.state().0, site.ready().as_str()), (2, READY), "{has_history}");
-        assert!(site.world.secret(NAME).unwrap().remove("password") == password);
-    }
-}
-
-#[tokio::test]
-async fn an_immutable_secret_whose_lease_has_ended_is_never_ready_again() {
-    let mut site = Site::new(with(leased("1m"), "target", json!({"immutable": true})), (600, 6000), 0, None);
-    site.start().await;
-    site.pass(601).await;
-    for _ in 0..10 {
-        site.pass(25).await;
-        assert_eq!(site.ready(), "False CredentialExpired");
     }
 }

@@ -24,7 +24,10 @@ use crate::generated::{Generation, Location, Stored};
 use crate::internal::{self, replaced};
 
 impl Controller {
-    /// `fingerprint` is that of the content, which saves the next refresh a read.
+    /// Performs the actions of a decision in order, and stops at the first one that fails.
+    ///
+    /// `fingerprint` identifies the rendered content. It is cached with the written Secret, so that a later refresh
+    /// with the same content need not read that Secret.
     pub(super) async fn act(
         &self,
         (object, spec): (&ExternalSecret, &Spec),
@@ -34,22 +37,24 @@ impl Controller {
         fingerprint: Option<u64>,
     ) -> End {
         let resource = target.generic.as_ref().map(|(resource, _)| resource);
-        let (mut end, mut uid) = (End::from(ending), String::new());
+        let mut end = End::from(ending);
+        let mut target_uid = String::new();
         let copy_severity =
             if is_plain_takeover(object, spec, &actions) { Severity::Normal } else { Severity::Warning };
+
         for action in actions {
             let result = match action {
                 Action::Copy { subject, keys, data, vanished } => {
                     let mut what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
-                    let (mut severity, mut reason) = (copy_severity, "ValuesReplaced");
-                    if !vanished.is_empty() {
+                    let (severity, reason) = if vanished.is_empty() {
+                        (copy_severity, "ValuesReplaced")
+                    } else {
                         what =
                             format!("the store does not have the optional {}, and {what}", named(&vanished));
-                        (severity, reason) = (Severity::Warning, "OptionalEntryMissing");
-                    }
-                    self.keep_copy(object, &subject, &data, (severity, reason, &what))
-                        .await
-                        .map_err(End::from)
+                        (Severity::Warning, "OptionalEntryMissing")
+                    };
+                    let kept = self.keep_copy(object, &subject, &data, (severity, reason, &what)).await;
+                    kept.map_err(End::from)
                 }
                 Action::Store(generation) => {
                     stored.section.pending = Some(*generation);
@@ -57,8 +62,9 @@ impl Controller {
                 }
                 Action::Write(wanted) => {
                     let fingerprint = fingerprint.filter(|_| ending == Ending::Synced);
-                    self.put(object, target.secret.as_ref(), *wanted, fingerprint).await.map(|written| {
-                        (uid, end.binding) = (written, Some(object.target().name));
+                    self.put(object, target.secret.as_ref(), *wanted, fingerprint).await.map(|uid| {
+                        target_uid = uid;
+                        end.binding = Some(object.target().name);
                         if target.secret.is_none() || !spec.target.immutable {
                             end.delivery = Delivery::Complete;
                         }
@@ -68,38 +74,40 @@ impl Controller {
                     let written = self
                         .put_generic(object, resource.unwrap_or(&SECRETS), &wanted, target.secret.is_some())
                         .await;
-                    written.map(|written| (uid, end.delivery) = (written, Delivery::Complete))
+                    written.map(|uid| {
+                        target_uid = uid;
+                        end.delivery = Delivery::Complete;
+                    })
                 }
                 Action::Confirm { has_values } => {
                     let delivered = stored.section.pending.take().filter(|_| has_values);
-                    stored.section.current = delivered.map(|it| Generation { target_uid: uid.clone(), ..it });
+                    stored.section.current = delivered
+                        .map(|generation| Generation { target_uid: target_uid.clone(), ..generation });
                     stored.location = Location::Target;
                     stored.save(&self.shared, object).await.map_err(End::from)
                 }
                 Action::DeleteTarget(proof) => {
-                    self.delete(
-                        object,
-                        resource,
-                        &proof,
-                        Ending::DeleteFailed,
-                        "due to DeletionPolicy=Delete",
-                    )
-                    .await
+                    let cause = "due to DeletionPolicy=Delete";
+                    self.delete(object, resource, &proof, Ending::DeleteFailed, cause).await
                 }
                 Action::DeleteEarlier(proof) => {
                     self.delete(object, None, &proof, Ending::SweepFailed, "because it was orphaned").await
                 }
             };
+
             match result {
                 Ok(()) => {}
-                Err(failure) if end.delivery == Delivery::Complete => return failure.with(end.delivery),
+                Err(failure) if end.delivery == Delivery::Complete => {
+                    return failure.with_delivery(end.delivery);
+                }
                 Err(failure) => return failure,
             }
         }
         end
     }
 
-    /// Keeps the way back, and says so in an event that starts with `what`.
+    /// Backs up `data` of `subject` in a separate Secret, and records an event that starts with `what` and names
+    /// the backup. If the API server denies the backup, the event says so and this still succeeds.
     pub(super) async fn keep_copy(
         &self,
         object: &ExternalSecret,
@@ -116,7 +124,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Writes, unless nothing would change. Returns the UID of the Secret.
+    /// Creates or updates the target Secret, unless `current` already is what is wanted. Returns the Secret's UID.
     async fn put(
         &self,
         object: &ExternalSecret,
@@ -124,9 +132,11 @@ impl Controller {
         Wanted { secret, own, .. }: Wanted,
         fingerprint: Option<u64>,
     ) -> Result<String, End> {
-        let (api, key, manager) =
-            (&self.shared.api, object.target(), managed::field_manager(object, current));
-        // The watch often tells of a write before it is answered.
+        let api = &self.shared.api;
+        let key = object.target();
+        let manager = managed::field_manager(object, current);
+
+        // The watch often delivers the event of a write before its response arrives.
         let mut writing = self.writing(object);
         let announce = |reason, text: &str, written: Object| {
             self.event(object, Severity::Normal, reason, text);
@@ -158,10 +168,11 @@ impl Controller {
                     Ending::WriteFailed,
                     context + &without_rendered_text(&error.message) + &remedy,
                 )
-                .with(delivery_after(&error)));
+                .with_delivery(delivery_after(&error)));
             }
         };
-        self.remember(object, |memory| {
+
+        self.with_memory(object, |memory| {
             memory.saw(&key, written.resource_version.as_deref().unwrap_or_default(), true, fingerprint);
             (memory.own, memory.has_lost_neighbour) = (Some(own), false);
         });
@@ -169,6 +180,7 @@ impl Controller {
         Ok(written.uid.unwrap_or_default())
     }
 
+    /// Creates the generic target, or updates it if it `exists`. Returns its UID.
     async fn put_generic(
         &self,
         object: &ExternalSecret,
@@ -176,16 +188,18 @@ impl Controller {
         wanted: &Json,
         exists: bool,
     ) -> Result<String, End> {
-        let (api, key) = (&self.shared.api, object.target());
+        let api = &self.shared.api;
+        let key = object.target();
         let (result, verb, reason): (Result<Json, _>, _, _) = if exists {
             (api.update(resource, &key, wanted, FIELD_MANAGER).await, "update", "Updated")
         } else {
             (api.create(resource, &key, "", wanted, FIELD_MANAGER).await, "create", "Created")
         };
+
         match result {
             Ok(stored) => {
                 let hash = generic::content_hash(&stored).unwrap_or_default();
-                self.remember(object, |memory| memory.generic_hash = Some(hash.into()));
+                self.with_memory(object, |memory| memory.generic_hash = Some(hash.into()));
                 self.event(
                     object,
                     Severity::Normal,
@@ -203,12 +217,15 @@ impl Controller {
                     code => format!("the API server responded with {code} {}", error.reason),
                 };
                 Err(failed(Ending::WriteFailed, format!("failed to {verb} target resource: {why}"))
-                    .with(delivery))
+                    .with_delivery(delivery))
             }
         }
     }
 
-    /// `generic` is the resource of a generic target.
+    /// Deletes the version of a target that `proof` names, and records an event. Fails while the caches are stale.
+    ///
+    /// `generic` is the resource of a generic target, or `None` for a Secret. An error other than a conflict ends
+    /// the refresh with `failure`.
     async fn delete(
         &self,
         object: &ExternalSecret,
@@ -223,6 +240,7 @@ impl Controller {
             }
             Err(stale) => Err(stale.into()),
         };
+
         match (deleted, generic) {
             (Ok(false), _) => {}
             (Ok(true), None) => {

@@ -1,7 +1,8 @@
 //! The login check: a changed credential is delivered only after its server has accepted it.
 //!
-//! Each attempt with the new credential is followed by one with the present one. Its rejection makes the change a
-//! cut-over, and its success resets the count of failures by which a server locks that account.
+//! Each attempt with the new credential is followed by one with the present one. If the server rejects the present
+//! one, the change is a cut-over. If it accepts it, that resets the count of failures by which it locks the
+//! account.
 
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ use crate::credential::ledger;
 use crate::credential::observe::login::{Accepted, Change, LoginContext, Pause, Probe};
 use crate::generated::writer;
 
-/// The pause after the first failure. It triples with each further one.
+/// The pause after the first failed login check. It triples with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause while the server is unreachable.
+/// The longest pause between two login checks while the server is unreachable.
 const MAX_OUTAGE_PAUSE: Duration = Duration::from_secs(60);
-/// The longest pause while it rejects the login.
+/// The longest pause between two login checks while the server rejects the login.
 pub(super) const MAX_PAUSE: Duration = QUIET_TIME;
 
 impl Controller {
@@ -31,7 +32,7 @@ impl Controller {
         LoginContext::new(&self.shared, object)
     }
 
-    /// The context of the checks before a delivery, whose generators' warnings become events.
+    /// The context for the login checks before a delivery. It records the warnings of generators as events.
     fn delivery_context<'a>(&'a self, object: &'a ExternalSecret) -> LoginContext<'a> {
         let recorder = self.shared.recorder.clone();
         let owner = object.reference();
@@ -43,43 +44,50 @@ impl Controller {
         context
     }
 
-    /// Tries each of `changes`. Returns `None` if none has logged in, or one that a rotation revokes has no check.
+    /// Logs in with each new credential in `changes`. An error ends the refresh before anything is written.
+    ///
+    /// Returns the result to record on the target. That is `None` if no login was made, or if a credential that a
+    /// rotation will revoke has no check.
     pub(super) async fn check_logins(
         &self,
         (object, spec): (&ExternalSecret, &Spec),
         changes: Vec<Change>,
     ) -> Result<Option<Checked>, End> {
-        let (mut checked, mut untried, mut annotated) = (None, 0, 0);
+        let mut checked = None;
+        let mut untried_revocable = 0;
+        let mut annotated = 0;
         let delay = delay_of(object, spec, &changes);
         let mut has_working_values = true;
+
         for Change { new, present, is_revocable, is_repair, .. } in changes {
             let context = self.delivery_context(object);
             let is_annotated = matches!(new, Ok(Probe::Annotated(_)));
             annotated += usize::from(is_annotated);
+
             let outcome = match &new {
                 Ok(probe) => probe.run(&context).await,
                 Err(why) => Some(Outcome::Unreachable(why.clone())),
             };
-            let before = match (&outcome, &present) {
+            let present_outcome = match (&outcome, &present) {
                 (Some(Outcome::Accepted | Outcome::Rejected(_)), Some(probe)) => probe.run(&context).await,
                 _ => None,
             };
-            has_working_values &= outcome.is_none() || before == Some(Outcome::Accepted);
+            has_working_values &= outcome.is_none() || present_outcome == Some(Outcome::Accepted);
+
             match outcome {
-                None => untried += usize::from(is_revocable),
-                Some(Outcome::Accepted) if matches!(before, Some(Outcome::Rejected(_))) => {
+                None => untried_revocable += usize::from(is_revocable),
+                Some(Outcome::Accepted) if matches!(present_outcome, Some(Outcome::Rejected(_))) => {
                     checked = Some(Checked::CutOver);
                 }
                 Some(Outcome::Accepted) => checked = checked.or(Some(Checked::Accepted)),
                 Some(Outcome::Rejected(why)) => {
                     let longest =
                         writer::interval(spec).map_or(MAX_PAUSE, |it| it.clamp(MAX_OUTAGE_PAUSE, MAX_PAUSE));
-                    let rest = new.ok().and_then(|it| it.rest(&context));
-                    self.pause(
-                        object,
-                        longest.min(rest.unwrap_or(longest).max(FIRST_PAUSE)),
-                        present.filter(|_| is_annotated && before == Some(Outcome::Accepted)),
-                    );
+                    let account_rest = new.ok().and_then(|probe| probe.rest(&context));
+                    let longest = longest.min(account_rest.unwrap_or(longest).max(FIRST_PAUSE));
+                    let watched =
+                        present.filter(|_| is_annotated && present_outcome == Some(Outcome::Accepted));
+                    self.pause(object, longest, watched);
                     return Err(undelivered(format!("the server has rejected the new values: {why}")));
                 }
                 Some(Outcome::Unreachable(why)) if is_repair => {
@@ -94,7 +102,9 @@ impl Controller {
                 Some(_) => return Err(undelivered("the new values have not logged in".to_owned())),
             }
         }
-        // Until the delivery, no login succeeds in a cut-over, and no pod starts without its Secret.
+
+        // A delay would be an outage in a cut-over, where the present credential no longer works, and after a
+        // deletion of the Secret, without which no pod starts.
         let is_deleted =
             writer::has_synced(object) && self.shared.caches.secrets.get(&object.target()).is_none();
         if let Some(delay) = delay.filter(|_| checked != Some(Checked::CutOver) && !is_deleted)
@@ -102,19 +112,20 @@ impl Controller {
         {
             let text =
                 format!("the new credential waits for its deliveryDelay of {} s", delay.length.as_secs());
-            return Err(End::from(Ending::Delayed { has_working_values }).saying(text));
+            return Err(End::from(Ending::Delayed { has_working_values }).with_message(text));
         }
 
-        // The annotation speaks for one generator.
-        let covers_all_revocable = untried <= annotated;
+        // The check that the annotation describes covers the credential of one generator.
+        let covers_all_revocable = untried_revocable <= annotated;
         Ok(checked.filter(|it| *it == Checked::CutOver || covers_all_revocable))
     }
 
-    /// Pauses the refresh for what is left of `delay` since the first successful check. Returns whether any is.
+    /// Pauses the refresh until `delay` has passed since these credentials first logged in. Returns whether that
+    /// time is still ahead.
     fn pause_for(&self, object: &ExternalSecret, delay: &Delay) -> bool {
         let version = self.pause_version(object);
         let now = self.shared.clock.monotonic();
-        self.remember(object, |memory| {
+        self.with_memory(object, |memory| {
             memory.accepted.take_if(|it| it.digest != delay.digest);
             let since =
                 memory.accepted.get_or_insert(Box::new(Accepted { digest: delay.digest, since: now })).since;
@@ -125,13 +136,18 @@ impl Controller {
         })
     }
 
+    /// What a pause is tied to: the version of `object`, and whether its target exists. A change of either ends it.
     fn pause_version(&self, object: &ExternalSecret) -> (String, bool) {
         (object.synced_version(None), self.shared.caches.secrets.get(&object.target()).is_some())
     }
 
+    /// Starts or lengthens the pause after a failed login check, up to `longest`.
+    ///
+    /// `watched` is the present credential. The pause ends early once the server rejects it.
     fn pause(&self, object: &ExternalSecret, longest: Duration, watched: Option<Probe>) {
-        let (version, now) = (self.pause_version(object), self.shared.clock.monotonic());
-        self.remember(object, |memory| {
+        let version = self.pause_version(object);
+        let now = self.shared.clock.monotonic();
+        self.with_memory(object, |memory| {
             let earlier = memory.pause.take().filter(|it| it.version == version);
             let (since, length) =
                 earlier.map_or((now, FIRST_PAUSE), |it| (it.since, longest.min(it.length * 3)));
@@ -139,50 +155,55 @@ impl Controller {
         });
     }
 
-    /// The time until the next look, if a refresh has to wait after a failed check.
+    /// How long the refresh still has to wait after a failed or delayed login check, or `None` if it may run.
     pub(super) async fn paused(&self, object: &ExternalSecret) -> Option<Duration> {
-        let pause = self.remember(object, |memory| memory.pause.clone())?;
+        let pause = self.with_memory(object, |memory| memory.pause.clone())?;
         if pause.version != self.pause_version(object) || pause.until <= self.shared.clock.monotonic() {
             return None;
         }
+
         if let Some(probe) = &pause.watched
             && let Some(Outcome::Rejected(_)) = probe.run(&self.login_context(object)).await
         {
             probe.end_rest(&self.login_context(object));
-            self.remember(object, |memory| memory.pause = None);
+            self.with_memory(object, |memory| memory.pause = None);
             return None;
         }
         Some(pause.next_look(self.shared.clock.monotonic()))
     }
 }
 
+/// The `deliveryDelay` for which new credentials wait after their first successful login.
 struct Delay {
-    /// That of the credentials which wait.
+    /// A digest of the credentials that wait.
     digest: u64,
     length: Duration,
 }
 
 /// The longest `deliveryDelay` of the `changes`. An emergency has none, because it would delay the revocation.
 fn delay_of(object: &ExternalSecret, spec: &Spec, changes: &[Change]) -> Option<Delay> {
-    if changes.iter().flat_map(|it| &it.present_state).any(|it| ledger::leaked(object).any(|name| name == it))
-    {
+    let mut present_states = changes.iter().flat_map(|change| &change.present_state);
+    if present_states.any(|state| ledger::leaked(object).any(|leaked| leaked == state)) {
         return None;
     }
+
     let mut delayed = Vec::new();
     for change in changes {
         if let Ok(Probe::Generated(by, values)) = &change.new {
-            // By default, its predecessor has a third of its lifetime left.
+            // By default, the credential that this one replaces has only a third of its lifetime left.
             let limit = change.lifetime.map_or(Duration::MAX, |it| it / 4);
             let length = by.generator().delivery_delay(by.spec()).min(limit);
-            delayed.extend((!length.is_zero()).then(|| (length, hash::data_hash(values))));
+            if !length.is_zero() {
+                delayed.push((length, hash::data_hash(values)));
+            }
         }
     }
 
-    // A credential that has waited for a whole interval is replaced before its delivery.
+    // A credential that waited for a whole interval would be replaced before its delivery.
     let limit = writer::interval(spec).map_or(Duration::MAX, |it| it / 2);
     Some(Delay { length: delayed.iter().max()?.0.min(limit), digest: hash::digest(&delayed) })
 }
 
 fn undelivered(why: String) -> End {
-    failed(Ending::LoginFailed, &why).saying(why)
+    failed(Ending::LoginFailed, &why).with_message(why)
 }

@@ -1,4 +1,5 @@
-//! Applies the rule that a consumer has to read what changes, before a generator issues a credential with a new name.
+//! Checks that workloads read the user name as well as the password, before a generator issues a login with a new
+//! name.
 //!
 //! A consumer that would fail holds only the first delivery into a Secret that exists. Once pods have worked with an
 //! issued credential, the name evidently reaches them, and withholding its successor would do more harm.
@@ -14,7 +15,7 @@ use super::refusal::Hold;
 use crate::generated::{NextGeneration, Stored};
 use crate::generator;
 
-/// The consumers that a Rotation warns about.
+/// The most consumers that one Rotation warns about.
 const MAX_WARNINGS: usize = 10;
 
 impl Controller {
@@ -35,10 +36,10 @@ impl Controller {
         let has_issued_before = login_keys::has_issued_credential(target)
             || stored.delivered().is_some_and(|it| it.entries.iter().any(|entry| entry.revocable));
 
-        // The Ready condition names those that hold the delivery.
+        // Before the first delivery, the Ready condition names the consumers, so they need no warnings.
         let warned = found.iter().filter(|_| has_issued_before).take(MAX_WARNINGS);
         let warnings = warned.map(PasswordOnly::warning).collect();
-        self.remember(object, |memory| memory.password_only = Some(warnings));
+        self.with_memory(object, |memory| memory.password_only = Some(warnings));
 
         let mut found = found.into_iter();
         let first = Box::new(found.next()?);
@@ -73,7 +74,7 @@ impl Controller {
             return Vec::new();
         }
 
-        // A hold needs evidence about a workload, so a list that fails holds nothing.
+        // A hold needs evidence about a workload, so a failure to list workloads holds nothing.
         let workloads = rotations.holders.workloads(namespace).await.unwrap_or_else(|error| {
             let text = format!("not checked: whether each consumer reads the user name: {}", error.message);
             self.event(object, Severity::Warning, "ConsumersNotChecked", text);

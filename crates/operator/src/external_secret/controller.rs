@@ -36,7 +36,7 @@ pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/external
 /// The queue of ExternalSecrets; see [`ExternalSecret::lane`].
 pub(crate) type Queue = WorkQueue<ObjectKey, u64>;
 
-/// The controller.
+/// The state that all reconciles of ExternalSecrets share.
 pub(crate) struct Controller {
     pub(super) this: Weak<Self>,
     pub(super) shared: Arc<Shared>,
@@ -50,16 +50,16 @@ pub(crate) struct Controller {
     pub(super) indexes: Mutex<Indexes>,
 }
 
-/// What is known of an ExternalSecret beyond its object: saves reads and writes, never needed to be right.
+/// What this process caches about one ExternalSecret. It saves reads and writes, and is lost at a restart.
 #[derive(Default)]
 pub(super) struct Memory {
+    /// The version of the target Secret that was last read or written.
     pub(super) secret: Option<Seen>,
-    /// What of the Secret is ours: the rest concerns nobody here.
+    /// The part of the target Secret that this ExternalSecret has written.
     pub(super) own: Option<Own>,
-
     /// The content hash of the generic target as the API server stored it.
     pub(super) generic_hash: Option<Box<str>>,
-    /// A digest of the version for which the marks of tools on its target were last corrected.
+    /// A digest of the version for which the marks of deployment tools on the target were last corrected.
     pub(super) marks_corrected: Option<u64>,
     /// The fingerprint of the template sources at the last sync.
     pub(super) sources: Option<u64>,
@@ -67,7 +67,8 @@ pub(super) struct Memory {
     pub(super) attempted: Option<u64>,
     /// Whether somebody has requested a refresh since that attempt.
     pub(super) is_requested: bool,
-    /// The monotonic time of the last event that no pass has dealt with. No read from before it is shared.
+    /// The monotonic time of the last watch event that no reconcile has handled yet. A refresh does not reuse a
+    /// store's response from before that time.
     pub(super) noticed: Option<Duration>,
     /// The generated values of the last refresh, if it failed.
     pub(super) undelivered: Option<Box<Undelivered>>,
@@ -75,7 +76,7 @@ pub(super) struct Memory {
     pub(super) has_lost_neighbour: bool,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
-    /// Since when they have failed, if it has rotations.
+    /// Since when its refreshes have been failing. This is tracked only if it has a rotation.
     pub(super) failing: Option<Box<Failing>>,
     /// The wait after a failed login check.
     pub(super) pause: Option<Box<Pause>>,
@@ -85,33 +86,36 @@ pub(super) struct Memory {
     pub(super) checks: Option<Box<Checks>>,
     /// The exact time of the last refresh; the object holds whole seconds.
     pub(super) refreshed: Option<Timestamp>,
-    /// Its Secret is being written: the watch may tell of that before the answer comes.
+    /// Set while its Secret is being written, because the watch event can arrive before the response.
     pub(super) writing: Option<Writing>,
     /// Whether its Secret may have credentials that the cache does not show yet.
     pub(super) has_credentials: bool,
     /// Whether the last step of its rotation was blocked.
     pub(super) was_blocked: bool,
-    /// What caused the last delivery, until the history has it.
+    /// What caused the last delivery. It is reset once the rotation's history has recorded it.
     pub(super) trigger: Trigger,
     /// What the last check of its consumers has warned about, if this process has made one.
     pub(super) password_only: Option<Vec<ConsumerWarning>>,
 }
 
-/// The version of the Secret that was last read or written.
+/// What is known about one version of a target Secret.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seen {
     /// A digest of its key and resourceVersion.
     version: u64,
+    /// Whether this version still has what the ExternalSecret wrote.
     pub(super) intact: bool,
     /// The fingerprint of the content that it is known to hold.
     pub(super) content: Option<u64>,
 }
 
 impl Memory {
+    /// Caches what is known about the Secret `key` at the resourceVersion `version`.
     pub(super) fn saw(&mut self, key: &ObjectKey, version: &str, intact: bool, content: Option<u64>) {
         self.secret = Some(Seen { version: coffer_model::hash::digest(&(key, version)), intact, content });
     }
 
+    /// What is cached about the Secret `key`, if it is about the resourceVersion `version`.
     pub(super) fn seen(&self, key: &ObjectKey, version: &str) -> Option<Seen> {
         self.secret.filter(|seen| seen.version == coffer_model::hash::digest(&(key, version)))
     }
@@ -135,8 +139,8 @@ impl Controller {
         })
     }
 
-    /// Reads or changes what is remembered about `object`.
-    pub(super) fn remember<R>(&self, object: &ExternalSecret, access: impl FnOnce(&mut Memory) -> R) -> R {
+    /// Reads or changes the [`Memory`] of `object` under its lock, and creates it if there is none.
+    pub(super) fn with_memory<R>(&self, object: &ExternalSecret, access: impl FnOnce(&mut Memory) -> R) -> R {
         let mut all = self.memory.lock();
         match all.get_mut(&object.key) {
             Some(memory) => access(memory),
@@ -144,7 +148,7 @@ impl Controller {
         }
     }
 
-    /// The newest state of `object`, unless its deletion has begun.
+    /// The newest cached version of `object`, or `None` if it is gone, recreated or being deleted.
     pub(super) fn alive(&self, object: &ExternalSecret) -> Option<Arc<ExternalSecret>> {
         self.shared
             .caches
@@ -153,7 +157,10 @@ impl Controller {
             .filter(|now| now.uid == object.uid && !now.deleting)
     }
 
-    /// Adds the finalizer and, if given, sets or removes the source versions. Sends at most one request.
+    /// Adds the finalizer if it is missing, and updates the annotation with the source versions, in one patch.
+    ///
+    /// `None` leaves the annotation alone, and `Some(None)` removes it. If nothing would change, no request is
+    /// sent.
     pub(super) async fn patch_metadata(
         &self,
         object: &ExternalSecret,
@@ -163,6 +170,7 @@ impl Controller {
         let recorded = object.source_versions.as_deref();
         let annotation =
             source_versions.and_then(|wanted| status::versions_patch(&object.uid, recorded, wanted));
+
         if !object.finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
             let mut both = annotation.clone().unwrap_or_default();
             both["metadata"]["resourceVersion"] = object.resource_version.as_str().into();
@@ -174,6 +182,7 @@ impl Controller {
                 result => return result,
             }
         }
+
         match annotation {
             Some(patch) => self.patch(&object.key, "", &patch).await,
             None => Ok(()),
@@ -187,22 +196,20 @@ impl Controller {
         subresource: &str,
         patch: &Json,
     ) -> Result<(), ApiError> {
-        let response = match self
-            .shared
-            .api
-            .merge_patch(&EXTERNAL_SECRETS, key, subresource, patch, FIELD_MANAGER)
-            .await
+        let api = &self.shared.api;
+        let response = match api.merge_patch(&EXTERNAL_SECRETS, key, subresource, patch, FIELD_MANAGER).await
         {
             Err(error) if error.is_not_found() => return Ok(()),
             result => result?,
         };
+
         let cache = &self.shared.caches.external_secrets;
         let (Some(old), Some(new)) =
             (cache.get(key), self.shared.caches.keep_external_secret(response, &self.shared.resolver.engine))
         else {
             return Ok(());
         };
-        let edited = counts(&old, &new.object);
+        let edited = needs_reconcile(&old, &new.object);
         cache.write_through(new);
         // The cache now ignores the watch event of an edit that the response already contained.
         if edited {
@@ -211,15 +218,16 @@ impl Controller {
         Ok(())
     }
 
-    /// Has the credentials revoked that were issued for `object` and never delivered.
+    /// Gives up the credentials that were issued for `object` but never delivered, so that they get revoked.
     pub(super) async fn discard_undelivered(&self, object: &ExternalSecret) {
-        if let Some(undelivered) = self.remember(object, |memory| memory.undelivered.take()) {
+        if let Some(undelivered) = self.with_memory(object, |memory| memory.undelivered.take()) {
             Run::new(&self.shared, object.reference(), Destination::target_of(object))
                 .give_up(*undelivered)
                 .await;
         }
     }
 
+    /// Counts a failed reconcile in the metrics and the probes, and logs `why` unless the probes suppress it.
     pub(super) fn failed(&self, object: &ExternalSecret, why: &str) {
         let (name, namespace) = (&object.key.name, &object.key.namespace);
         self.shared.metrics.failed(name, namespace);
@@ -244,22 +252,24 @@ impl Controller {
 impl TargetWriter for Controller {
     async fn before_undo(&self, object: &ExternalSecret) {
         self.discard_undelivered(object).await;
-        self.remember(object, |memory| (memory.own, memory.secret) = (None, None));
+        self.with_memory(object, |memory| (memory.own, memory.secret) = (None, None));
     }
 
     fn after_undo(&self, object: &ExternalSecret, target: &Secret, keys: Box<[String]>) {
-        self.remember(object, |memory| memory.own = Some(Own::of(target, keys)));
+        self.with_memory(object, |memory| memory.own = Some(Own::of(target, keys)));
     }
 }
 
-/// What the watch told of a Secret while it was being written.
+/// A write of the target Secret that is waiting for its response.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Writing {
-    pub(super) heard: bool,
+    /// Whether the watch has reported a change of the Secret in the meantime.
+    pub(super) saw_change: bool,
 }
 
-/// Whether a change is more than one of the status, and not the finalizer that this controller sets first of all.
-pub(super) fn counts(old: &ExternalSecret, new: &ExternalSecret) -> bool {
+/// Whether the change from `old` to `new` calls for a reconcile. A change of the status does not, and neither does
+/// the addition of this controller's finalizer.
+pub(super) fn needs_reconcile(old: &ExternalSecret, new: &ExternalSecret) -> bool {
     let foreign = |object: &ExternalSecret| -> Vec<String> {
         object.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).cloned().collect()
     };

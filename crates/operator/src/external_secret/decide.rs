@@ -18,9 +18,9 @@ use super::target::{self, Wanted};
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::{Generation, writer};
 
-/// One step. Each starts only after the one before it has succeeded.
+/// One step of a [`Decision`]. Each starts only after the one before it has succeeded.
 pub(crate) enum Action {
-    /// Keeps `data` as the way back for these `keys` of `subject`.
+    /// Backs up `data` in a separate Secret, because these `keys` of `subject` are about to be dropped or replaced.
     Copy {
         subject: ObjectKey,
         keys: Vec<String>,
@@ -30,7 +30,7 @@ pub(crate) enum Action {
     },
     /// Records this generation as pending.
     Store(Box<Generation>),
-    /// Makes the target this Secret, unless it is already.
+    /// Creates or updates the target Secret, unless it already is what is wanted.
     Write(Box<Wanted>),
     WriteGeneric(Json),
     /// Records that the target has the pending generation, or else that it has none.
@@ -38,10 +38,11 @@ pub(crate) enum Action {
         has_values: bool,
     },
     DeleteTarget(Controlled),
-    /// Deletes the target of an earlier name.
+    /// Deletes a Secret that was the target before `target.name` was changed.
     DeleteEarlier(Controlled),
 }
 
+/// The actions of a refresh, and how it ends if all of them succeed.
 pub(crate) struct Decision {
     pub(crate) actions: Vec<Action>,
     pub(crate) ending: Ending,
@@ -55,9 +56,12 @@ pub(crate) struct Controlled {
 }
 
 impl Controlled {
-    /// A copy keeps the labels and the owner reference of its original, but not its field manager.
+    /// Returns the proof if `owner` controls `secret` and has written it.
+    ///
+    /// The owner reference is not enough: a copy of a Secret keeps it and the labels, but not the field manager.
     pub(super) fn check(owner: &ExternalSecret, secret: &Secret) -> Option<Self> {
-        let (metadata, manager) = (&secret.metadata, managed::field_manager(owner, Some(secret)));
+        let metadata = &secret.metadata;
+        let manager = managed::field_manager(owner, Some(secret));
         let managers = metadata.managed_fields.as_deref().unwrap_or_default();
         let wrote =
             managers.is_empty() || managers.iter().any(|entry| entry.manager.as_ref() == Some(&manager));
@@ -77,8 +81,10 @@ impl Controlled {
     }
 }
 
+/// Decides what to do with the target, from what the cluster has and what the sources have produced.
 pub(crate) fn decide(observed: &Observed<'_>, product: &Product) -> Result<Decision, Refusal> {
-    let (policies, exists) = (&observed.spec.target, observed.target.secret.is_some());
+    let policies = &observed.spec.target;
+    let exists = observed.target.secret.is_some();
     match machine::fetched(product.is_empty, policies.deletion, policies.creation, exists) {
         Step::Leave(Ending::DeletionRefused) => {
             let secret = format!("secret {}", observed.object.target().name);
@@ -93,8 +99,11 @@ pub(crate) fn decide(observed: &Observed<'_>, product: &Product) -> Result<Decis
     }
 }
 
+/// The actions that delete the target and the Secrets of its earlier names, each after any backup that it needs.
 fn delete(observed: &Observed<'_>, product: &Product) -> Result<Vec<Action>, Hold> {
-    let (object, nothing, mut actions) = (observed.object, SecretMap::new(), Vec::new());
+    let object = observed.object;
+    let nothing = SecretMap::new();
+    let mut actions = Vec::new();
     let earlier = observed.earlier.iter().filter(|it| Controlled::check(object, it).is_some());
     for secret in observed.target.secret.iter().chain(earlier) {
         let proof = Controlled::check(object, secret).ok_or(Hold::ForeignDeletion)?;
@@ -108,12 +117,14 @@ fn delete(observed: &Observed<'_>, product: &Product) -> Result<Vec<Action>, Hol
     Ok(actions)
 }
 
+/// Decides on a write of the target. If it `sweeps`, the Secrets of earlier target names are deleted afterwards.
 fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Decision, Refusal> {
     let Observed { object, spec, stored, .. } = *observed;
     let existing = observed.target.secret.as_ref();
+
     // An immutable Secret keeps its values, so its template does not matter.
     let frozen = existing.filter(|_| spec.target.immutable && spec.target.manifest.is_none());
-    let (nothing, mut ending) = (Content::Secret(Rendered::default()), Ending::Synced);
+    let nothing = Content::Secret(Rendered::default());
     let content = match &product.content {
         Ok(content) => content,
         Err(_) if frozen.is_some() => &nothing,
@@ -127,17 +138,20 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
             )));
         }
     };
+
+    let mut ending = Ending::Synced;
     let (new, dropped, write) = match content {
         Content::Secret(content) => {
             if observed.undone.is_some_and(|undone| undone.is_in(&content.data)) {
                 return Err(Hold::Undone.into());
             }
-            if frozen
-                .is_some_and(|it| product.content.is_err() || !target::holds(object, spec, it, &content.data))
-            {
+            let differs = |frozen: &Secret| {
+                product.content.is_err() || !target::holds(object, spec, frozen, &content.data)
+            };
+            if frozen.is_some_and(differs) {
                 ending = Ending::ImmutableKept;
             }
-            let wanted = secret(observed, product, content)?;
+            let wanted = wanted_secret(observed, product, content)?;
             (wanted.secret.data.clone(), wanted.dropped.clone(), Action::Write(Box::new(wanted)))
         }
         Content::Generic(wanted) => {
@@ -147,7 +161,9 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         }
     };
 
-    let (mut actions, mut deletions) = (Vec::new(), Vec::new());
+    // Backups come first, and deletions last.
+    let mut actions = Vec::new();
+    let mut deletions = Vec::new();
     if let Some(existing) = existing {
         let loss = Loss::new(observed, product, existing, &new);
         loss.check(&dropped)?;
@@ -160,20 +176,27 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         actions.extend(copy(observed, earlier, &loss));
         deletions.push(Action::DeleteEarlier(proof));
     }
+
+    // New generated values are recorded before the write and confirmed after it, so that a crash loses none.
     let is_recorded = frozen.is_some()
         || product.generation.as_ref() == stored.current()
             && stored.section.pending.is_none()
             && (existing.is_some() || stored.current().is_none());
     if !is_recorded {
         keep_discarded(object, loss::discarded(observed, product, &new), &mut actions);
-        actions.extend(product.generation.clone().map(|it| Action::Store(Box::new(it))));
+        if let Some(generation) = &product.generation {
+            actions.push(Action::Store(Box::new(generation.clone())));
+        }
     }
     actions.push(write);
-    actions.extend((!is_recorded).then_some(Action::Confirm { has_values: product.generation.is_some() }));
+    if !is_recorded {
+        actions.push(Action::Confirm { has_values: product.generation.is_some() });
+    }
     actions.extend(deletions);
     Ok(Decision { actions, ending })
 }
 
+/// The action that backs up `secret`, if `loss` takes a value from it that needs a backup.
 fn copy(observed: &Observed<'_>, secret: &Secret, loss: &Loss<'_>) -> Option<Action> {
     let keys = loss.displaced();
     let vanished = loss.vanished();
@@ -191,7 +214,8 @@ fn copy(observed: &Observed<'_>, secret: &Secret, loss: &Loss<'_>) -> Option<Act
     })
 }
 
-/// Keeps the `passwords` of the record that no copy has, because the target is gone or has only encoded them.
+/// Adds to the backups the recorded `passwords` that none has yet, because the target is gone or has them only in
+/// an encoded form.
 fn keep_discarded(object: &ExternalSecret, mut passwords: SecretMap, actions: &mut Vec<Action>) {
     if let Some(Action::Copy { data, .. }) = actions.last_mut() {
         passwords.retain(|_, value| data.values().all(|it| *it != *value));
@@ -211,9 +235,10 @@ fn key_of(owner: &ExternalSecret, secret: &Secret) -> ObjectKey {
 }
 
 /// The Secret with `content`, and with the annotations that describe it.
-fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Result<Wanted, Refusal> {
+fn wanted_secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Result<Wanted, Refusal> {
     let Observed { object, spec, now, .. } = *observed;
-    let (existing, mut all) = (observed.target.secret.as_ref(), content.clone());
+    let existing = observed.target.secret.as_ref();
+    let mut all = content.clone();
     if let Some(existing) = existing.filter(|_| spec.target.creation == CreationPolicy::Orphan) {
         // Without the keys that others merge, the Secret would be incomplete until they have repaired it.
         let merging = observed
@@ -227,19 +252,17 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
             all.data.entry(key.clone()).or_insert_with(|| value.clone());
         }
     }
+
     let mut wanted = target::build(object, spec, all, existing)?;
     let secret = &mut wanted.secret;
+    // An immutable Secret that exists keeps its values, and so the annotations that describe them.
     if existing.is_none() || !spec.target.immutable {
         let annotations = secret.metadata.annotations.get_or_insert_default();
         annotations.remove(&provenance::annotation(object));
         annotations.remove(&credentials::annotation(&object.key.name));
         if provenance::is_needed(spec) || product.generation.is_some() {
-            Provenance::new(object, spec, product.generation.as_ref(), &content.data, now).write(
-                object,
-                &observed.neighbours,
-                existing,
-                secret,
-            );
+            let provenance = Provenance::new(object, spec, product.generation.as_ref(), &content.data, now);
+            provenance.write(object, &observed.neighbours, existing, secret);
         }
         if let Some(credentials) = &product.credentials {
             credentials.write(&mut secret.metadata, &object.key.name);
@@ -248,19 +271,20 @@ fn secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Res
         record_templates(object, product.templates.clone(), existing, secret);
     }
     set_or_remove_annotations(product.source_records(object), secret);
+
     let Some(existing) = existing else { return Ok(wanted) };
+    // The result of a login check stays true for as long as the values do not change.
     if let Some(result) = existing.annotation(login::RESULT).filter(|_| existing.data == secret.data) {
-        secret
-            .metadata
-            .annotations
-            .get_or_insert_default()
-            .insert(login::RESULT.to_owned(), result.to_owned());
+        let annotations = secret.metadata.annotations.get_or_insert_default();
+        annotations.insert(login::RESULT.to_owned(), result.to_owned());
     }
     if observed.records_key_changes {
         key_changes::keep(existing, secret);
     }
+
     if target::differs_for_others_only(existing, &wanted, spec.target.creation, observed.own.as_ref()) {
-        (wanted.secret, wanted.own) = (existing.clone(), target::Own::of(existing, wanted.own.keys.clone()));
+        wanted.secret = existing.clone();
+        wanted.own = target::Own::of(existing, wanted.own.keys.clone());
     } else if observed.records_key_changes && !target::same(existing, &wanted.secret) {
         key_changes::record(existing, &mut wanted.secret, now);
     }
@@ -276,7 +300,8 @@ fn set_or_remove_annotations(records: [(String, Option<String>); 2], wanted: &mu
     }
 }
 
-/// A Secret without the record gets it with its next new value, so that a switch of operators causes no write.
+/// Writes the `digest` of the template texts into an annotation of `wanted`. An existing Secret that lacks the
+/// annotation gets it only with its next new value, so that a switch of operators causes no write.
 fn record_templates(
     owner: &ExternalSecret,
     digest: Option<String>,

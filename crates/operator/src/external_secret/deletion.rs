@@ -12,7 +12,8 @@ use crate::generated::{Deletion, Record, Stored, writer};
 use crate::internal::Error;
 
 impl Controller {
-    /// A record that is damaged or may not be written does not hold the deletion.
+    /// Notes in the record of generated passwords how `object` is being deleted. A record that is damaged, or that
+    /// the operator may not write, does not hold up the deletion.
     pub(super) async fn record_deletion(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         if object.spec.as_deref().is_ok_and(|spec| !Stored::is_needed(&self.shared, object, spec)) {
             return Ok(());
@@ -36,7 +37,7 @@ impl Controller {
         record.store(&self.shared.api, &object.key.name, section).await
     }
 
-    /// See [`Deletion::takes_target`].
+    /// Whether the deletion of `object` also deletes its target; see [`Deletion::takes_target`].
     async fn takes_target(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
         let api = &self.shared.api;
         let shown = Propagation::shown(&object.finalizers);
@@ -45,9 +46,11 @@ impl Controller {
             Ok(spec) => Target::read(&self.shared, object, spec).await?.secret,
             Err(_) => api.get(&SECRETS, &object.target()).await?,
         };
+
         let is_owner = object.creation().is_none_or(|it| it == CreationPolicy::Owner);
         if let Some(target) = target {
-            // A merged target can go with another owner. The own reference of an earlier policy is about to be removed.
+            // A merged target can be deleted with another owner. A reference to `object` from an earlier policy
+            // does not count, because it is about to be removed.
             let is_lasting_owner = |uid: &str| is_owner || uid != object.uid;
             return Ok(target.metadata.owner_references.iter().flatten().any(|it| is_lasting_owner(&it.uid)));
         }
@@ -55,7 +58,8 @@ impl Controller {
             return Ok(is_owner);
         }
 
-        // Only in a foreground deletion does the collector come before the operator. In doubt, the password stays.
+        // The target is gone already. The garbage collector precedes the operator only in a foreground deletion. If
+        // the propagation is unknown, assume that, because it keeps the password.
         let recalled = Propagation::recall(api, &EXTERNAL_SECRETS, &object.reference()).await?;
         Ok(recalled.is_none_or(|it| it == Propagation::Foreground))
     }

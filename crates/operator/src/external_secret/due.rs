@@ -19,40 +19,46 @@ use super::{generic, observe, target};
 use crate::credential::ledger;
 use crate::generated::{Stored, provenance};
 
+/// When an ExternalSecret needs its next refresh.
 pub(super) enum Due {
     Now(Why),
-    /// After this time, or when something changes.
+    /// No refresh is due. Check again after this time, or with `None` only when something changes.
     Later(Option<Duration>),
 }
 
 impl Controller {
-    /// With the fraction of a second that the status lacks, if this process knows it.
+    /// The time of the last refresh. The status has only whole seconds, so the cached time is used if it matches.
     pub(super) fn last_refresh(&self, object: &ExternalSecret) -> Option<Timestamp> {
         let stored = object.status.refresh_time?;
-        let exact = self.remember(object, |memory| memory.refreshed);
+        let exact = self.with_memory(object, |memory| memory.refreshed);
         exact.filter(|it| it.as_second() == stored.as_second()).or(Some(stored))
     }
 
+    /// Decides whether a refresh is due: first by the schedule and by expiring credentials, then by whether the
+    /// target or its template sources have changed.
     pub(super) async fn due(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
-        (standing, stored): (&CredentialStatus, &Stored),
+        (credential_status, stored): (&CredentialStatus, &Stored),
         now: Timestamp,
     ) -> Result<Due, ApiError> {
-        if self.is_suspended(object, spec) && !standing.has_leaked_values {
+        if self.is_suspended(object, spec) && !credential_status.has_leaked_values {
             return Ok(Due::Later(None));
         }
+
         let current = object.current();
         let mut snapshot = Snapshot::new(spec, &object.status, &current, now).spread(&object.key);
         snapshot.refresh_time = self.last_refresh(object);
+
         // An early refresh that has failed is repeated, even if a renewal has made it less urgent since.
         let has_recovered = spec.is_periodic()
-            && standing.expires.is_some_and(|expires| now < expires)
+            && credential_status.expires.is_some_and(|expires| now < expires)
             && object.status.ready() == "False"
             && !machine::has_reason(&object.status, machine::REJECTED)
             && !machine::says_missing(&object.status);
-        let expiring = (has_recovered || !standing.expiring(now).is_empty()).then_some(Why::Expiring);
+        let expiring =
+            (has_recovered || !credential_status.expiring(now).is_empty()).then_some(Why::Expiring);
         let wait = match machine::observe(&snapshot).or(expiring) {
             None => machine::next_look(&snapshot),
             Some(why @ (Why::Due | Why::Expiring)) => {
@@ -63,7 +69,9 @@ impl Controller {
             }
             Some(why) => return Ok(Due::Now(why)),
         };
+
         let intact = match &spec.target.manifest {
+            // The target has been renamed.
             None if spec.target.creation != CreationPolicy::None && object.previous_target().is_some() => {
                 false
             }
@@ -79,11 +87,13 @@ impl Controller {
             Some(kind) => self.is_generic_intact(object, spec, kind).await?,
             None => self.is_secret_intact(object, spec).await?,
         };
-        let current = intact && !self.sources_changed(object, spec).await?;
-        Ok(if current { Due::Later(wait) } else { Due::Now(Why::Drifted) })
+
+        let is_up_to_date = intact && !self.sources_changed(object, spec).await?;
+        Ok(if is_up_to_date { Due::Later(wait) } else { Due::Now(Why::Drifted) })
     }
 
-    /// Whether the annotation pauses its refreshes. A missing target and an emergency still get one.
+    /// Whether the pause annotation suspends the refreshes of `object`. It does not before the first sync, while
+    /// the target is missing, or in an emergency.
     fn is_suspended(&self, object: &ExternalSecret, spec: &Spec) -> bool {
         if !rotation::is_paused(&object.annotations) {
             return false;
@@ -93,7 +103,8 @@ impl Controller {
         has_target && !object.status.synced.is_empty() && !self.has_leaked_credential(object)
     }
 
-    /// Whether a credential that an emergency names is not revoked yet. The annotation outlasts that.
+    /// Whether a credential that an emergency names as leaked is not revoked yet. The annotation alone does not
+    /// show this, because it stays after the revocation.
     pub(super) fn has_leaked_credential(&self, object: &ExternalSecret) -> bool {
         let states = &self.shared.caches.generator_states;
         ledger::leaked(object).any(|name| states.get(&ObjectKey::new(&object.key.namespace, name)).is_some())
@@ -107,31 +118,34 @@ impl Controller {
             Err(error) if error.kind() == ErrorKind::Api => {
                 return Err(ApiError::unreachable(error.to_string()));
             }
-            // The refresh reports it.
+            // A refresh will meet the same error, and report it.
             Err(_) => return Ok(true),
         };
-        let now = hash::digest(&sources.digest(template));
-        if self.remember(object, |memory| memory.sources.is_none()) {
-            // After a start, only the status and the Secret tell of an edit that no operator rendered.
+
+        let current = hash::digest(&sources.digest(template));
+        if self.with_memory(object, |memory| memory.sources.is_none()) {
+            // After a start, only the status and the Secret show an edit that no operator has rendered.
             let has_failed = object.status.ready() == "False" && !machine::says_missing(&object.status);
-            if has_failed || self.rendered_sources(object, spec).await?.is_some_and(|last| last != now) {
+            if has_failed || self.rendered_sources(object, spec).await?.is_some_and(|last| last != current) {
                 return Ok(true);
             }
         }
-        Ok(self.remember(object, |memory| memory.failed || *memory.sources.get_or_insert(now) != now))
+        Ok(self
+            .with_memory(object, |memory| memory.failed || *memory.sources.get_or_insert(current) != current))
     }
 
-    /// The digest of the template texts that the Secret records, in the form that is remembered.
+    /// The digest of the template texts that the target's annotation records, in the form of `Memory::sources`.
     async fn rendered_sources(&self, object: &ExternalSecret, spec: &Spec) -> Result<Option<u64>, ApiError> {
         if spec.target.manifest.is_some() {
             return Ok(None);
         }
         let secret = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
-        Ok(secret.and_then(|it| {
-            it.annotation(&annotations::templates(&object.key.name)).map(|it| hash::digest(&it))
+        Ok(secret.and_then(|secret| {
+            secret.annotation(&annotations::templates(&object.key.name)).map(|digest| hash::digest(&digest))
         }))
     }
 
+    /// Reads the template's `templateFrom` sources, and starts to watch their kinds.
     pub(super) async fn load_sources(
         &self,
         object: &ExternalSecret,
@@ -151,7 +165,7 @@ impl Controller {
     ) -> Result<bool, ApiError> {
         let key = object.target();
         if let Some((version, _)) = self.shared.caches.secrets.get_versioned(&key)
-            && let Some(seen) = self.remember(object, |memory| memory.seen(&key, &version))
+            && let Some(seen) = self.with_memory(object, |memory| memory.seen(&key, &version))
         {
             return Ok(seen.intact);
         }
@@ -161,23 +175,23 @@ impl Controller {
 
     /// Whether `secret` is intact. The result is remembered for this version of it.
     pub(super) fn examine(&self, object: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
-        let (key, own) = (object.target(), self.remember(object, |memory| memory.own.clone()));
-        // Two that want one key would repair it in turn forever, so that waits until the other is gone.
+        let key = object.target();
+        let own = self.with_memory(object, |memory| memory.own.clone());
+
+        // Two ExternalSecrets that want the same key would repair it in turn forever. So an overwritten key is
+        // repaired only after the other one has left.
         let is_overwritten = spec.target.creation.keeps_foreign_keys()
             && !(spec.has_generators() || spec.renders_random)
             && own.as_ref().is_some_and(|own| !own.has_values_in(secret))
-            && self.remember(object, |memory| memory.has_lost_neighbour);
+            && self.with_memory(object, |memory| memory.has_lost_neighbour);
         let intact = !is_overwritten && target::is_intact(object, spec, secret, own.as_ref());
-        let found = (intact
-            && own.is_none()
-            && (provenance::is_needed(spec) || spec.target.creation == CreationPolicy::Owner))
-            .then(|| target::Own::found(object, secret));
+        let tracks_own_keys = || provenance::is_needed(spec) || spec.target.creation == CreationPolicy::Owner;
+        let found =
+            (intact && own.is_none() && tracks_own_keys()).then(|| target::Own::found(object, secret));
 
-        self.remember(object, |memory| {
+        self.with_memory(object, |memory| {
             memory.saw(&key, secret.resource_version(), intact, None);
-
             memory.has_lost_neighbour = is_overwritten;
-
             if let Some(found) = found {
                 memory.own = found;
             }
@@ -185,7 +199,7 @@ impl Controller {
         intact
     }
 
-    /// Also makes sure that its kind is watched for drift.
+    /// Whether the generic target exists and still has what was written. Also starts to watch its kind for drift.
     pub(super) async fn is_generic_intact(
         &self,
         object: &ExternalSecret,
@@ -195,7 +209,7 @@ impl Controller {
         let (resource, existing) = self.shared.kinds.get(&self.shared.api, kind, &object.target()).await?;
         self.watch(&resource);
         let Some(existing) = existing else { return Ok(false) };
-        Ok(self.remember(object, |memory| {
+        Ok(self.with_memory(object, |memory| {
             // After a restart, defaulted fields look like an edit, and an opaque value could not be rendered again.
             if memory.generic_hash.is_none() && (spec.has_generators() || spec.renders_random) {
                 memory.generic_hash = generic::content_hash(&existing).map(Into::into);

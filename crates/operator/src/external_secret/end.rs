@@ -14,10 +14,10 @@ use crate::api::denial::without_rendered_text;
 use crate::credential::act::issue::Delivery;
 use crate::internal;
 
-/// How one refresh ended, and what of it is told.
+/// How one refresh ended, and what is reported about it.
 pub(crate) struct End {
     pub(super) ending: Ending,
-    /// For the event and the log; upstream's text.
+    /// The error message for the event and the log, in upstream's wording.
     pub(super) detail: String,
     /// Added to the condition's message.
     pub(super) message: String,
@@ -32,18 +32,18 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// The Secret `name` holds what was read.
+    /// A successful refresh, after which the Secret `name` has the values that were read.
     pub(super) fn written(name: &str) -> Self {
         Self { binding: Some(name.to_owned()), ..Ending::Synced.into() }
     }
 
-    /// The Secret `name` keeps a token that may have been revoked.
+    /// A refresh after which the Secret `name` keeps a token that may have been revoked.
     pub(super) fn unverified(name: &str) -> Self {
         Self { ending: Ending::TokenUnverified, ..Self::written(name) }
     }
 
-    /// Adds `message` to the condition's message.
-    pub(super) fn saying(self, message: impl Into<String>) -> Self {
+    /// Sets the text that follows the standard message of the Ready condition.
+    pub(super) fn with_message(self, message: impl Into<String>) -> Self {
         Self { message: message.into(), ..self }
     }
 
@@ -55,14 +55,14 @@ impl End {
         self
     }
 
-    pub(super) fn with(self, delivery: Delivery) -> Self {
+    pub(super) fn with_delivery(self, delivery: Delivery) -> Self {
         Self { delivery, ..self }
     }
 }
 
 impl From<Ending> for End {
     fn from(ending: Ending) -> Self {
-        // Only a write can say more.
+        // Only the code that writes the target can report a delivery as complete or uncertain.
         let retried = machine::conclude(ending).next == Next::BackOff;
         let delivery = if retried { Delivery::Rejected } else { Delivery::NotWanted };
         Self {
@@ -77,10 +77,12 @@ impl From<Ending> for End {
     }
 }
 
+/// A refresh that has failed with `ending`. `detail` goes into the event and the log.
 pub(super) fn failed(ending: Ending, detail: impl Into<String>) -> End {
     End { detail: detail.into(), ..End::from(ending) }
 }
 
+/// A refresh that could not read its sources. If several entries are absent, the message names them together.
 pub(super) fn fetch_failed(spec: &Spec, error: &FetchError) -> End {
     let cause = if error.kind() == ErrorKind::Absent && 1 < error.absent.len() {
         let entries = Vec::from_iter(error.absent.iter().map(|entry| entry.describe_reference(spec)));
@@ -88,7 +90,7 @@ pub(super) fn fetch_failed(spec: &Spec, error: &FetchError) -> End {
     } else {
         error.explain(spec)
     };
-    failed(Ending::FetchFailed, error.to_string()).saying(appended_cause(&cause))
+    failed(Ending::FetchFailed, error.to_string()).with_message(appended_cause(&cause))
 }
 
 /// The part of the Ready message that names the optional entries which a sync has skipped, or "".
@@ -100,20 +102,21 @@ pub(super) fn absent_optional_entries(spec: &Spec, fetched: &Fetched) -> String 
     format!("; absent optional entries{}", appended_cause(&named(&items)))
 }
 
+/// A refresh that has left the target named `target` unchanged because of `refusal`.
 pub(super) fn refused(target: &str, refusal: &Refusal) -> End {
     let ending = refusal.ending();
     let owned_by = |kind: &str, name: &str| {
         failed(ending, format!("unable to mutate secret {target}: {refusal}"))
-            .saying(format!(": {kind} {name} owns secret {target}; choose another target.name"))
+            .with_message(format!(": {kind} {name} owns secret {target}; choose another target.name"))
     };
     match refusal {
         Refusal::Held(hold) => {
-            failed(ending, format!("{target} was left as it is: {hold}")).saying(format!(": {hold}"))
+            failed(ending, format!("{target} was left as it is: {hold}")).with_message(format!(": {hold}"))
         }
         Refusal::OwnedByForeigner { kind, name, .. } => owned_by(kind, name),
         Refusal::OwnedByExternalSecret(name) => owned_by("ExternalSecret", name),
         Refusal::Immutable(_) => failed(ending, refusal.to_string())
-            .saying(format!(": secret {target} gets the new values only after it is deleted")),
+            .with_message(format!(": secret {target} gets the new values only after it is deleted")),
         _ => failed(ending, refusal.to_string()),
     }
 }
@@ -146,11 +149,12 @@ impl From<internal::Error> for End {
             return Ending::Conflict.into();
         }
         let why = without_rendered_text(&error.to_string());
-        failed(Ending::WriteFailed, &why).saying(format!(": {why}"))
+        failed(Ending::WriteFailed, &why).with_message(format!(": {why}"))
     }
 }
 
-/// A write may have been applied unless the API server rejected it.
+/// Whether a write that failed with `error` may still have been applied. Only a 4xx other than a timeout rules that
+/// out.
 pub(super) fn delivery_after(error: &ApiError) -> Delivery {
     if (400..500).contains(&error.code) && error.code != 408 {
         Delivery::Rejected

@@ -18,32 +18,35 @@ use super::indexes::Link;
 use crate::api::wire::Watched;
 
 /// With fewer ExternalSecrets, the lists could cost more than they save, because they include those of others.
-const WORTHWHILE: usize = 50;
+const MIN_OBJECTS: usize = 50;
 /// How long the synced ExternalSecrets wait for the lists. New, edited, failing and deleted ones never wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// For how many of its writers a listed Secret is checked. Each check hashes it.
-const WRITERS: usize = 4;
-/// For a server without streaming lists. Each Secret may have 1 MiB.
+/// The most ExternalSecrets for which one listed Secret is checked. Each check hashes the Secret.
+const MAX_WRITERS: usize = 4;
+/// The page size for a server without streaming lists. It is small because each Secret may have 1 MiB.
 const PAGE_SIZE: u32 = 10;
 
 impl Controller {
-    /// Exports every condition. Then takes the synced objects out of the queue, lists the Secrets, and queues those
-    /// objects again. Poll this before the queue, in the same task.
+    /// Exports every condition as a metric. Then takes the synced objects out of the queue, lists their Secrets,
+    /// and queues those objects again. Poll this before the queue, in the same task.
     pub(crate) async fn first_look(self: Arc<Self>) {
         // On a Standby, what the lists return would be outdated by the time of a failover.
         if self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
             return;
         }
+
         let cache = &self.shared.caches.external_secrets;
         let mut objects = cache.select("", |_, object| Some(object.clone()));
         // An alert must not resolve while its object waits for a slow store.
         for object in objects.iter().filter(|object| self.shared.manages(object)) {
             self.export_conditions(object, &object.status);
         }
+
         objects.retain(|object| self.settled(object).is_some() && object.status.synced == object.current());
-        if objects.len() < WORTHWHILE {
+        if objects.len() < MIN_OBJECTS {
             return;
         }
+
         let waiting: Vec<ObjectKey> = objects.into_iter().map(|object| self.withdraw(&object)).collect();
         tokio::select! {
             listed = self.list_targets() => {
@@ -80,10 +83,11 @@ impl Controller {
             && !object.deleting;
         let is_checked = spec.target.manifest.is_none() && spec.target.creation.repairs_drift();
         // The first reconcile also notes the sources of a template.
-        let has_duties = spec.followed_template().is_some();
-        (is_synced && is_checked && !has_duties && self.shared.manages(object)).then_some(spec)
+        let has_template_sources = spec.followed_template().is_some();
+        (is_synced && is_checked && !has_template_sources && self.shared.manages(object)).then_some(spec)
     }
 
+    /// Lists the managed Secrets once, and inspects each.
     async fn list_targets(&self) -> Result<(), ApiError> {
         let config = Config::default().labels(&format!("{MANAGED_LABEL}=true")).page_size(PAGE_SIZE);
         let client = self.shared.api.client().clone();
@@ -103,6 +107,7 @@ impl Controller {
         }
     }
 
+    /// Caches for the writers of a listed `secret` whether it is intact, if the watch has the same version of it.
     fn inspect(&self, secret: &Secret) {
         let (Some(namespace), Some(name)) = (&secret.metadata.namespace, &secret.metadata.name) else {
             return;
@@ -112,13 +117,16 @@ impl Controller {
         if watched.is_none_or(|(version, _)| version != secret.resource_version()) {
             return;
         }
+
         let writers = self.indexes.lock().get(namespace, &Link::Secret(name));
-        for object in
-            writers.iter().take(WRITERS).filter_map(|writer| self.shared.caches.external_secrets.get(writer))
+        for object in writers
+            .iter()
+            .take(MAX_WRITERS)
+            .filter_map(|writer| self.shared.caches.external_secrets.get(writer))
         {
-            // One that has been reconciled knows at least as much.
+            // An ExternalSecret that has been reconciled meanwhile knows at least as much.
             let is_unknown =
-                self.remember(&object, |memory| memory.secret.is_none() && memory.attempted.is_none());
+                self.with_memory(&object, |memory| memory.secret.is_none() && memory.attempted.is_none());
             if let Some(spec) = self.settled(&object).filter(|_| is_unknown && object.target() == key) {
                 self.examine(&object, spec, secret);
             }

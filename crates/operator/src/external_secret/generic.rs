@@ -18,7 +18,7 @@ use super::target;
 pub(crate) const DISABLED: &str =
     "generic targets are disabled. Enable with --unsafe-allow-generic-targets flag";
 
-/// Everything that a generic target is made of.
+/// The inputs from which a generic target is rendered.
 pub(crate) struct Inputs<'a> {
     pub(crate) owner: &'a ExternalSecret,
     pub(crate) spec: &'a Spec,
@@ -35,8 +35,13 @@ impl Inputs<'_> {
         if self.spec.target.template.is_none() {
             check_size(&budget, self.data)?;
         }
-        let (owner, spec, kind) = (self.owner.clone(), self.spec.clone(), self.kind.clone());
-        let (data, sources, engine) = (self.data.clone(), self.sources.clone(), self.engine.clone());
+        // The budget runs the render as a job that has to own its inputs.
+        let owner = self.owner.clone();
+        let spec = self.spec.clone();
+        let kind = self.kind.clone();
+        let data = self.data.clone();
+        let sources = self.sources.clone();
+        let engine = self.engine.clone();
         let existing = existing.cloned();
         let render = move |meter: &Meter| {
             let engine = &engine.with_meter(meter);
@@ -46,6 +51,7 @@ impl Inputs<'_> {
         budget.run(render).await?
     }
 
+    /// Renders the object, and adds the owner reference, the labels and the hash annotation.
     fn marked(&self, existing: Option<&Json>) -> Result<Json, String> {
         existing.map_or(Ok(()), tree::check).map_err(|why| format!("cannot update the target: {why}"))?;
         let creation = self.spec.target.creation;
@@ -57,6 +63,7 @@ impl Inputs<'_> {
                 object["metadata"][field] = value.clone();
             }
         }
+
         let hash = content_hash(&object)
             .ok_or("generic target content does not have a spec or data field for content hashing")?;
         let mut metadata = ObjectMeta::deserialize(&object["metadata"])
@@ -65,6 +72,7 @@ impl Inputs<'_> {
         let present = existing.and_then(|it| ObjectMeta::deserialize(&it["metadata"]).ok());
         target::correct_marks(self.owner, present.as_ref(), &mut metadata);
         object["metadata"] = json!(metadata);
+
         // A target that could not be read back could never be updated.
         tree::measure(&object).map_err(|why| format!("cannot write the target: {why}"))?;
         Ok(object)
@@ -97,8 +105,10 @@ pub(super) fn set_or_remove_annotations(records: [(String, Option<String>); 2], 
     }
 }
 
-/// A generic target in the form that decisions compare. Content other than text under `data` is one key. The hash
-/// annotation stands for that, because the API server may add defaults.
+/// Converts a generic target into a Secret, so that the same decisions apply to both.
+///
+/// The strings under `data` become its keys. Any other `spec` becomes one key, whose value is the hash annotation
+/// rather than the content, because the API server may add defaults.
 pub(crate) fn as_secret(object: &Json) -> Secret {
     let mut secret = Secret::new("", "");
     secret.metadata = ObjectMeta {
@@ -108,19 +118,16 @@ pub(crate) fn as_secret(object: &Json) -> Secret {
     let texts = object["data"].as_object().or(object["spec"]["data"].as_object()).into_iter().flatten();
     secret.data =
         texts.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned().into()))).collect();
+
     let is_whole = secret.data.is_empty() && !object["spec"].is_null();
     let annotation = secret.annotation(HASH_ANNOTATION).map(str::to_owned);
     if is_whole {
-        secret
-            .data
-            .extend(annotation.clone().or(content_hash(object)).map(|hash| ("spec".to_owned(), hash.into())));
+        let hash = annotation.clone().or(content_hash(object));
+        secret.data.extend(hash.map(|hash| ("spec".to_owned(), hash.into())));
     }
     if annotation.is_some() && (is_whole || annotation == content_hash(object)) {
-        secret
-            .metadata
-            .annotations
-            .get_or_insert_default()
-            .insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&secret.data));
+        let annotations = secret.metadata.annotations.get_or_insert_default();
+        annotations.insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&secret.data));
     }
     secret
 }

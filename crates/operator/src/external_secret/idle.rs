@@ -1,4 +1,4 @@
-//! Keeps the Ready condition true to the target while no refresh is due.
+//! Keeps the Ready condition in line with the state of the target while no refresh is due.
 
 use coffer_model::annotations::login::WAITING;
 use coffer_model::annotations::rotation;
@@ -18,15 +18,18 @@ const EDITED: &str =
     "; the spec was edited afterwards, which causes no refresh under CreatedOnce or an interval of 0";
 
 impl Controller {
-    /// Reports an `Orphan` target that is gone or lacks values and sync windows that never open, and withdraws a failure
-    /// that is over. None of these is a refresh, and an ExternalSecret that is in order causes no request.
+    /// Corrects the Ready condition without a refresh. An ExternalSecret that is in order causes no write.
+    ///
+    /// This reports an `Orphan` target that is gone or lacks keys, sync windows that never open, an unverified
+    /// token and a rejected login. Without any of those, it withdraws a failure that is over.
     pub(super) async fn correct_condition(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         stored: &Stored,
     ) -> Result<(), ApiError> {
-        let (status, key) = (&object.status, object.target());
+        let status = &object.status;
+        let key = object.target();
         let says_missing = machine::says_missing(status);
         let has_failed = status.ready() == "False";
         let is_edited = spec.refresh != RefreshPolicy::OnChange
@@ -43,13 +46,15 @@ impl Controller {
             && self.shared.caches.secrets.get(&key).is_none();
         let is_unsettled =
             matches!(status.ready(), "False" | "Unknown") || machine::has_reason(status, WAITING);
+
+        // The first problem that applies is reported, unless the condition shows it already.
         let end = if seems_deleted {
-            // The watch may not have told of a new Secret yet.
+            // The watch may not have delivered a new Secret yet.
             if (says_missing && has_failed) || self.shared.api.get::<Secret>(&SECRETS, &key).await?.is_some()
             {
                 return Ok(());
             }
-            End::from(Ending::OrphanMissing).saying(remedy(spec))
+            End::from(Ending::OrphanMissing).with_message(remedy(spec))
         } else if self
             .edited_orphan(object, spec)
             .await?
@@ -58,12 +63,12 @@ impl Controller {
             if says_missing && has_failed {
                 return Ok(());
             }
-            End::from(Ending::OrphanIncomplete).saying(remedy(spec))
+            End::from(Ending::OrphanIncomplete).with_message(remedy(spec))
         } else if spec.is_periodic() && spec.windows.as_deref().is_some_and(SyncWindows::never_open) {
             if has_failed && !says_missing {
                 return Ok(());
             }
-            End::from(Ending::SpecRefused).saying(
+            End::from(Ending::SpecRefused).with_message(
                 "syncWindows allows no refresh, because each schedule is invalid or never occurs. Correct the \
                  schedules, or stop refreshes with refreshPolicy OnChange",
             )
@@ -80,22 +85,23 @@ impl Controller {
         } else if (says_missing || is_unsettled && !awaits_refresh)
             && (stored.delivered().is_some() || self.is_in_order(object, spec).await?)
         {
-            End::from(Ending::Synced).saying(if is_edited { EDITED } else { "" })
+            End::from(Ending::Synced).with_message(if is_edited { EDITED } else { "" })
         } else if is_edited && status.ready() == "True" {
             let mut new = status.clone();
-            for ready in
-                new.conditions.iter_mut().filter(|it| it.kind == "Ready" && !it.message.ends_with(EDITED))
-            {
+            let ready_conditions = new.conditions.iter_mut().filter(|it| it.kind == "Ready");
+            for ready in ready_conditions.filter(|it| !it.message.ends_with(EDITED)) {
                 ready.message += EDITED;
             }
             return self.write_status(object, &new).await;
         } else {
             return Ok(());
         };
+
         self.write_status(object, &self.status_after(object, &end)).await
     }
 
-    /// The `Orphan` target, if it has a record to compare with and is no longer what was written.
+    /// Returns the target if its policy is `Orphan`, it has a provenance record, and it no longer has what was
+    /// written.
     async fn edited_orphan(&self, object: &ExternalSecret, spec: &Spec) -> Result<Option<Secret>, ApiError> {
         let applies = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()
@@ -122,9 +128,9 @@ impl Controller {
         let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await? else {
             return Ok(false);
         };
-        let own = self.remember(object, |memory| memory.own.clone());
-        // The hash of a shared Secret also matches if another ExternalSecret created it again without our
-        // keys.
+
+        let own = self.with_memory(object, |memory| memory.own.clone());
+        // The hash of a shared Secret also matches if another ExternalSecret has recreated it without our keys.
         let has_own_keys = !spec.target.creation.keeps_foreign_keys()
             || own.as_ref().is_some_and(|own| own.is_in(&secret))
             || Provenance::of(&secret, object).is_some_and(|record| record.is_in(&secret))
@@ -133,6 +139,7 @@ impl Controller {
     }
 }
 
+/// How to get back an `Orphan` target that is gone or incomplete, as the end of the Ready message.
 fn remedy(spec: &Spec) -> &'static str {
     if spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange {
         ". Restore it from a backup, or cause a refresh by changing an annotation of the ExternalSecret, such as \

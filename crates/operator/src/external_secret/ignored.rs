@@ -9,11 +9,12 @@ use coffer_runtime::queue::Outcome;
 
 use super::controller::Controller;
 
-/// The least time between two looks at such an object.
-const SPACING: Duration = Duration::from_secs(60);
+/// The least time between two reconciles of an ignored ExternalSecret.
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Controller {
-    /// The status stays, because it may be another operator's.
+    /// Handles an ExternalSecret that this operator does not manage, and warns if it seems to be unserved. The
+    /// status is left alone, because it may be another operator's.
     pub(super) fn ignore(&self, object: &ExternalSecret) -> Outcome {
         let why = if self.shared.settings.namespace_hides_cluster_stores
             && object.stores().iter().any(|key| key.cluster)
@@ -33,7 +34,7 @@ impl Controller {
             self.event(object, Severity::Warning, "Ignored", why);
         }
         match &object.spec {
-            Ok(spec) if spec.is_periodic() => Outcome::After(spec.interval.max(SPACING)),
+            Ok(spec) if spec.is_periodic() => Outcome::After(spec.interval.max(MIN_INTERVAL)),
             _ => Outcome::Done,
         }
     }

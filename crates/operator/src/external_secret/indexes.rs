@@ -1,4 +1,4 @@
-//! Which objects concern which ExternalSecrets. Pure.
+//! Indexes from Secrets and other objects to the ExternalSecrets that their changes concern. Pure.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -27,13 +27,15 @@ pub(super) enum Link<'a> {
 
 #[derive(Default)]
 pub(super) struct Indexes {
-    /// Names by the digest of a namespace and a link. A collision only yields a name too many.
+    /// Pairs of the digest of a namespace and a link, and the name that it leads to. A collision only yields an
+    /// extra name.
     links: BTreeSet<(u64, Box<str>)>,
     /// The resources that are watched on demand.
     pub(super) watched: HashSet<Resource>,
 }
 
 impl Indexes {
+    /// Adds the link to `key` if it is `present`, and otherwise removes it.
     pub(super) fn set(&mut self, link: &Link<'_>, key: &ObjectKey, present: bool) {
         let entry = (hash::digest(&(&key.namespace, link)), key.name.as_str().into());
         if present {
@@ -49,6 +51,7 @@ impl Indexes {
         found.map(|(_, name)| ObjectKey::new(namespace, &**name)).collect()
     }
 
+    /// Adds all links to `object` if it is `present`, and otherwise removes them.
     pub(super) fn change(&mut self, object: &ExternalSecret, present: bool) {
         let Ok(spec) = &object.spec else { return };
         let name = object.target().name;

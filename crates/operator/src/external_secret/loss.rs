@@ -1,4 +1,5 @@
-//! What a write or a deletion takes out of a target: whether that holds it, and whether it needs a copy. Pure.
+//! The values that a write or a deletion takes out of a target: whether their loss holds the refresh, and whether
+//! they need a backup. Pure.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ use crate::generated::{Generation, writer};
 
 const HELM_RELEASE: &str = "meta.helm.sh/release-name";
 
-/// The change from the values of `old` to `new`.
+/// What is lost when the values of the Secret `old` are replaced by `new`.
 pub(super) struct Loss<'a> {
     observed: &'a Observed<'a>,
     product: &'a Product,
@@ -25,9 +26,9 @@ pub(super) struct Loss<'a> {
     new: &'a SecretMap,
     /// The keys whose value is dropped or replaced.
     lost: Vec<String>,
-    /// Those of them that this ExternalSecret did not write.
+    /// The lost keys that this ExternalSecret did not write.
     foreign: BTreeSet<String>,
-    /// An entry that was already skipped when `old` was written has given it no value, and so explains no loss.
+    /// The entries that are skipped now, but were not when `old` was written. Only they can explain a loss.
     newly_skipped: NewlySkipped,
 }
 
@@ -49,15 +50,18 @@ impl<'a> Loss<'a> {
         Self { observed, product, old, new, lost, foreign, newly_skipped }
     }
 
-    /// The holds of a write to the target. `dropped` has the keys that it drops from a Secret which no operator has written.
+    /// Returns the first hold that forbids the write to the target, if any. `dropped` has the keys that the write
+    /// drops from a Secret which no operator has written.
     pub(super) fn check(&self, dropped: &[String]) -> Result<(), Hold> {
         let Observed { object, refuses_foreign_keys, .. } = *self.observed;
+        // The write claims the Secret unless that is already known to be the target of this ExternalSecret.
         let is_claim = !(writer::is_labelled(object, self.old)
             || writer::has_synced(object) && writer::is_unedited(object));
         if refuses_foreign_keys {
             hold(dropped.to_vec(), Hold::Forbidden)?;
             hold(select(&self.foreign, |key| is_claim && !self.new.contains_key(key)), Hold::Forbidden)?;
         }
+
         if writer::is_adopted(object) {
             return Ok(());
         }
@@ -68,13 +72,15 @@ impl<'a> Loss<'a> {
         self.check_existing_values()
     }
 
+    /// Finds another manager of the Secret that would undo the write: an ExternalSecret, a controller or Helm.
     fn rival(&self, is_claim: bool) -> Option<Rival> {
         let Observed { object, spec, neighbours, .. } = self.observed;
         let claims_all = is_claim && !spec.target.creation.keeps_foreign_keys();
         let competes = |other: &ExternalSecret| {
             let manages_all =
                 writer::has_synced(other) && other.creation().is_some_and(|it| !it.keeps_foreign_keys());
-            // It would take a value in place of its password for an edit by hand.
+            // An ExternalSecret with a generator would mistake a value in place of its password for an edit by
+            // hand.
             let generates = other.spec.as_deref().is_ok_and(writer::generates);
             claims_all && manages_all && !writer::has_synced(object)
                 || generates && keys_of(other, self.old).iter().any(|key| self.foreign.contains(key))
@@ -82,10 +88,12 @@ impl<'a> Loss<'a> {
         if let Some(other) = neighbours.iter().find(|it| competes(it)) {
             return Some(Rival::ExternalSecret(other.key.name.clone()));
         }
+
         let mut owners = self.old.metadata.owner_references.iter().flatten();
         let controller = owners.find(|it| it.controller == Some(true) && !target::names(it, object));
         let controller =
             controller.map(|it| Rival::Controller { kind: it.kind.clone(), name: it.name.clone() });
+
         // A target inherits the annotation from an ExternalSecret that Helm has installed.
         let release = self
             .old
@@ -96,7 +104,8 @@ impl<'a> Loss<'a> {
         controller.or(release.map(|name| Rival::Helm(name.to_owned()))).filter(|_| claims_all)
     }
 
-    /// A value that is generated once replaces only what the same ExternalSecret has generated.
+    /// Holds a write in which a value that is generated only once would replace one that this ExternalSecret has
+    /// not generated.
     fn check_existing_values(&self) -> Result<(), Hold> {
         let Some(next) = self.product.generation.as_ref().filter(|it| it.interval.is_none()) else {
             return Ok(());
@@ -106,9 +115,11 @@ impl<'a> Loss<'a> {
         hold(select(&self.lost, |key| next.keys().any(|it| it == key) && !is_own(key)), Hold::ExistingValue)
     }
 
-    /// What a source lacks after an edit may be mistyped instead of deleted. An optional entry gets a copy instead.
+    /// Holds a write that drops or shortens values because a source gives nothing after an edit, since the remote
+    /// key may be mistyped rather than deleted. An absent optional entry causes a backup instead of a hold.
     pub(super) fn check_sources(&self) -> Result<(), Hold> {
-        let (Observed { object, spec, .. }, fetched) = (self.observed, &self.product.fetched);
+        let Observed { object, spec, .. } = self.observed;
+        let fetched = &self.product.fetched;
         let unmatched = fetched.unmatched.first_new(object, self.old);
         // An edit of a generator does not show in the ExternalSecret's generation.
         let is_generator =
@@ -126,7 +137,8 @@ impl<'a> Loss<'a> {
         hold(select(&self.lost, is_missed), Hold::UntriedSource)
     }
 
-    /// Whether the template has dropped `key`, or names each value that it uses and so fails if no source has one.
+    /// Whether the template itself explains the change of `key`. It does if it no longer renders the key, or if it
+    /// names each value that it uses and would therefore have failed without one.
     fn follows_template(&self, key: &String) -> bool {
         let Some(template) = self.observed.spec.target.template.as_deref() else { return false };
         let reads_all_values = |text: &str| {
@@ -134,13 +146,10 @@ impl<'a> Loss<'a> {
             text.contains('$') || !text.split('.').skip(1).all(starts_name)
         };
         let has_merge = || {
-            self.observed
-                .spec
-                .data_from
-                .iter()
-                .flat_map(|it| &it.rewrites)
-                .any(|it| matches!(it, Rewrite::Merge(_)))
+            let mut rewrites = self.observed.spec.data_from.iter().flat_map(|entry| &entry.rewrites);
+            rewrites.any(|rewrite| matches!(rewrite, Rewrite::Merge(_)))
         };
+
         match template.data.get(key) {
             _ if self.product.is_empty => false,
             Some(_) if self.new.get(key).is_none_or(|it| it.is_empty()) => false,
@@ -149,18 +158,17 @@ impl<'a> Loss<'a> {
         }
     }
 
-    /// Whether it has never synced, or the spec or one of its stores was edited since.
+    /// Whether the ExternalSecret has never synced, or its spec or one of its stores was edited since the last
+    /// sync.
     pub(super) fn is_untried(&self) -> bool {
         let object = self.observed.object;
+        let stores = &self.product.fetched.stores;
         !writer::is_unedited(object)
-            || self
-                .product
-                .fetched
-                .stores
-                .are_untried(object, self.old.annotation(&ReadStores::annotation(object)))
+            || stores.are_untried(object, self.old.annotation(&ReadStores::annotation(object)))
     }
 
-    /// A composed value keeps its key when a source gives it less. Any other shorter value was merely rotated.
+    /// Whether `key` is dropped or emptied, or has a value composed of several sources that gets shorter. Any other
+    /// shorter value was merely rotated.
     fn is_diminished(&self, key: &String) -> bool {
         let spec = self.observed.spec;
         let mut rewrites = spec.data_from.iter().flat_map(|entry| &entry.rewrites);
@@ -178,18 +186,21 @@ impl<'a> Loss<'a> {
         causes.map(|entry| entry.optional_item(spec)).collect()
     }
 
-    /// The lost keys that need a way back. A value that its own source has replaced needs none.
+    /// The lost keys that need a backup. A value that its own source has replaced needs none.
     pub(super) fn displaced(&self) -> Vec<String> {
-        let (Observed { object, spec, stored, .. }, Product { fetched, generation, .. }) =
-            (self.observed, self.product);
+        let Observed { object, spec, stored, .. } = self.observed;
+        let Product { fetched, generation, .. } = self.product;
+
         let may_be_generated =
             generation.is_some() || Provenance::of(self.old, object).is_some_and(|it| it.is_generated());
         // If the target has generated values of its own, the record does not describe the Secret of an earlier name.
         let is_earlier = self.old.metadata.name != Some(object.target().name);
         let is_recorded = stored.current().is_some() && !(is_earlier && stored.delivered().is_some());
         let is_only_copy = !is_recorded && (may_be_generated || writer::never_refreshes(spec));
+
         let lacks_source = fetched.unmatched.first_new(object, self.old).is_some()
             || (self.product.is_empty || !self.newly_skipped.required.is_empty()) && self.is_untried();
+
         let passwords = stored.current().filter(|_| !is_rotation(self.product));
         let passwords = BTreeSet::from_iter(passwords.into_iter().flat_map(Generation::password_keys));
         let discards = !discarded(self.observed, self.product, self.new).is_empty();
@@ -197,6 +208,7 @@ impl<'a> Loss<'a> {
             generation.iter().flat_map(Generation::password_keys).any(|it| it == key)
                 && stored.current().into_iter().flat_map(Generation::keys).all(|it| it != key)
         };
+
         select(&self.lost, |key| {
             is_only_copy
                 || gets_password(key)
@@ -222,7 +234,7 @@ pub(super) fn discarded(observed: &Observed<'_>, product: &Product, new: &Secret
     discarded
 }
 
-/// The keys that `other` has written.
+/// The keys of `secret` that the ExternalSecret `other` has written.
 pub(super) fn keys_of(other: &ExternalSecret, secret: &Secret) -> BTreeSet<String> {
     let mut keys = Owned::of(other, secret).data;
     keys.extend(Provenance::of(secret, other).iter().flat_map(Provenance::keys).cloned());
@@ -247,6 +259,7 @@ fn select<'a>(keys: impl IntoIterator<Item = &'a String>, applies: impl Fn(&Stri
     keys.into_iter().filter(|key| applies(key)).cloned().collect()
 }
 
+/// Fails with the hold for `keys`, unless there are none.
 fn hold(keys: Vec<String>, hold: impl FnOnce(Vec<String>) -> Hold) -> Result<(), Hold> {
     if keys.is_empty() { Ok(()) } else { Err(hold(keys)) }
 }

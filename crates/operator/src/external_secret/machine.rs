@@ -15,12 +15,12 @@ use coffer_types::time::Timestamp;
 use crate::api::conditions::{DELETED, RETAINED, SYNCED};
 use crate::context::schedule;
 
-/// Reasons of the Ready condition.
+// The reasons of the Ready condition that only this controller uses.
 pub(crate) const SYNC_ERROR: &str = "SecretSyncedError";
 pub(crate) const MISSING: &str = "SecretMissing";
 pub(crate) const UNVERIFIED: &str = "TokenUnverified";
 
-/// Whether the target did not exist when it was last needed.
+/// Whether the Ready condition reports that the target, or a part of it, is missing.
 pub(crate) fn says_missing(status: &Status) -> bool {
     has_reason(status, MISSING)
 }
@@ -29,13 +29,15 @@ pub(crate) fn has_reason(status: &Status, reason: &str) -> bool {
     status.conditions.iter().any(|ready| ready.reason == reason)
 }
 
-/// Everything that [`observe`] looks at.
+/// The facts about an ExternalSecret from which [`observe`] and [`next_look`] compute its schedule.
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot<'a> {
     pub(crate) refresh: RefreshPolicy,
-    /// Zero for never.
+    /// The refresh interval. Zero means that there are no periodic refreshes.
     pub(crate) interval: Duration,
+    /// The version that was last synced, or "" before the first sync.
     pub(crate) synced: &'a str,
+    /// The version that the object has now.
     pub(crate) current: &'a str,
     pub(crate) refresh_time: Option<Timestamp>,
     pub(crate) now: Timestamp,
@@ -43,8 +45,14 @@ pub(crate) struct Snapshot<'a> {
 
 impl<'a> Snapshot<'a> {
     pub(crate) fn new(spec: &Spec, status: &'a Status, current: &'a str, now: Timestamp) -> Self {
-        let (synced, refresh_time) = (&status.synced, status.refresh_time);
-        Self { refresh: spec.refresh, interval: spec.interval, synced, current, refresh_time, now }
+        Self {
+            refresh: spec.refresh,
+            interval: spec.interval,
+            synced: &status.synced,
+            current,
+            refresh_time: status.refresh_time,
+            now,
+        }
     }
 
     /// Shortens the interval that follows `refresh_time` to the object's [`schedule::period`].
@@ -61,7 +69,7 @@ impl<'a> Snapshot<'a> {
 /// Why a refresh is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// It has never succeeded.
+    /// No refresh has succeeded yet.
     NeverSynced,
     /// Somebody changed the ExternalSecret.
     Changed,
@@ -73,7 +81,7 @@ pub(crate) enum Why {
     Expiring,
 }
 
-/// Whether the store is asked, from the ExternalSecret alone; `None` when only drift could be a reason.
+/// Why a refresh is due, as far as the ExternalSecret alone shows. With `None`, only drift could still cause one.
 ///
 /// | policy | refreshed when |
 /// |---|---|
@@ -106,27 +114,27 @@ pub(crate) fn observe(snapshot: &Snapshot<'_>) -> Option<Why> {
     }
 }
 
-/// When to look again at an ExternalSecret that is in order; `None` for only when asked.
+/// The time until the next periodic refresh is due, or `None` if there are no periodic refreshes.
 ///
-/// CreatedOnce and OnChange do not wake by themselves: nothing could be due (upstream wakes them for ever).
+/// CreatedOnce and OnChange are not requeued, because nothing could become due. Upstream requeues them forever.
 pub(crate) fn next_look(snapshot: &Snapshot<'_>) -> Option<Duration> {
     if snapshot.refresh != RefreshPolicy::Periodic || snapshot.interval.is_zero() {
         return None;
     }
     let Some(time) = snapshot.refresh_time else { return Some(snapshot.interval) };
-    // A tick more, since the interval must be over and not just full.
+    // One tick is added because a refresh is due only after the interval, not at its last instant.
     let elapsed = elapsed(time, snapshot.now).unwrap_or_default();
     Some(snapshot.interval.saturating_sub(elapsed) + TICK)
 }
 
 const TICK: Duration = Duration::from_millis(1);
 
-/// `None` when `time` is in the future.
+/// The time from `time` to `now`, or `None` if `time` is in the future.
 fn elapsed(time: Timestamp, now: Timestamp) -> Option<Duration> {
     Duration::try_from(now.duration_since(time)).ok()
 }
 
-/// What is done with what the store gave.
+/// What a refresh does to the target, once it has read its sources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// The Secret is left alone.
@@ -135,13 +143,15 @@ pub(crate) enum Step {
     Delete,
     /// The Secret is written.
     Write {
-        /// It may be made.
+        /// Whether the Secret may be created if it is missing.
         create: bool,
-        /// Other Secrets of this ExternalSecret are deleted.
+        /// Whether the Secrets of earlier target names are deleted.
         sweep: bool,
     },
 }
 
+/// Applies the target's policies to the result of a fetch. The first row that matches decides.
+///
 /// | keys | deletion policy | creation policy | Secret | step |
 /// |---|---|---|---|---|
 /// | none | Retain | one that creates | missing | left alone, `empty` |
@@ -151,8 +161,8 @@ pub(crate) enum Step {
 /// | any | | None | any | left alone, `synced` |
 /// | any | | Merge | missing | left alone, `missing` |
 /// | any | | Merge | there | updated |
-/// | any | | Orphan, CreateOrMerge | any | made or updated |
-/// | any | | Owner | any | made or updated, other Secrets of it deleted |
+/// | any | | Orphan, CreateOrMerge | any | created or updated |
+/// | any | | Owner | any | created or updated, and earlier targets deleted |
 pub(crate) fn fetched(empty: bool, deletion: DeletionPolicy, creation: CreationPolicy, exists: bool) -> Step {
     match (empty, deletion, creation) {
         (
@@ -174,10 +184,10 @@ pub(crate) fn fetched(empty: bool, deletion: DeletionPolicy, creation: CreationP
     }
 }
 
-/// How a reconciliation ends.
+/// How a refresh ends. [`conclude`] maps each ending to a Ready condition and a requeue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// Written, or already as wanted.
+    /// The target was written, or already was as wanted.
     Synced,
     /// The immutable Secret has other values than those that were read.
     ImmutableKept,
@@ -185,17 +195,17 @@ pub(crate) enum Ending {
     OrphanMissing,
     /// Keys were removed from the Secret, and only a refresh writes them again.
     OrphanIncomplete,
-    /// Nothing came and the Secret stays.
+    /// The sources returned no values, and the Secret stays.
     Retained,
-    /// Nothing came, and there is no Secret to retain.
+    /// The sources returned no values, and there is no Secret to retain.
     NothingToWrite,
-    /// The Secret is gone, as asked.
+    /// The sources returned no values, and the Secret is gone as `deletionPolicy: Delete` requires.
     Deleted,
-    /// It should go, and is not ours.
+    /// The deletion policy calls for deleting the target, but this ExternalSecret may not delete it.
     DeletionRefused,
-    /// There is nothing to merge into.
+    /// The creation policy is `Merge`, and the target does not exist.
     MergeTargetMissing,
-    /// The store gave an error.
+    /// A store or a generator returned an error.
     FetchFailed,
     /// Another controller owns the Secret.
     OwnedByForeigner,
@@ -203,15 +213,15 @@ pub(crate) enum Ending {
     OwnedByExternalSecret,
     /// The Secret cannot be changed.
     Immutable,
-    /// Old Secrets could not be deleted.
+    /// The Secrets of earlier target names could not be deleted.
     SweepFailed,
-    /// The API server refused the write.
+    /// The write of the target, or of a record that precedes it, failed.
     WriteFailed,
-    /// The Secret to delete could not be deleted.
+    /// The request to delete the target failed.
     DeleteFailed,
-    /// The guard against taking over found keys of others.
+    /// The write is held because it would drop or replace values that others have written.
     Guarded,
-    /// The specification is wrong or asks for what is not there; the message names the field.
+    /// The spec is invalid or requests something unavailable. The message names the field.
     SpecRefused,
     /// The template breaks a rule, cannot be read or fails.
     TemplateFailed,
@@ -223,14 +233,13 @@ pub(crate) enum Ending {
     Expired,
     /// The Secret keeps a token of an earlier ExternalSecret, and nothing shows that it is valid.
     TokenUnverified,
-
     /// New values have not passed the login check.
     LoginFailed,
     /// The server rejects a credential that the Secret has.
     LoginRejected,
     /// New values are not allowed until a person acts.
     Held,
-    /// A workload could not log in with the first credential. No event tells when it has changed.
+    /// A workload could not log in with the first credential. No watch shows when it is fixed, so this is retried.
     ConsumerWouldFail,
     /// New values wait for an unfinished rotation. The target has working ones.
     AwaitsRotation,
@@ -238,36 +247,37 @@ pub(crate) enum Ending {
     Denied,
     /// A new credential waits for its `deliveryDelay`.
     Delayed {
-        /// Whether those in the target have just passed their checks.
+        /// Whether the credentials in the target have just passed their login checks.
         has_working_values: bool,
     },
-    /// Somebody else wrote at the same time.
+    /// Somebody else wrote the same object at the same time.
     Conflict,
 }
 
-/// What then happens.
+/// What an [`Ending`] means for the status and for the next reconcile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Conclusion {
     /// Status, reason and message of Ready; `None` leaves it as it is.
     pub(crate) ready: Option<(bool, &'static str, &'static str)>,
-    /// Whether this counts as a refresh.
+    /// Whether the attempt counts as a refresh, and so updates `refreshTime` and the synced version.
     pub(crate) refreshed: bool,
-    /// When it is looked at again.
+    /// When the ExternalSecret is reconciled again.
     pub(crate) next: Next,
 }
 
-/// When an ExternalSecret is looked at again.
+/// When an ExternalSecret is reconciled again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// When the interval is over.
+    /// The next reconcile comes when the refresh interval is over.
     AtInterval,
-    /// After the back-off.
+    /// The reconcile is retried with the queue's back-off.
     BackOff,
-    /// Only when somebody changes something; still at the interval, so that a cause that goes away is noticed.
+    /// The failure probably lasts until somebody changes something. It is still retried at the interval, so that a
+    /// cause that goes away is noticed.
     AtIntervalAsFailed,
 }
 
-/// One row for each ending.
+/// The Ready condition and the requeue that follow from `ending`, for a target that is a Secret.
 pub(crate) fn conclude(ending: Ending) -> Conclusion {
     let row = |status, reason, message, refreshed, next| Conclusion {
         ready: Some((status, reason, message)),
@@ -342,7 +352,7 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
         Ending::Guarded => {
             row(false, SYNC_ERROR, "target secret has keys of others", false, Next::AtIntervalAsFailed)
         }
-        // The reason is the whole message.
+        // The cause of the rejection is the whole message.
         Ending::SpecRefused => row(false, SYNC_ERROR, "", false, Next::AtIntervalAsFailed),
         Ending::GenericDisabled => {
             row(false, SYNC_ERROR, "invalid generic target", false, Next::AtIntervalAsFailed)
@@ -405,7 +415,7 @@ pub(crate) fn conclude_generic(ending: Ending) -> Conclusion {
     Conclusion { ready, ..conclusion }
 }
 
-/// Whether the Secret now holds what was read, so that its versions are those of the Secret.
+/// Whether the target reflects what the refresh has read, so that the source versions may be recorded as synced.
 pub(crate) fn holds_what_was_read(ending: Ending) -> bool {
     matches!(ending, Ending::Synced | Ending::Deleted)
 }

@@ -2,6 +2,8 @@ use super::*;
 
 const NOW: i64 = 1_700_000_000;
 
+/// A snapshot of an object whose current version is `2-h`. `interval` is in seconds, and `refreshed` is the time of
+/// the last refresh in seconds from now.
 fn snapshot(
     refresh: RefreshPolicy,
     interval: u64,
@@ -18,7 +20,7 @@ fn snapshot(
     }
 }
 
-/// Upstream's tables of `shouldRefresh`, and when it wakes.
+/// The cases of upstream's tests of `shouldRefresh`.
 #[test]
 fn when_a_refresh_is_due() {
     use RefreshPolicy::{CreatedOnce, OnChange, Periodic};
@@ -31,7 +33,7 @@ fn when_a_refresh_is_due() {
         ("over", Periodic, 60, "2-h", Some(-61), Some(Why::Due)),
         ("in the future", Periodic, 60, "2-h", Some(5), Some(Why::Due)),
         ("interval 0", Periodic, 0, "2-h", Some(-9999), None),
-        ("interval 0, changed (BUG-17 kept)", Periodic, 0, "1-h", Some(-9999), None),
+        ("interval 0 ignores a change, as upstream does", Periodic, 0, "1-h", Some(-9999), None),
         ("interval 0, never synced", Periodic, 0, "", None, Some(Why::NeverSynced)),
         ("once, never synced", CreatedOnce, 60, "", None, Some(Why::NeverSynced)),
         ("once, no time", CreatedOnce, 60, "2-h", None, Some(Why::NeverSynced)),
@@ -49,6 +51,7 @@ fn when_a_refresh_is_due() {
 #[test]
 fn when_it_is_looked_at_again() {
     use RefreshPolicy::{CreatedOnce, OnChange, Periodic};
+    // Policy, interval in seconds, last refresh in seconds from now, and the expected wait in milliseconds.
     let cases = [
         (Periodic, 60, Some(0), Some(60_001)),
         (Periodic, 60, Some(-59), Some(1_001)),
@@ -65,9 +68,9 @@ fn when_it_is_looked_at_again() {
     }
 }
 
-/// Whoever is woken at the time that `next_look` says finds the refresh due: one reconciliation an interval.
+/// A reconcile at the time that `next_look` returns finds the refresh due, so one interval costs one reconcile.
 #[test]
-fn o3_waking_at_the_interval_finds_it_due() {
+fn waking_at_the_interval_finds_it_due() {
     for elapsed in 0..60_000 {
         let mut snapshot = snapshot(RefreshPolicy::Periodic, 60, "2-h", None);
         let synced = snapshot.now;
@@ -152,9 +155,9 @@ fn versions_are_those_of_what_the_secret_holds() {
     }
 }
 
-/// O25: whatever failed is looked at again, so that it heals when the cause goes away.
+/// Every failure is retried, so that it heals when its cause goes away.
 #[test]
-fn o25_no_failure_waits_for_an_edit() {
+fn no_failure_waits_for_an_edit() {
     let failures = [
         Ending::DeletionRefused,
         Ending::OwnedByForeigner,

@@ -16,7 +16,8 @@ use super::observe::Target;
 use crate::context::shared::FIELD_MANAGER;
 
 impl Controller {
-    /// Reads the target once after a start, and once after each edit of `object`.
+    /// Corrects the marks on the target of `object`. The target is read only once after a start, after each edit of
+    /// `object`, and after the Secret has been recreated.
     pub(super) async fn correct_marks(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let Ok(spec) = &object.spec else { return Ok(()) };
         let is_disabled = spec.target.manifest.is_some() && !self.shared.settings.generic_targets;
@@ -26,10 +27,11 @@ impl Controller {
         {
             return Ok(());
         }
+
         let key = object.target();
         let target_uid = self.shared.caches.secrets.get(&key).map(|it| it.uid.clone());
         let version = Some(hash::digest(&(&object.uid, object.synced_version(None), target_uid)));
-        if self.remember(object, |memory| memory.marks_corrected == version) {
+        if self.with_memory(object, |memory| memory.marks_corrected == version) {
             return Ok(());
         }
 
@@ -51,12 +53,13 @@ impl Controller {
             secret.metadata = metadata;
             api.update::<IgnoredAny>(&SECRETS, &key, &secret, FIELD_MANAGER).await?;
         }
-        self.remember(object, |memory| memory.marks_corrected = version);
+
+        self.with_memory(object, |memory| memory.marks_corrected = version);
         Ok(())
     }
 }
 
-/// `None` if nothing changes, or if no operator has written the target.
+/// The metadata with corrected marks. Returns `None` if nothing changes, or if no operator has written the target.
 fn corrected(object: &ExternalSecret, present: &ObjectMeta) -> Option<ObjectMeta> {
     present.labels.as_ref()?.get(MANAGED_LABEL)?;
     let mut wanted = present.clone();

@@ -14,12 +14,14 @@ use super::target;
 use crate::generated::writer;
 
 impl Controller {
-    /// Adds and changes the entries that need no value. The others, and removals, wait for the refresh.
+    /// Adds and changes those labels and annotations of the target that need no secret value. Templated ones, and
+    /// removals, wait for the refresh.
     pub(super) async fn apply_metadata(&self, object: &ExternalSecret, spec: &Spec) -> Result<(), ApiError> {
         if spec.target.manifest.is_some() || !writer::has_synced(object) {
             return Ok(());
         }
-        let (api, key) = (&self.shared.api, object.target());
+        let api = &self.shared.api;
+        let key = object.target();
         let Some(existing) = api.get::<Secret>(&SECRETS, &key).await? else { return Ok(()) };
         let Some(mut wanted) = edited(object, spec, &existing, &self.shared.resolver.engine) else {
             return Ok(());
@@ -33,7 +35,7 @@ impl Controller {
     }
 }
 
-/// `None` if nothing changes.
+/// `existing` with the labels and annotations that the spec gives literally, or `None` if nothing changes.
 fn edited(object: &ExternalSecret, spec: &Spec, existing: &Secret, engine: &Engine) -> Option<Secret> {
     let mut content = Rendered::default();
     match &spec.target.template {
@@ -51,8 +53,9 @@ fn edited(object: &ExternalSecret, spec: &Spec, existing: &Secret, engine: &Engi
             });
         }
     }
+
     content.data.clone_from(&existing.data);
-    // It knows which entries of others have to stay.
+    // `build` knows which labels and annotations of others have to stay.
     let built = target::build(object, spec, content.clone(), Some(existing)).ok()?.secret.metadata;
     let mut wanted = existing.clone();
     for (all, built, own) in [
@@ -62,6 +65,7 @@ fn edited(object: &ExternalSecret, spec: &Spec, existing: &Secret, engine: &Engi
         all.get_or_insert_default()
             .extend(built.into_iter().flatten().filter(|(name, _)| own.contains_key(name)));
     }
+
     target::correct_marks(object, Some(&existing.metadata), &mut wanted.metadata);
     (!target::same(existing, &wanted)).then_some(wanted)
 }

@@ -1,14 +1,15 @@
-//! ExternalSecret: from a store's values to a Secret.
+//! The ExternalSecret controller, which syncs values from stores and generators into a target Secret.
 //!
-//! `reconcile` makes one pass. If `due` says so, `refresh` takes four steps:
+//! `reconcile` makes one pass over an ExternalSecret. If `due` finds that a refresh is due, `refresh` takes four
+//! steps:
 //!
 //! 1. `observe` reads the target and its generated values.
-//! 2. `produce` reads the stores, issues what is not kept, and renders the template.
-//! 3. `decide` turns both into actions or a `refusal`. It is pure, and `loss` has its rules.
-//! 4. `act` copies what is displaced, stores what is generated, and writes the target.
+//! 2. `produce` reads the stores, runs the generators whose values are not kept, and renders the template.
+//! 3. `decide` turns both results into actions or a `refusal`. It is pure, and `loss` has its rules.
+//! 4. `act` backs up the values that would be lost, records the generated ones, and writes the target.
 //!
-//! Before the last step, `check` tries the credentials that it would replace. `recheck` tries the current ones.
-//! `report` then writes the status. `operator plan` takes the first three steps.
+//! Before the last step, `check` logs in with the new credentials. `recheck` does so periodically with the current
+//! ones. `report` then writes the status. `operator plan` takes only the first three steps.
 
 mod act;
 mod check;

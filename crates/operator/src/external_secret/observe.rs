@@ -16,9 +16,10 @@ use crate::context::view::View;
 use crate::generated::{Stored, writer};
 use crate::internal;
 
+/// The target of an ExternalSecret, as it was read from the API server.
 #[derive(Default)]
 pub(crate) struct Target {
-    /// A generic target has the form of [`generic::as_secret`].
+    /// The target, if it exists. A generic one is converted by [`generic::as_secret`].
     pub(crate) secret: Option<Secret>,
     /// The resource of a generic target, and the object if it exists.
     pub(crate) generic: Option<(Resource, Option<Json>)>,
@@ -33,12 +34,13 @@ impl Target {
         Ok(Self { secret: found.1.as_ref().map(generic::as_secret), generic: Some(found) })
     }
 
+    /// The generic target, if the target is generic and exists.
     pub(crate) fn object(&self) -> Option<&Json> {
         self.generic.as_ref()?.1.as_ref()
     }
 }
 
-/// The generated values of `object`. Without any, it sends no request.
+/// Reads the generated values of `object`. Sends no request if it has none.
 pub(crate) async fn stored(
     view: &View,
     object: &ExternalSecret,
@@ -53,8 +55,8 @@ pub(crate) async fn stored(
     Box::pin(Stored::read(view, object, spec, target.secret)).await
 }
 
-/// Whether the target has to be written for the sake of its generated values, even under the policy `Orphan`. Only its
-/// annotations say when they expire.
+/// Whether the target has to be rewritten for the sake of its generated values, even under the policy `Orphan`.
+/// That includes a target that has lost its annotations, because only they say when the values expire.
 pub(crate) fn needs_repair(spec: &Spec, stored: &Stored) -> bool {
     let is_unmarked = stored
         .delivered()
@@ -70,13 +72,13 @@ pub(crate) struct Observed<'a> {
     pub(crate) spec: &'a Spec,
     pub(crate) stored: &'a Stored,
     pub(crate) target: Target,
-    /// The Secrets that it may have written under earlier names.
+    /// The Secrets that the ExternalSecret may have written under earlier target names.
     pub(crate) earlier: Vec<Secret>,
     /// The other writers of the target.
     pub(crate) neighbours: Vec<Arc<ExternalSecret>>,
-    /// What this process has last written there.
+    /// What this process has last written to the target.
     pub(crate) own: Option<Own>,
-    /// The values that must not be delivered again.
+    /// The values whose delivery was undone, and that must not be delivered again.
     pub(crate) undone: Option<&'a Undone>,
     pub(crate) refuses_foreign_keys: bool,
     pub(crate) records_key_changes: bool,

@@ -9,11 +9,13 @@ use futures::future::{BoxFuture, join};
 
 use super::controller::Controller;
 
-/// An ordinary refresh is over by then, and so costs no further request.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a refresh may take before Ready is withdrawn. An ordinary one is over by then, and so costs no further
+/// request.
+const PENDING_AFTER: Duration = Duration::from_secs(1);
 
 impl Controller {
-    /// Awaits `sync`. If that took long, it also returns `object` with the condition that it got meanwhile.
+    /// Awaits `sync`, and sets Ready to Unknown if the sync of an edit takes long. In that case it also returns
+    /// `object` with the new condition.
     pub(super) async fn pending<T>(
         &self,
         object: &ExternalSecret,
@@ -25,14 +27,16 @@ impl Controller {
         tokio::select! {
             biased;
             result = &mut sync => return (result, None),
-            () = self.shared.clock.sleep(PATIENCE) => {}
+            () = self.shared.clock.sleep(PENDING_AFTER) => {}
         }
+
         let mut waiting = Box::new(object.clone());
-        let said = (false, "SecretSyncPending", "the edited spec is being synced");
-        let mut pending = Condition::new("Ready", said, rfc3339(self.shared.clock.now()));
+        let condition = (false, "SecretSyncPending", "the edited spec is being synced");
+        let mut pending = Condition::new("Ready", condition, rfc3339(self.shared.clock.now()));
         "Unknown".clone_into(&mut pending.status);
         waiting.status.conditions.retain(|condition| condition.kind != "Ready");
         waiting.status.conditions.push(pending);
+
         let (result, written) = join(sync, Box::pin(self.write_status(object, &waiting.status))).await;
         if let Err(error) = written {
             // The write may still have happened, so the result of the sync has to replace it.

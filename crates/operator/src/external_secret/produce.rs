@@ -1,5 +1,5 @@
-//! Makes the content of a target: reads the stores, adds the generated values, and renders the template.
-//! The controller and `operator plan` share this.
+//! Produces the content of a target: reads the stores, adds the generated values, and renders the template. The
+//! controller and `operator plan` share this.
 
 use std::collections::BTreeMap;
 
@@ -28,19 +28,21 @@ pub(crate) enum Content {
     Generic(Json),
 }
 
-/// What a refresh has for the target.
+/// The rendered content for the target, and what the refresh has learned while producing it.
 pub(crate) struct Product {
-    /// Without its data.
+    /// The result of reading the sources. Its `data` is empty, because it has been moved into the content.
     pub(crate) fetched: Fetched,
     /// Whether no source gave a value, although one is not optional.
     pub(crate) is_empty: bool,
     /// Whether a random call, such as the salt of a hash, gave a new result.
     pub(crate) is_random: bool,
-    /// The error of a template counts only if the content is needed.
+    /// The rendered target, or the template's error. The error matters only if the content is written.
     pub(crate) content: Result<Content, String>,
-    /// The digest of the template texts, if their edits are followed.
+    /// The digest of the template texts, if an edit of them causes a refresh.
     pub(crate) templates: Option<String>,
+    /// The generated values in the content, if it has any.
     pub(crate) generation: Option<Generation>,
+    /// Why the generated values were replaced, if they were.
     pub(crate) trigger: Option<Trigger>,
     pub(crate) credentials: Option<Credentials>,
 }
@@ -54,7 +56,8 @@ impl Product {
         ]
     }
 
-    /// Equal for products that make the same Secret. `None` if a record or a generic target has to be compared.
+    /// A digest that is equal for products that result in the same Secret. It is `None` for generated values, a
+    /// generic target or a failed template, where the digest could not replace a comparison.
     pub(super) fn fingerprint(&self, object: &ExternalSecret) -> Option<u64> {
         let (Ok(Content::Secret(content)), None) = (&self.content, &self.generation) else { return None };
         let credentials = self.credentials.as_ref().map(|it| serde_json::to_string(it).ok());
@@ -67,38 +70,40 @@ impl Product {
     }
 }
 
-/// Gives the resolver the values that are kept, and has the others issued.
-struct Supply<'a> {
+/// Gives the resolver the generated values that are kept, and requests the others from `issuer`.
+struct KeepOrIssue<'a> {
     next: &'a NextGeneration,
-    /// The entries of `next`, and the sources of the spec, by the index of their `dataFrom` entry.
+    /// The entries of `next`, by the index of their `dataFrom` entry.
     kept: BTreeMap<usize, &'a Entry>,
+    /// The generators in the spec, by the index of their `dataFrom` entry.
     sources: BTreeMap<usize, Source>,
     issuer: &'a mut dyn Generate,
     issued: Vec<Entry>,
 }
 
 #[async_trait]
-impl Generate for Supply<'_> {
+impl Generate for KeepOrIssue<'_> {
     async fn generate(&mut self, index: usize) -> Result<Option<SecretMap>, Error> {
         if let Some(entry) = self.kept.get(&index) {
             return Ok((!entry.opaque).then(|| entry.values.clone()));
         }
+
         let mut values = self.issuer.generate(index).await?;
         for (name, value) in values.iter_mut().flatten() {
             if let Some(earlier) = self.next.extended.get(&index).and_then(|it| it.get(name)) {
                 *value = earlier.clone();
             }
         }
+
         let source = self.sources.get(&index).cloned();
-        self.issued.extend(source.zip(values.clone()).map(|(source, values)| Entry {
-            source,
-            values,
-            ..Entry::default()
-        }));
+        if let Some((source, values)) = source.zip(values.clone()) {
+            self.issued.push(Entry { source, values, ..Entry::default() });
+        }
         Ok(values)
     }
 }
 
+/// Reads all sources of the spec. Generated values come from `next` if it keeps them, and otherwise from `issuer`.
 /// Also returns the entries that `issuer` has issued.
 pub(crate) async fn fetch(
     view: &View,
@@ -109,9 +114,9 @@ pub(crate) async fn fetch(
 ) -> Result<(Fetched, Vec<Entry>), FetchError> {
     let kept = next.generation.entries.iter().map(|it| (it.source.index, it)).collect();
     let sources = writer::sources(spec).into_iter().map(|it| (it.index, it)).collect();
-    let mut supply = Supply { next, kept, sources, issuer, issued: Vec::new() };
-    let fetched = view.resolver.fetch(object, spec, freshness, Some(&mut supply)).await?;
-    Ok((fetched, supply.issued))
+    let mut generator = KeepOrIssue { next, kept, sources, issuer, issued: Vec::new() };
+    let fetched = view.resolver.fetch(object, spec, freshness, Some(&mut generator)).await?;
+    Ok((fetched, generator.issued))
 }
 
 /// Whether the template may call a function that salts a password.
@@ -139,7 +144,9 @@ async fn reuse_hashes(
     Ok(())
 }
 
-/// `existing` is the generic target.
+/// Renders the target from the fetched and the generated values. `existing` is the present generic target, if any.
+///
+/// Fails if the template needs an opaque value: a generated one that is known only in its rendered form.
 pub(crate) async fn render(
     view: &View,
     (object, spec): (&ExternalSecret, &Spec),
@@ -148,25 +155,25 @@ pub(crate) async fn render(
     sources: &TemplateSources,
     existing: Option<&Json>,
 ) -> Result<Product, Hold> {
-    let (data, mut reduced) = (std::mem::take(&mut fetched.data), None);
+    let data = std::mem::take(&mut fetched.data);
+
+    // Opaque values cannot be rendered again, so the template is reduced to the parts that do not need them.
+    let mut reduced = None;
     if next.is_opaque() {
         let mut new = data.clone();
         new.retain(|_, value| issued.iter().flat_map(|entry| entry.values.values()).any(|it| *it == *value));
         let reduce = opaque::reduce(&view.resolver.engine, &next.generation, (spec, sources), (&data, &new));
-        reduced = Some(
-            Budget::current()
-                .for_rehearsal()
-                .scope(Box::pin(reduce))
-                .await
-                .map_err(|Opaque(part)| Hold::Opaque(part))?,
-        );
+        let result = Budget::current().for_rehearsal().scope(Box::pin(reduce)).await;
+        reduced = Some(result.map_err(|Opaque(part)| Hold::Opaque(part))?);
     }
+
     next.generation.entries.extend(issued);
     let has_opaque_value = next.generation.entries.iter().any(|entry| entry.opaque);
     let is_empty = data.is_empty() && !has_opaque_value && !fetched.skipped.has_every_entry_of(spec);
     let input = if spec.has_generators() { data.clone() } else { SecretMap::new() };
+
     let draws = Draws::new(next.generation.draws.clone());
-    let unread = reuse_hashes(view, (object, spec), sources, &draws).await.err();
+    let hash_error = reuse_hashes(view, (object, spec), sources, &draws).await.err();
     let engine = &view.resolver.engine.with_draws(&draws);
     let mut content = match &spec.target.manifest {
         Some(kind) => Inputs { owner: object, spec, kind, data: &data, sources, engine }
@@ -180,9 +187,11 @@ pub(crate) async fn render(
             rendered.map(Content::Secret).map_err(|why| format!("could not apply template: {why}"))
         }
     };
-    if let Some(error) = unread {
+    if let Some(error) = hash_error {
         content = Err(format!("could not read the hashes in the target: {error}"));
     }
+
+    // The generation records the random draws and the output, so that a later render can repeat them.
     let known = std::mem::replace(&mut next.generation.draws, draws.used());
     let is_random = next.generation.draws.keys().any(|call| !known.contains_key(call));
     let kept = reduced.map(|it| it.kept).unwrap_or_default();
@@ -196,7 +205,9 @@ pub(crate) async fn render(
         }
         None => {}
     }
+
     let templates = spec.followed_template().map(|template| sources.digest(template));
-    let (trigger, generation) = (next.trigger, next.has_values().then_some(next.generation));
+    let trigger = next.trigger;
+    let generation = next.has_values().then_some(next.generation);
     Ok(Product { fetched, is_empty, is_random, content, templates, generation, trigger, credentials: None })
 }

@@ -24,20 +24,22 @@ use crate::credential::observe::login::{Checks, Probe, Setting};
 use crate::generated::{Entry, Stored};
 use crate::generator::{self, Resolved};
 
-/// One rejection can come from a replica that lags.
+/// The rejections after which a credential is reported as rejected. A single one can come from a replica that lags.
 const REJECTIONS: u32 = 2;
 /// The pause after the first rejection. It triples with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(30);
-/// On an ExternalSecret, when a rejection last started a rotation. Like any new annotation, it is that request.
+/// The annotation with the time at which a rejection last started a rotation. Setting it is what requests the
+/// rotation, because any changed annotation of an ExternalSecret causes a refresh.
 const REPLACED_AT: &str = "coffer.dev/rejected-at";
+/// The least time between two replacements of a rejected credential.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The result of one periodic check.
-struct Tried {
+struct CheckResult {
     outcome: Outcome,
-    /// Whether the credential is rejected, and its generator replaces such a one.
+    /// Whether the credential was rejected, and its generator is set to replace rejected credentials.
     is_replaceable: bool,
-    /// How long its account rests after a rejection.
+    /// How long no further login may be tried with this account after a rejection.
     rest: Option<Duration>,
 }
 
@@ -54,17 +56,18 @@ impl Controller {
         let entries = Vec::from_iter(entries.filter(|it| it.revocable && !it.opaque));
         let annotated = self.annotated_login(object, spec).await?;
         if interval.is_zero() || (entries.is_empty() && annotated.is_none()) {
-            if self.remember(object, |memory| memory.checks.take()).is_some() {
+            if self.with_memory(object, |memory| memory.checks.take()).is_some() {
                 self.shared.metrics.rotations.set_last_check(&object.key, None);
             }
             return Ok(None);
         }
 
+        // The count of rejections starts again whenever the credentials change.
         let generated = Vec::from_iter(entries.iter().map(|it| hash::data_hash(&it.values)));
         let subject = hash::digest(&(generated, annotated.as_ref().map(|(_, digest)| digest)));
         let now = self.shared.clock.monotonic();
         let period = schedule::until_phase(&object.key, interval, self.shared.clock.now());
-        let mut checks = match self.remember(object, |memory| memory.checks.clone()) {
+        let mut checks = match self.with_memory(object, |memory| memory.checks.clone()) {
             Some(checks) if checks.subject == subject => *checks,
             // After a start, the condition stays until the server has accepted a login.
             None if machine::has_reason(&object.status, machine::REJECTED) => {
@@ -79,16 +82,16 @@ impl Controller {
             is_replaceable = result.as_ref().is_some_and(|it| it.is_replaceable);
             if result.as_ref().is_some_and(|it| it.outcome == Outcome::Accepted) {
                 // The alert on this metric expects the operator's own interval.
-                let time =
-                    (interval == self.shared.settings.login_check_interval).then(|| self.shared.clock.now());
+                let has_default_interval = interval == self.shared.settings.login_check_interval;
+                let time = has_default_interval.then(|| self.shared.clock.now());
                 self.shared.metrics.rotations.set_last_check(&object.key, time);
             }
-            checks.next = result.map(|Tried { outcome, rest, .. }| {
+            checks.next = result.map(|CheckResult { outcome, rest, .. }| {
                 let scheduled = schedule::until_phase(&object.key, interval, self.shared.clock.now());
                 self.shared.clock.monotonic() + rest.or(checks.count(outcome, interval)).unwrap_or(scheduled)
             });
         }
-        self.remember(object, |memory| memory.checks = Some(Box::new(checks.clone())));
+        self.with_memory(object, |memory| memory.checks = Some(Box::new(checks.clone())));
 
         if checks.rejections < REJECTIONS {
             return Ok(None);
@@ -98,18 +101,19 @@ impl Controller {
         }
         Ok(Some(
             End::from(Ending::LoginRejected)
-                .saying(format!("{}. Replace it with coffer rotate", checks.cause)),
+                .with_message(format!("{}. Replace it with coffer rotate", checks.cause)),
         ))
     }
 
-    /// The time until the next check.
+    /// The time until the next periodic login check of `object`, if one is scheduled.
     pub(super) fn next_check(&self, object: &ExternalSecret) -> Option<Duration> {
-        let next = self.remember(object, |memory| memory.checks.as_ref()?.next)?;
+        let next = self.with_memory(object, |memory| memory.checks.as_ref()?.next)?;
         // A check is late only while a refresh fails, and so has its own retries.
         Some(next.checked_sub(self.shared.clock.monotonic()).filter(|it| !it.is_zero()).unwrap_or(MAX_PAUSE))
     }
 
-    /// The login that the annotation describes, with its digest. The keys of others are left out.
+    /// The login that the check annotation describes, and a digest of its user name and password. Only the keys
+    /// that `object` has written to the target are used.
     async fn annotated_login(
         &self,
         object: &ExternalSecret,
@@ -126,16 +130,16 @@ impl Controller {
         Ok(Some((Probe::Annotated(Box::new((setting, login))), digest)))
     }
 
-    /// The worst outcome. `None` if nothing has a check.
+    /// Logs in with the credential of each of `entries`, and with the `annotated` login. Returns the worst outcome,
+    /// or `None` if none of them has a check.
     async fn try_current(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         entries: &[&Entry],
         annotated: Option<Probe>,
-    ) -> Result<Option<Tried>, ApiError> {
+    ) -> Result<Option<CheckResult>, ApiError> {
         let generators = generator::resolve_all(&self.shared, object, spec).await.unwrap_or_default();
-        let mut worst = None;
         let mut probes = Vec::new();
         for entry in entries {
             let present = generators.get(&entry.source.index).and_then(|it| it.as_ref().ok());
@@ -153,10 +157,11 @@ impl Controller {
         probes.extend(annotated.map(|probe| (probe, false)));
 
         let context = self.login_context(object);
+        let mut worst = None;
         for (probe, replaces) in probes {
             match probe.run(&context).await {
                 Some(rejected @ Outcome::Rejected(_)) => {
-                    return Ok(Some(Tried {
+                    return Ok(Some(CheckResult {
                         outcome: rejected,
                         is_replaceable: replaces,
                         rest: probe.rest(&context),
@@ -166,7 +171,7 @@ impl Controller {
                 other => worst = other.or(worst),
             }
         }
-        Ok(worst.map(|outcome| Tried { outcome, is_replaceable: false, rest: None }))
+        Ok(worst.map(|outcome| CheckResult { outcome, is_replaceable: false, rest: None }))
     }
 
     /// The generator of `entry`, as its GeneratorState has recorded it.
@@ -184,6 +189,7 @@ impl Controller {
         }
     }
 
+    /// Requests a new credential in place of a rejected one, unless that was done within [`REPLACEMENT_INTERVAL`].
     async fn request_replacement(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let now = self.shared.clock.now();
         let last = object.annotations.get(REPLACED_AT).and_then(|time| time.parse().ok());

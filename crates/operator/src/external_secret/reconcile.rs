@@ -18,12 +18,14 @@ use crate::{cluster, credential};
 const STALE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
 
 impl Controller {
-    /// One reconciliation.
+    /// Reconciles one ExternalSecret within its namespace's budget, and updates its metrics. Cancelled work is
+    /// abandoned after a grace period, unless it is a deletion.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
         let started = self.shared.clock.monotonic();
-        // Every failure passes through `failed`. Any other retry only waits.
+        // Every failure records its own remark. A retry without one only waits for a cache or a conflict.
         Remark::Stale.record();
         let (name, namespace) = (&work.key.name, &work.key.namespace);
+
         let abandoned = async {
             work.cancelled.cancelled().await;
             self.shared.clock.sleep(crate::context::shutdown::GRACE).await;
@@ -33,24 +35,25 @@ impl Controller {
             outcome = self.shared.resolver.pool.budget(namespace).scope(self.pass(&work)) => outcome,
             () = abandoned, if work.urgency != Urgency::Deletion => Outcome::Done,
         };
+
         if !matches!(outcome, Outcome::Retry)
             && let Some(memory) = self.memory.lock().get_mut(&work.key)
         {
             memory.noticed.take_if(|noticed| *noticed <= started);
         }
+
         self.mirror.update(&work.key);
         let metrics = &self.shared.metrics;
         if self.shared.caches.external_secrets.get(&work.key).is_some() {
             metrics.synced(name, namespace);
-            metrics.external_secret.took(
-                name,
-                namespace,
-                self.shared.clock.monotonic().saturating_sub(started),
-            );
+            let duration = self.shared.clock.monotonic().saturating_sub(started);
+            metrics.external_secret.took(name, namespace, duration);
         }
         outcome
     }
 
+    /// Finalizes or maintains the cached object, and reports an error. If the object is gone, drops what is cached
+    /// about it.
     async fn pass(&self, work: &Work<ObjectKey>) -> Outcome {
         let key = &work.key;
         let Some(object) = self.shared.caches.external_secrets.get(key) else {
@@ -60,6 +63,7 @@ impl Controller {
             self.searches.end(key);
             return Outcome::Done;
         };
+
         let object = Box::pin(self.shared.resolver.with_random_texts(&object)).await.map_or(object, Arc::new);
         let result = if object.deleting {
             let finalized = self.finalize(&object).await;
@@ -67,6 +71,7 @@ impl Controller {
         } else {
             self.maintain(&object, work).await
         };
+
         match result {
             Ok(outcome) if object.deleting => {
                 self.shared.probes.forget(EXTERNAL_SECRETS.kind, key);
@@ -79,23 +84,23 @@ impl Controller {
             Err(error) if error.is_conflict() => Outcome::Retry,
             Err(error) => {
                 self.shared.metrics.failed(&key.name, &key.namespace);
-                coffer_runtime::queue::Remark::Failed.record();
-                self.shared
-                    .probes
-                    .updates
-                    .failed(&crate::context::probes::subject(EXTERNAL_SECRETS.kind, key), &error);
+                Remark::Failed.record();
+                let subject = crate::context::probes::subject(EXTERNAL_SECRETS.kind, key);
+                self.shared.probes.updates.failed(&subject, &error);
                 denial::report(&self.shared.recorder, &object.reference(), &error);
                 Outcome::Retry
             }
         }
     }
 
+    /// Reconciles an ExternalSecret that is not being deleted: its finalizer, its rotation and its refresh.
     async fn maintain(&self, object: &ExternalSecret, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {
         if !self.shared.manages(object) {
             self.searches.end(&object.key);
             return Ok(self.ignore(object));
         }
-        // That edit queues the object again.
+
+        // Accepting or rejecting a request edits the object, which queues it again.
         let was_requested = Box::pin(self.take_request(object)).await;
         if self.report_denial(object, was_requested).await? {
             return Ok(Outcome::Done);
@@ -116,15 +121,17 @@ impl Controller {
             }
         }
 
+        // A failure of these two steps must not hold up the refresh, so their results are checked after it.
         let released = Box::pin(self.release(object)).await;
         let corrected = Box::pin(self.correct_marks(object)).await;
-        let standing = Box::pin(self.standing(object)).await;
-        let mut standing = self.report_denial(object, standing).await?;
-        let (outcome, has_refreshed) = self.refresh(object, &standing, &work.cancelled).await?;
+        let credentials = Box::pin(self.credential_status(object)).await;
+        let mut credentials = self.report_denial(object, credentials).await?;
+        let (outcome, has_refreshed) = self.refresh(object, &credentials, &work.cancelled).await?;
         // The status has kept the record of an earlier target until now. A later writer must not find its passwords.
         if let Some(earlier) = object.previous_target() {
             self.review_record(&earlier);
         }
+
         released?;
         match corrected {
             // A back-off for a write that is denied would delay the values too.
@@ -133,19 +140,21 @@ impl Controller {
             }
             result => result?,
         }
+
+        // A refresh may have delivered other credentials, with other deadlines.
         if let Some(object) = self.alive(object).filter(|_| has_refreshed && !work.cancelled.is_cancelled()) {
-            standing = Box::pin(self.standing(&object)).await?;
+            credentials = Box::pin(self.credential_status(&object)).await?;
         }
         let next_look =
-            standing.next_look(self.shared.clock.now()).into_iter().chain(self.next_check(object)).min();
+            credentials.next_look(self.shared.clock.now()).into_iter().chain(self.next_check(object)).min();
         let outcome = match (outcome, next_look) {
             (Outcome::Done, Some(wait)) => Outcome::After(wait),
             (Outcome::After(other), Some(wait)) => Outcome::After(wait.min(other)),
             (outcome, _) => outcome,
         };
+
         if !work.cancelled.is_cancelled() {
             self.patch_metadata(object, None).await?;
-
             Box::pin(self.end_restore(object)).await?;
         }
         Ok(outcome)
@@ -155,11 +164,12 @@ impl Controller {
     async fn finalize(&self, object: &ExternalSecret) -> Result<Outcome, ApiError> {
         self.searches.end(&object.key);
         self.discard_undelivered(object).await;
-        let left: Vec<&String> =
+        let other_finalizers: Vec<&String> =
             object.finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).collect();
-        if left.len() == object.finalizers.len() {
+        if other_finalizers.len() == object.finalizers.len() {
             return Ok(Outcome::Done);
         }
+
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
         // The caches say whether a successor needs the target.
@@ -172,19 +182,18 @@ impl Controller {
             self.event(object, coffer_runtime::events::Severity::Warning, "DeletionPostponed", message);
             return Ok(Outcome::After(STALE_PAUSE));
         }
+
         // A child can write any other Secret again, so the cache is enough to spare most deletions the requests.
         let is_wanted = self.shared.child_names.lock().values().any(|name| *name == object.key.name);
+        let may_have_generated_values =
+            || object.spec.as_deref().ok().is_none_or(|spec| Stored::is_needed(&self.shared, object, spec));
         if !orphans
-            && (is_wanted
-                || object
-                    .spec
-                    .as_deref()
-                    .ok()
-                    .is_none_or(|spec| Stored::is_needed(&self.shared, object, spec)))
+            && (is_wanted || may_have_generated_values())
             && cluster::make_way(&self.shared, &EXTERNAL_SECRETS, &object.key, &object.uid, FINALIZER).await?
         {
             return Ok(Outcome::Done);
         }
+
         if !orphans {
             Box::pin(credential::act::notes::note_copies(&self.shared, object)).await?;
         }
@@ -195,7 +204,10 @@ impl Controller {
         {
             self.delete_target(object, spec).await?;
         }
-        let patch = json!({"metadata": {"uid": object.uid, "resourceVersion": object.resource_version, "finalizers": left}});
+
+        let patch = json!({"metadata": {
+            "uid": object.uid, "resourceVersion": object.resource_version, "finalizers": other_finalizers,
+        }});
         self.patch(&object.key, "", &patch).await.map(|()| Outcome::Done)
     }
 }
@@ -205,7 +217,8 @@ fn deleting_spec(object: &ExternalSecret) -> Option<&Spec> {
     object.spec.as_deref().ok().filter(|spec| spec.target.deletion == DeletionPolicy::Delete)
 }
 
-/// Whether its target can go with it. Until an edit has synced, the owner reference of an earlier policy may remain.
+/// Whether deleting `object` can delete its target. Until an edit has synced, the target may still have the owner
+/// reference of an earlier policy.
 fn may_lose_target(object: &ExternalSecret) -> bool {
     let is_owner = object.creation().is_none_or(|it| it == CreationPolicy::Owner);
     is_owner

@@ -48,7 +48,7 @@ struct Refresh<'a> {
     object: &'a ExternalSecret,
     spec: &'a Spec,
     why: Why,
-    standing: &'a CredentialStatus,
+    credential_status: &'a CredentialStatus,
     cancelled: &'a CancellationToken,
 }
 
@@ -58,26 +58,31 @@ impl Controller {
     pub(super) async fn refresh(
         &self,
         object: &ExternalSecret,
-        standing: &CredentialStatus,
+        credential_status: &CredentialStatus,
         cancelled: &CancellationToken,
     ) -> Result<(Outcome, bool), ApiError> {
-        let (now, mut waiting) = (self.shared.clock.now(), None);
+        let now = self.shared.clock.now();
+        // This is the object with its new status, if a slow refresh has set Ready to Unknown.
+        let mut waiting = None;
         let end = match &object.spec {
-            Err(why) => failed(Ending::SpecRefused, why.to_string()).saying(why.to_string()),
-            Ok(_) if let Some(why) = &standing.invalid => failed(Ending::SpecRefused, why).saying(why),
+            Err(why) => failed(Ending::SpecRefused, why.to_string()).with_message(why.to_string()),
+            Ok(_) if let Some(why) = &credential_status.invalid => {
+                failed(Ending::SpecRefused, why).with_message(why)
+            }
             Ok(spec) if spec.target.manifest.is_some() && !self.shared.settings.generic_targets => {
                 failed(Ending::GenericDisabled, generic::DISABLED)
             }
             Ok(spec) => match self.import(object, spec).boxed().await {
                 Err(error) => End::from(error),
                 Ok(mut stored) => {
-                    let why = match self.due(object, spec, (standing, &stored), now).await? {
+                    let why = match self.due(object, spec, (credential_status, &stored), now).await? {
                         Due::Now(why) => why,
                         Due::Later(time) => {
                             self.export_conditions(object, &object.status);
-                            match standing.expires.is_some_and(|expires| expires <= now) {
-                                true => self.report_expiry(object).boxed().await?,
-                                false => self.correct_condition(object, spec, &stored).boxed().await?,
+                            if credential_status.expires.is_some_and(|expires| expires <= now) {
+                                self.report_expiry(object).boxed().await?;
+                            } else {
+                                self.correct_condition(object, spec, &stored).boxed().await?;
                             }
                             self.tidy(object, spec, &stored).boxed().await?;
                             return Ok((time.map_or(Outcome::Done, Outcome::After), false));
@@ -86,40 +91,23 @@ impl Controller {
                     if let Some(wait) = self.paused(object).boxed().await {
                         return Ok((Outcome::After(wait), false));
                     }
-                    let refresh = Refresh { controller: self, object, spec, why, standing, cancelled };
+
+                    let refresh =
+                        Refresh { controller: self, object, spec, why, credential_status, cancelled };
                     let end;
                     (end, waiting) = self.pending(object, refresh.run(&mut stored).boxed()).boxed().await;
                     let Some(end) = end? else { return Ok((Outcome::Done, false)) };
-                    match end.ending {
-                        Ending::Synced | Ending::ImmutableKept => {
-                            let unverified = self.unverified_token(object, &stored).boxed().await?;
-                            match self.rejected_login(object, spec, &stored).boxed().await? {
-                                Some(End { ending, message, .. }) => End { ending, message, ..end },
-                                None => unverified.unwrap_or(end),
-                            }
-                        }
-                        Ending::FetchFailed
-                        | Ending::Held
-                        | Ending::ConsumerWouldFail
-                        | Ending::AwaitsRotation
-                        | Ending::TemplateFailed => {
-                            let rejection = self.rejected_login(object, spec, &stored).boxed().await;
-                            End { is_rejected: matches!(rejection, Ok(Some(_))), ..end }
-                        }
-                        // Like a concurrent write, this is tried again and changes no status.
-                        Ending::OwnedByExternalSecret if self.awaits_hand_over(object) => {
-                            Ending::Conflict.into()
-                        }
-                        _ => end,
-                    }
+                    self.with_credential_checks(object, spec, &stored, end).await?
                 }
             },
         };
-        let has_expired = standing.expires.is_some_and(|expires| expires <= self.shared.clock.now());
+
+        let has_expired = credential_status.expires.is_some_and(|expires| expires <= self.shared.clock.now());
         let values_wait =
             matches!(end.ending, Ending::LoginFailed | Ending::Delayed { .. } | Ending::AwaitsRotation)
-                || end.ending == Ending::Held && standing.hold.is_some();
+                || end.ending == Ending::Held && credential_status.hold.is_some();
         let outcome = self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?;
+
         if let Some(spec) = object.spec.as_deref().ok().filter(|_| values_wait) {
             match self.apply_metadata(object, spec).boxed().await {
                 // A back-off for a write that is denied would delay the values too.
@@ -130,38 +118,62 @@ impl Controller {
         Ok((outcome, true))
     }
 
-    /// Reads the generated values, and records those that only the target has.
+    /// Amends the `end` of a refresh with the state of the credentials that the target has afterwards. Also turns a
+    /// conflict with a deleted predecessor into a plain retry.
+    async fn with_credential_checks(
+        &self,
+        object: &ExternalSecret,
+        spec: &Spec,
+        stored: &Stored,
+        end: End,
+    ) -> Result<End, ApiError> {
+        Ok(match end.ending {
+            Ending::Synced | Ending::ImmutableKept => {
+                let unverified = self.unverified_token(object, stored).boxed().await?;
+                match self.rejected_login(object, spec, stored).boxed().await? {
+                    Some(End { ending, message, .. }) => End { ending, message, ..end },
+                    None => unverified.unwrap_or(end),
+                }
+            }
+            Ending::FetchFailed
+            | Ending::Held
+            | Ending::ConsumerWouldFail
+            | Ending::AwaitsRotation
+            | Ending::TemplateFailed => {
+                let rejection = self.rejected_login(object, spec, stored).boxed().await;
+                End { is_rejected: matches!(rejection, Ok(Some(_))), ..end }
+            }
+            // Like a concurrent write, this is tried again and changes no status.
+            Ending::OwnedByExternalSecret if self.awaits_hand_over(object) => Ending::Conflict.into(),
+            _ => end,
+        })
+    }
+
+    /// Reads the generated values, and records those that only the target has. Values that were edited by hand, or
+    /// that a deleted ExternalSecret has left behind, are backed up first.
     async fn import(&self, object: &ExternalSecret, spec: &Spec) -> Result<Box<Stored>, internal::Error> {
         let mut stored = observe::stored(&self.shared, object, spec).await?;
         if !stored.overwritten.is_empty() {
             let names = named(&Vec::from_iter(stored.overwritten.keys().cloned()));
             let what = format!("the generated {names} was edited by hand, and stays so until it is due");
-            self.keep_copy(
-                object,
-                &writer::subject(object),
-                &stored.overwritten,
-                (Severity::Warning, "GeneratedValueEdited", &what),
-            )
-            .await?;
+            let event = (Severity::Warning, "GeneratedValueEdited", what.as_str());
+            self.keep_copy(object, &writer::subject(object), &stored.overwritten, event).await?;
         }
         if !stored.left_behind.is_empty() {
             let names = named(&Vec::from_iter(stored.left_behind.keys().cloned()));
             let what = format!("the generated {names} of a deleted ExternalSecret is not used again");
-            self.keep_copy(
-                object,
-                &writer::subject(object),
-                &stored.left_behind,
-                (Severity::Warning, "Regenerated", &what),
-            )
-            .await?;
+            let event = (Severity::Warning, "Regenerated", what.as_str());
+            self.keep_copy(object, &writer::subject(object), &stored.left_behind, event).await?;
         }
+
         if stored.delivered().is_some() || !stored.left_behind.is_empty() {
             stored.save(&self.shared, object).await?;
         }
         Ok(Box::new(stored))
     }
 
-    /// Asks the API server, because the watch of Secrets can be ahead of that of ExternalSecrets.
+    /// Whether `object` still exists and is not being deleted. This queries the API server, because the watch of
+    /// Secrets can be ahead of that of ExternalSecrets.
     async fn is_alive_now(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
         let found = self.shared.look_up(&EXTERNAL_SECRETS, &object.key).await?.map(|it| it.metadata);
         Ok(found.is_some_and(|it| it.uid.as_ref() == Some(&object.uid) && it.deletion_timestamp.is_none()))
@@ -169,49 +181,53 @@ impl Controller {
 }
 
 impl Refresh<'_> {
-    /// `None` if it was cancelled, is being deleted or belongs to another controller class.
+    /// Runs the refresh. Returns `None` if it was cancelled, or if the object is being deleted or has a generator
+    /// of another controller class.
     async fn run(self, stored: &mut Stored) -> Result<Option<End>, ApiError> {
-        let Self { controller, object, spec, standing, .. } = self;
+        let Self { controller, object, spec, credential_status, .. } = self;
         let now = controller.shared.clock.now();
         let is_open = spec.windows.as_ref().is_none_or(|it| it.blocked_for(now).is_none());
-        let mut next = NextGeneration::new((object, spec), stored, &standing.expiring(now), is_open, now);
+        let mut next =
+            NextGeneration::new((object, spec), stored, &credential_status.expiring(now), is_open, now);
+
         // In a foreground deletion, the target goes first.
         if next.trigger == Some(Trigger::TargetDeleted) && !controller.is_alive_now(object).await? {
             return Ok(None);
         }
         if self.why != Why::Drifted && !next.generation.entries.is_empty() {
-            next.follow_edits(
-                spec,
-                &generator::resolve_all(&controller.shared, object, spec).await.unwrap_or_default(),
-            );
+            let generators =
+                generator::resolve_all(&controller.shared, object, spec).await.unwrap_or_default();
+            next.follow_edits(spec, &generators);
         }
+
         if let Some(end) = self.obstacle(stored, &next).await? {
             return Ok(Some(end));
         }
+
         let freshness = self.freshness();
         loop {
             match self.attempt(stored, next.clone(), freshness).boxed().await {
+                // If the opaque values may be given up, the next attempt generates new ones.
                 Some(Err(_)) if next.give_up_opaque(writer::is_adopted(object)) => {}
-                end => {
-                    return Ok(end
-                        .map(|end| end.unwrap_or_else(|hold| refused(&object.target().name, &hold.into()))));
-                }
+                Some(Err(hold)) => return Ok(Some(refused(&object.target().name, &hold.into()))),
+                Some(Ok(end)) => return Ok(Some(end)),
+                None => return Ok(None),
             }
         }
     }
 
-    /// What is known before any generator has run.
+    /// Finds a reason to end the refresh before any generator has run: an unfinished rotation, a foreign controller
+    /// of the target, a pending restore, or a consumer that would fail.
     async fn obstacle(self, stored: &Stored, next: &NextGeneration) -> Result<Option<End>, ApiError> {
-        let Self { controller, object, spec, why, standing, .. } = self;
-        let is_urgent = why == Why::Drifted || !standing.expiring(controller.shared.clock.now()).is_empty();
-        if let Some(why) = standing
-            .hold
-            .as_ref()
-            .filter(|_| !is_urgent && (next.issues(spec) || standing.is_blocked && spec.reads_stores()))
-        {
-            let ending = if standing.is_blocked { Ending::Held } else { Ending::AwaitsRotation };
-            return Ok(Some(failed(ending, why).saying(format!(": {why}"))));
+        let Self { controller, object, spec, why, credential_status, .. } = self;
+        let is_urgent =
+            why == Why::Drifted || !credential_status.expiring(controller.shared.clock.now()).is_empty();
+        let is_affected = || next.issues(spec) || credential_status.is_blocked && spec.reads_stores();
+        if let Some(why) = credential_status.hold.as_ref().filter(|_| !is_urgent && is_affected()) {
+            let ending = if credential_status.is_blocked { Ending::Held } else { Ending::AwaitsRotation };
+            return Ok(Some(failed(ending, why).with_message(format!(": {why}"))));
         }
+
         let refusal = match &stored.target {
             Some(secret) => target::check_controller(object, spec, secret).err(),
             None => {
@@ -220,7 +236,7 @@ impl Refresh<'_> {
         };
         if refusal.is_none()
             && next.issues(spec)
-            && standing.retirement.awaits_holders()
+            && credential_status.retirement.awaits_holders()
             && let Some(hold) = controller.check_consumers(object, spec, stored, next).boxed().await
         {
             return Ok(Some(refused(&object.target().name, &hold.into())));
@@ -228,15 +244,17 @@ impl Refresh<'_> {
         Ok(refusal.map(|it| refused(&object.target().name, &it)))
     }
 
+    /// How old a store's response may be for this refresh to reuse it. Also notes the attempt in the memory.
     fn freshness(self) -> Freshness {
         let Self { controller, object, spec, why, .. } = self;
         let attempt = hash::digest(&object.synced_version(None));
         let edited = controller
-            .remember(object, |memory| memory.attempted.replace(attempt))
+            .with_memory(object, |memory| memory.attempted.replace(attempt))
             .is_some_and(|last| last != attempt);
-        if controller.remember(object, |memory| std::mem::take(&mut memory.is_requested)) {
+        if controller.with_memory(object, |memory| std::mem::take(&mut memory.is_requested)) {
             return Freshness::requested();
         }
+
         let max_age = match why {
             // Somebody changed it and expects what is there now.
             Why::Changed | Why::Expiring => Duration::ZERO,
@@ -244,8 +262,8 @@ impl Refresh<'_> {
             Why::Due => WINDOW.min(spec.interval / 2),
             Why::NeverSynced | Why::Drifted => WINDOW,
         };
-        let since = controller.remember(object, |memory| match why {
-            // A pass can find a drift before the watch tells of it.
+        let since = controller.with_memory(object, |memory| match why {
+            // A reconcile can find drift before the watch reports it.
             Why::NeverSynced | Why::Drifted => {
                 *memory.noticed.get_or_insert(controller.shared.clock.monotonic())
             }
@@ -256,7 +274,7 @@ impl Refresh<'_> {
 
     /// Prepares the generators. The tokens that a failed attempt has issued are used again.
     async fn start(self, next: &NextGeneration) -> Run {
-        let Self { controller, object, spec, why, standing, .. } = self;
+        let Self { controller, object, spec, why, credential_status, .. } = self;
         let mut run = Run::new(&controller.shared, object.reference(), Destination::target_of(object));
         run.labels = controller.shared.own_labels_for(object);
         if spec.target.manifest.is_none() && !spec.target.creation.keeps_foreign_keys() {
@@ -265,18 +283,20 @@ impl Refresh<'_> {
         if spec.is_periodic() {
             run.spare(spec.interval, why == Why::Due);
         }
-        run.retirement = standing.retirement;
+        run.retirement = credential_status.retirement;
         // Nothing replaces the pods of a token that was issued once, so a rename and its undoing must not end it.
         let is_moved =
             !spec.is_periodic() && spec.target.manifest.is_none() && object.previous_target().is_some();
-        run.reserved = if is_moved { Reserved::All } else { standing.reserved.clone() };
-        let earlier = controller.remember(object, |memory| memory.undelivered.take());
+        run.reserved = if is_moved { Reserved::All } else { credential_status.reserved.clone() };
+
+        let earlier = controller.with_memory(object, |memory| memory.undelivered.take());
         run.resume(
             earlier.map(|earlier| *earlier).unwrap_or_default(),
             &object.synced_version(None),
             spec.is_periodic().then_some(spec.interval),
         )
         .await;
+
         for entry in &next.generation.entries {
             let key = entry.source.index.to_string();
             if let Some(credential) = &entry.credential {
@@ -288,18 +308,21 @@ impl Refresh<'_> {
         run
     }
 
-    /// The error says that an opaque value would have to be rendered.
+    /// Fetches the values and delivers them, then settles the credentials that were issued on the way.
+    ///
+    /// Returns `None` like [`Self::run`]. The error says that an opaque value would have to be rendered.
     async fn attempt(
         self,
         stored: &mut Stored,
         mut next: NextGeneration,
         freshness: Freshness,
     ) -> Option<Result<End, Hold>> {
-        let Self { controller, object, spec, standing, cancelled, .. } = self;
+        let Self { controller, object, spec, credential_status, cancelled, .. } = self;
         let generators = generator::resolve_all(&controller.shared, object, spec).await?;
         let resolved = BTreeMap::from_iter(
             generators.iter().filter_map(|(index, it)| Some((*index, it.as_ref().ok()?.clone()))),
         );
+
         let mut run = self.start(&next).await;
         let interruption = run.interruption(cancelled);
         let mut issuer = Issuer { generators, run: &mut run };
@@ -308,23 +331,10 @@ impl Refresh<'_> {
             () = interruption => None,
             fetched = produce::fetch(&controller.shared, (object, spec), &next, freshness, &mut issuer) => Some(fetched),
         };
+
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && controller.alive(object).is_some()) {
             Some(Ok((fetched, mut issued))) => {
-                let mut credentials = run.credentials().unwrap_or_default();
-                for entry in &mut issued {
-                    let (key, kind) = (
-                        entry.source.index.to_string(),
-                        resolved.get(&entry.source.index).map(Resolved::kind),
-                    );
-                    (entry.credential, entry.revocable) =
-                        (credentials.remove(&key), run.revocable().contains(&key));
-                    entry.issuer = resolved.get(&entry.source.index).and_then(Resolved::digest);
-                    entry.class = Class::of_value(
-                        kind.unwrap_or_default(),
-                        entry.revocable || entry.credential.is_some(),
-                        spec.is_periodic(),
-                    );
-                }
+                self.describe_issued(&mut issued, &run, &resolved);
                 if !next.has_values() {
                     next.generation.since = run.oldest().unwrap_or(controller.shared.clock.now());
                 }
@@ -334,22 +344,26 @@ impl Refresh<'_> {
             Some(Err(error))
                 if run.awaits_rotation && stored.delivered().is_some() && self.why != Why::Drifted =>
             {
-                Some(Ok(failed(Ending::AwaitsRotation, error.to_string()).saying(format!(": {error}"))))
+                Some(Ok(failed(Ending::AwaitsRotation, error.to_string()).with_message(format!(": {error}"))))
             }
-            Some(Err(error)) => Some(Ok(fetch_failed(spec, &error).with_expiry(standing.expires))),
+            Some(Err(error)) => Some(Ok(fetch_failed(spec, &error).with_expiry(credential_status.expires))),
             None => None,
         };
+
+        // The run has to know whether its credentials have reached the target.
         let delivery = match &end {
             None => Delivery::NotWanted,
             // A revocation wakes a rotation, and that would issue the next credential at once.
-            Some(Ok(end)) if end.delivery != Delivery::NotWanted || standing.retirement.is_by_age() => {
+            Some(Ok(end))
+                if end.delivery != Delivery::NotWanted || credential_status.retirement.is_by_age() =>
+            {
                 end.delivery
             }
             Some(_) => Delivery::Rejected,
         };
         match run.finish(delivery).await {
             Ok(undelivered) => {
-                controller.remember(object, |memory| memory.undelivered = undelivered.map(Box::new))
+                controller.with_memory(object, |memory| memory.undelivered = undelivered.map(Box::new))
             }
             Err(why) => {
                 controller.failed(object, &why);
@@ -359,6 +373,22 @@ impl Refresh<'_> {
         end
     }
 
+    /// Completes each newly `issued` entry with its credential from `run`, its generator's digest and its class.
+    fn describe_issued(self, issued: &mut [Entry], run: &Run, generators: &BTreeMap<usize, Resolved>) {
+        let mut credentials = run.credentials().unwrap_or_default();
+        for entry in issued {
+            let key = entry.source.index.to_string();
+            let generator = generators.get(&entry.source.index);
+            let kind = generator.map(Resolved::kind).unwrap_or_default();
+            entry.credential = credentials.remove(&key);
+            entry.revocable = run.revocable().contains(&key);
+            entry.issuer = generator.and_then(Resolved::digest);
+            let is_credential = entry.revocable || entry.credential.is_some();
+            entry.class = Class::of_value(kind, is_credential, self.spec.is_periodic());
+        }
+    }
+
+    /// Renders the fetched values, writes the target, and records the events and the source versions.
     async fn deliver(
         self,
         stored: &mut Stored,
@@ -366,14 +396,16 @@ impl Refresh<'_> {
         values: (Fetched, Vec<Entry>),
         (run, generators): (&Run, &BTreeMap<usize, Resolved>),
     ) -> Result<End, Hold> {
-        let Self { controller, object, spec, standing, .. } = self;
+        let Self { controller, object, spec, credential_status, .. } = self;
         let shared = &controller.shared;
-        for entry in &values.0.absent {
+        let (fetched, _) = &values;
+        for entry in &fetched.absent {
             controller.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
         }
-        for warning in &values.0.search_warnings {
+        for warning in &fetched.search_warnings {
             controller.event(object, Severity::Warning, "InexactFind", warning);
         }
+
         let sources = match controller.load_sources(object, spec).await {
             Ok(sources) => sources,
             Err(why) => {
@@ -395,13 +427,16 @@ impl Refresh<'_> {
             }
         };
         target.generic.iter().for_each(|(resource, _)| controller.watch(resource));
+
         let mut product =
             produce::render(shared, (object, spec), next, values, &sources, target.object()).boxed().await?;
-        product.credentials = standing.credentials(run, product.fetched.expires, shared.clock.now());
-        controller.remember(object, |memory| {
+        product.credentials = credential_status.credentials(run, product.fetched.expires, shared.clock.now());
+        controller.with_memory(object, |memory| {
             memory.sources = product.templates.as_ref().map(hash::digest);
             memory.has_credentials |= product.credentials.as_ref().is_some_and(|it| it.expires().is_some());
         });
+
+        // If a rotation is taking over from hand-made values, they are saved first so that it can be undone.
         let is_put_back = product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
         if let Some(original) = stored.target.as_ref().filter(|_| run.takes_over && !object.is_bound())
             && let Err(error) =
@@ -409,11 +444,14 @@ impl Refresh<'_> {
         {
             return Ok(failed(Ending::WriteFailed, error.message));
         }
+
         let served = stored.current().map(|generation| generation.requests.clone()).unwrap_or_default();
         let written = self.write(stored, &product, target, generators).boxed().await;
         let trigger = super::standing::trigger(self.why, product.trigger, has_moved(shared, object, spec));
-        controller.remember(object, |memory| memory.trigger = trigger);
+        controller.with_memory(object, |memory| memory.trigger = trigger);
         let mut end = written.unwrap_or_else(|error| failed(Ending::WriteFailed, error.message));
+
+        // Events explain a delivery of generated values that the user may not expect.
         if let Some(generation) = product.generation.as_ref().filter(|_| end.delivery == Delivery::Complete) {
             end.since = (generation.interval.is_some() || !spec.is_periodic()).then_some(generation.since);
             if product.trigger == Some(Trigger::TargetDeleted) && generation.interval.is_none() {
@@ -429,17 +467,11 @@ impl Refresh<'_> {
                 controller.event(object, Severity::Warning, "ValuesPutBack", text);
             }
         }
-        if end.ending == Ending::Synced && !product.fetched.absent.is_empty() {
-            end.message = format!("; {} {}", product.fetched.absent.len(), LACKS_ENTRIES);
-        }
+
         if end.ending == Ending::Synced {
-            end.message += &absent_optional_entries(spec, &product.fetched);
+            note_incomplete_sync(&mut end.message, spec, &product);
         }
-        let kept =
-            Vec::from_iter(product.generation.iter().flat_map(|it| it.imported.values.keys().cloned()));
-        if end.ending == Ending::Synced && !kept.is_empty() {
-            end.message += &format!("; kept as imported until new values are generated: {}", named(&kept));
-        }
+
         // This precedes the status, so that whoever sees the sync sees its versions. An ExternalSecret with a
         // generator gets none: under ESO, a tool that removed the annotation would cause new passwords.
         let record = shared.settings.record_source_versions && machine::holds_what_was_read(end.ending);
@@ -451,7 +483,10 @@ impl Refresh<'_> {
         Ok(end)
     }
 
-    /// The Secret is read only now, so that a slow store causes no conflict, and only if the caches cannot tell the result.
+    /// Decides on `product`, checks its logins, and acts on the decision.
+    ///
+    /// The Secret is read only now, so that a slow store causes no conflict. It is not read at all if the caches
+    /// show that nothing would change.
     async fn write(
         self,
         stored: &mut Stored,
@@ -459,26 +494,28 @@ impl Refresh<'_> {
         mut target: Target,
         generators: &BTreeMap<usize, Resolved>,
     ) -> Result<End, ApiError> {
-        let Self { controller, object, spec, why, standing, .. } = self;
-        let (key, earlier, fingerprint) =
-            (object.target(), self.earlier_targets(), product.fingerprint(object));
+        let Self { controller, object, spec, why, credential_status, .. } = self;
+        let key = object.target();
+        let earlier = self.earlier_targets();
+        let fingerprint = product.fingerprint(object);
+
         if target.generic.is_none() {
             let cache = &controller.shared.caches.secrets;
-            let version = match cache.is_stale() {
-                true => Target::read(&controller.shared, object, spec)
-                    .await?
-                    .secret
-                    .and_then(|it| it.metadata.resource_version),
-                false => cache.get_versioned(&key).map(|(version, _)| version),
+            let version = if cache.is_stale() {
+                let secret = Target::read(&controller.shared, object, spec).await?.secret;
+                secret.and_then(|secret| secret.metadata.resource_version)
+            } else {
+                cache.get_versioned(&key).map(|(version, _)| version)
             };
-            let seen =
-                version.as_ref().and_then(|it| controller.remember(object, |memory| memory.seen(&key, it)));
+            let seen = version
+                .as_ref()
+                .and_then(|it| controller.with_memory(object, |memory| memory.seen(&key, it)));
             let is_known = fingerprint.is_some() && seen.is_some_and(|it| it.content == fingerprint);
             let exists = version.is_some() || stored.target.is_some();
             match machine::fetched(product.is_empty, spec.target.deletion, spec.target.creation, exists) {
                 Step::Leave(ending) if ending != Ending::DeletionRefused => return Ok(ending.into()),
                 Step::Write { .. } if is_known && earlier.is_empty() && stored.current().is_none() => {
-                    return Ok(End::written(&key.name).with(Delivery::Complete));
+                    return Ok(End::written(&key.name).with_delivery(Delivery::Complete));
                 }
                 _ if exists || product.is_empty && spec.target.deletion == DeletionPolicy::Delete => {
                     target = Target::read(&controller.shared, object, spec).await?;
@@ -486,24 +523,29 @@ impl Refresh<'_> {
                 _ => {}
             }
         }
+
+        // The generated values were chosen for the target as it was at the start of the refresh.
         if writer::generates(spec)
             && spec.target.creation != CreationPolicy::None
             && !stored.describes(target.secret.as_ref())
         {
             return Ok(Ending::Conflict.into());
         }
+
         let mut observed =
             Observed::read(&controller.shared, (object, spec), stored, target, &earlier).await?;
-        observed.own = controller.remember(object, |memory| memory.own.clone());
-        observed.undone = standing.undone.as_ref().filter(|it| {
+        observed.own = controller.with_memory(object, |memory| memory.own.clone());
+        observed.undone = credential_status.undone.as_ref().filter(|undone| {
             matches!(why, Why::Due | Why::Expiring)
-                || why != Why::NeverSynced && companion::stays_undone(object, it)
+                || why != Why::NeverSynced && companion::stays_undone(object, undone)
         });
-        let (decision, target) = (decide(&observed, product), observed.target);
+        let decision = decide(&observed, product);
+        let target = observed.target;
         let mut decision = match decision {
             Ok(decision) => decision,
             Err(refusal) => return Ok(refused(&key.name, &refusal)),
         };
+
         let changed = |entry| Change::generated(entry, stored.current(), product.generation.as_ref());
         let changes = generators.iter().filter_map(changed).collect();
         Ok(match self.check(&mut decision, &target, changes).boxed().await {
@@ -529,11 +571,10 @@ impl Refresh<'_> {
                 Action::WriteGeneric(_) => None,
                 _ => continue,
             };
-            changes.extend(
-                wanted
-                    .as_ref()
-                    .and_then(|it| Change::annotated(object, existing, (&it.secret, &it.own.keys))),
-            );
+            if let Some(wanted) = &wanted {
+                changes.extend(Change::annotated(object, existing, (&wanted.secret, &wanted.own.keys)));
+            }
+
             let checked = controller.check_logins((object, spec), changes).await?;
             if let Some((checked, wanted)) = checked.zip(wanted) {
                 // A repair replaces an edit by hand, not the value that the pods have.
@@ -545,7 +586,7 @@ impl Refresh<'_> {
         Ok(())
     }
 
-    /// The Secrets that it controls under other names.
+    /// The Secrets that the ExternalSecret controls under earlier target names.
     fn earlier_targets(self) -> Vec<ObjectKey> {
         let Self { controller, object, spec, .. } = self;
         let label = hash::owner_label(&object.key.namespace, &object.key.name);
@@ -555,6 +596,20 @@ impl Refresh<'_> {
         };
         keys.retain(|key| spec.target.manifest.is_none() && *key != object.target() && is_controlled(key));
         keys
+    }
+}
+
+/// Adds to the Ready `message` of a successful sync which entries the store lacks, and which values are still the
+/// imported ones.
+fn note_incomplete_sync(message: &mut String, spec: &Spec, product: &Product) {
+    if !product.fetched.absent.is_empty() {
+        *message = format!("; {} {}", product.fetched.absent.len(), LACKS_ENTRIES);
+    }
+    *message += &absent_optional_entries(spec, &product.fetched);
+
+    let kept = Vec::from_iter(product.generation.iter().flat_map(|it| it.imported.values.keys().cloned()));
+    if !kept.is_empty() {
+        *message += &format!("; kept as imported until new values are generated: {}", named(&kept));
     }
 }
 

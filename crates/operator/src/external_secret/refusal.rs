@@ -10,7 +10,8 @@ use super::machine::Ending;
 const MAX_NAMED: usize = 10;
 const OVERRIDE: &str = "annotate the ExternalSecret with coffer.dev/adopt: \"true\"";
 
-/// Except for a hold, ESO refuses it too, and the text is that of its event.
+/// Why a refresh does not write or delete its target. Except for a [`Hold`], ESO rejects the same cases, and the
+/// message is that of its event.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(
@@ -29,7 +30,7 @@ pub(crate) enum Refusal {
     Held(#[from] Hold),
 }
 
-/// What ESO would write or delete, and Coffer does not.
+/// A case in which ESO would write or delete the target, but Coffer waits for a person to act.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Hold {
     #[error("{rival} manages it too, and {} would be dropped or replaced. Remove the secret from there, use creationPolicy Merge or CreateOrMerge with other keys, or {OVERRIDE}", named(.keys))]
@@ -60,7 +61,7 @@ pub(crate) enum Hold {
         "it would bring back the values that were undone. Correct the store, or run coffer refresh to deliver them anyway"
     )]
     Undone,
-    /// `others` are the further consumers with that problem.
+    /// The workload `first` reads a login's password but not its user name, and so do the `others`.
     #[error("{first}{}. To let it log in, {}", likewise(.others), .first.remedy())]
     PasswordOnly { first: Box<PasswordOnly>, others: Vec<String> },
 }
@@ -98,6 +99,7 @@ fn likewise(others: &[String]) -> String {
     if others.is_empty() { String::new() } else { format!(" (likewise: {})", named(others)) }
 }
 
+/// Joins the first [`MAX_NAMED`] of `keys` for a message, and counts the rest.
 pub(crate) fn named(keys: &[String]) -> String {
     let (shown, rest) = keys.split_at(keys.len().min(MAX_NAMED));
     match rest.len() {

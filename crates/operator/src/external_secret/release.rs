@@ -25,7 +25,7 @@ use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Stored, writer};
 
 /// How long a new ExternalSecret waits for the Secret of a deleted one before it reports a conflict.
-const HAND_OVER: Duration = Duration::from_secs(60);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Controller {
     /// Whether `object` is new, and its target still belongs to a deleted ExternalSecret. That passes by itself, and
@@ -33,20 +33,18 @@ impl Controller {
     pub(super) fn awaits_hand_over(&self, object: &ExternalSecret) -> bool {
         let now = self.shared.clock.now();
         let is_new = object.status.ready().is_empty()
-            && object.created.is_some_and(|it| schedule::span(it, now) < HAND_OVER);
+            && object.created.is_some_and(|it| schedule::span(it, now) < HAND_OVER_TIMEOUT);
         let caches = &self.shared.caches;
         let target = caches.secrets.get(&object.target()).unwrap_or_default();
-        let is_rival = |it: &ExternalSecret| {
-            !it.deleting
-                && it.uid != object.uid
-                && (it.uid == target.controller
-                    || it.creation() == Some(CreationPolicy::Owner) && it.target() == object.target())
+        let is_rival = |other: &ExternalSecret| {
+            let wants_to_own =
+                || other.creation() == Some(CreationPolicy::Owner) && other.target() == object.target();
+            !other.deleting && other.uid != object.uid && (other.uid == target.controller || wants_to_own())
         };
-        is_new
-            && caches
-                .external_secrets
-                .select(&object.key.namespace, |_, it| is_rival(it).then_some(()))
-                .is_empty()
+        let rivals = || {
+            caches.external_secrets.select(&object.key.namespace, |_, other| is_rival(other).then_some(()))
+        };
+        is_new && rivals().is_empty()
     }
 
     /// Removes the owner reference once the policy is no longer Owner. That must not wait for a refresh, which may
@@ -59,20 +57,18 @@ impl Controller {
         }
         let label = hash::owner_label(&object.key.namespace, &object.key.name);
         for key in object.previous_target().into_iter().chain([object.target()]) {
-            let is_ours = self
-                .shared
-                .caches
-                .secrets
-                .get(&key)
-                .is_some_and(|it| it.controller == object.uid || it.created_by == label);
+            let cached = self.shared.caches.secrets.get(&key);
+            let is_ours = cached.is_some_and(|it| it.controller == object.uid || it.created_by == label);
             if is_ours && let Some(secret) = self.shared.api.get::<Secret>(&SECRETS, &key).await? {
-                self.let_go(object, &key, &secret, keeps_target).await?;
+                self.release_secret(object, &key, &secret, keeps_target).await?;
             }
         }
         Ok(())
     }
 
-    async fn let_go(
+    /// Removes the owner reference of `object` from one Secret if the policy `keeps_target`, or passes the Secret
+    /// to a successor if it would otherwise be garbage-collected.
+    async fn release_secret(
         &self,
         object: &ExternalSecret,
         key: &ObjectKey,
@@ -83,6 +79,7 @@ impl Controller {
         let references = released.metadata.owner_references.get_or_insert_default();
         let labels = released.metadata.labels.get_or_insert_default();
         references.retain(|it| !is_anchor(it));
+
         let is_owner = references.iter().any(|it| it.uid == object.uid);
         let is_collected =
             is_owner && !keeps_target && Propagation::shown(&object.finalizers) != Some(Propagation::Orphan);
@@ -94,13 +91,15 @@ impl Controller {
         if let Some(successor) =
             successor.as_ref().filter(|it| it.creation().is_none_or(|it| it == CreationPolicy::Owner))
         {
-            // The Secret goes with a successor that never syncs. A controller reference would pass for its first write.
+            // The Secret should be deleted with a successor that never syncs. The reference is no controller
+            // reference, because that would pass for the successor's first write.
             references.push(OwnerReference { controller: None, ..controller_reference(successor) });
             labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&key.namespace, &successor.key.name));
         }
         if !is_collected || successor.is_some() {
             bookkeeping::correct(object, &secret.metadata, &mut released.metadata);
         }
+
         if !target::same(secret, &released) {
             let manager = managed::field_manager(object, Some(secret));
             self.shared.api.update::<IgnoredAny>(&SECRETS, key, &released, &manager).await?;
@@ -115,7 +114,7 @@ impl Controller {
         Ok(())
     }
 
-    /// An ExternalSecret that wants `secret`, and need not create it again.
+    /// Another ExternalSecret that has `secret` as its target, and can take it over without recreating it.
     fn successor(
         &self,
         object: &ExternalSecret,
@@ -123,9 +122,9 @@ impl Controller {
         secret: &Secret,
     ) -> Option<Arc<ExternalSecret>> {
         let mut waiting = writer::neighbours(&self.shared.caches.external_secrets, object, key).into_iter();
-        waiting.find(|it| {
-            it.targets_secret(key)
-                && it.spec.as_deref().ok().is_none_or(|spec| can_update(object, spec, secret))
+        waiting.find(|other| {
+            other.targets_secret(key)
+                && other.spec.as_deref().ok().is_none_or(|spec| can_update(object, spec, secret))
         })
     }
 
@@ -140,8 +139,9 @@ impl Controller {
         self.shared.api.delete(&resource, proof.key(), proof.preconditions()).await.map(drop)
     }
 
-    /// Once its generated values are recorded, removes from a Secret the second owner of an earlier release, and what
-    /// ESO has let it inherit that makes kubectl prune it.
+    /// Cleans up a Secret whose generated values are recorded. Removes the second owner reference that an earlier
+    /// release of Coffer has added, and the inherited label and annotation for which kubectl would prune the
+    /// Secret.
     pub(super) async fn tidy(
         &self,
         object: &ExternalSecret,
@@ -163,12 +163,12 @@ impl Controller {
     }
 }
 
-/// Whether `spec` gets by an update of the Secret of `owner` what it would get by creating it again.
+/// Whether updating the `secret` of `owner` would give `spec` the same result as recreating it.
 fn can_update(owner: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
     let wanted = spec.target.template.as_ref().map(|template| template.secret_type.as_str());
     let [old_type, new_type] = [secret.secret_type.as_deref(), wanted]
         .map(|name| name.filter(|name| !name.is_empty()).unwrap_or("Opaque"));
-    // An immutable target keeps the values that it finds, so they must be the ones that it asks for.
+    // An immutable target keeps the values that it finds, so they must be the ones that `spec` requests.
     old_type == new_type
         && if spec.target.immutable { has_same_sources(owner, spec) } else { secret.immutable != Some(true) }
 }

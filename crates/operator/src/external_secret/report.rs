@@ -17,11 +17,13 @@ use super::machine::{self, Conclusion, Ending, Next, Snapshot};
 use super::status;
 use crate::api::conditions::{appended_cause, set_condition};
 use crate::api::denial::{is_denial, without_rendered_text};
+use crate::credential::act::issue::Delivery;
 use crate::credential::ledger::owner::is_annotated;
 use crate::credential::plan::failing::Failing;
 
 impl Controller {
-    /// An earlier failure may say more, so it stays.
+    /// Sets Ready to False because a credential has expired. An earlier failure may say more, so it is not
+    /// replaced.
     pub(super) async fn report_expiry(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         if object.status.ready() == "False" {
             return Ok(());
@@ -29,8 +31,10 @@ impl Controller {
         self.write_status(object, &self.status_after(object, &Ending::Expired.into())).await
     }
 
-    /// Puts a denial in `result` into the Ready condition. This is for the steps that a refresh or a deletion waits for.
-    /// A later step gets only the event, because the refresh before it has set that condition, and truly so.
+    /// Returns `result`, after putting a denial in it into the Ready condition.
+    ///
+    /// This is for the steps that a refresh or a deletion waits for. A denial of a later step gets only an event,
+    /// because the condition that the refresh has set is still true.
     pub(super) async fn report_denial<T>(
         &self,
         object: &ExternalSecret,
@@ -61,14 +65,14 @@ impl Controller {
             if let Some(limit) = limit.filter(|limit| !message.contains(limit)) {
                 message = format!("{message}: {limit}");
             }
-            let (reason, message) = match end.is_rejected {
-                true => {
-                    (machine::REJECTED, format!("the server rejects the credential in the secret; {message}"))
-                }
-                false => (reason, message),
+            let (reason, message) = if end.is_rejected {
+                (machine::REJECTED, format!("the server rejects the credential in the secret; {message}"))
+            } else {
+                (reason, message)
             };
             let now = self.shared.clock.now();
             new.conditions = set_condition(&new.conditions, "Ready", (ready, reason, &message), now);
+
             if !ready && !matches!(end.ending, Ending::Delayed { .. }) {
                 let text = if end.detail.is_empty() { &message } else { &end.detail };
                 self.failed(object, text);
@@ -88,7 +92,7 @@ impl Controller {
         }
     }
 
-    /// Writes what differs in `new`, and updates the metrics.
+    /// Patches the fields of the status that differ in `new`, and updates the metrics of its conditions.
     pub(super) async fn write_status(&self, object: &ExternalSecret, new: &Status) -> Result<(), ApiError> {
         self.export_conditions(object, new);
         match status::patch(&object.uid, &object.status, new) {
@@ -97,7 +101,8 @@ impl Controller {
         }
     }
 
-    /// Writes what happened into the status, and says when to look again. `has_expired` is about the earlier values.
+    /// Writes the `end` of a refresh into the status, and returns when to reconcile again. `has_expired` says
+    /// whether a credential that the target had before the refresh has expired.
     pub(super) async fn end(
         &self,
         object: &ExternalSecret,
@@ -105,49 +110,58 @@ impl Controller {
         started: Timestamp,
         has_expired: bool,
     ) -> Result<Outcome, ApiError> {
-        let (spec, started) = (object.spec.as_deref().ok(), end.since.unwrap_or(started));
+        let spec = object.spec.as_deref().ok();
+        let started = end.since.unwrap_or(started);
         let conclusion = conclusion_of(object, end.ending);
-        let mut new = match has_expired
-            && end.delivery != crate::credential::act::issue::Delivery::Complete
+        let keeps_expired_values = has_expired
+            && end.delivery != Delivery::Complete
             && matches!(
                 end.ending,
                 Ending::Synced | Ending::ImmutableKept | Ending::Retained | Ending::AwaitsRotation
-            ) {
-            true => self.status_after(object, &Ending::Expired.into()),
-            false => self.status_after(object, &end),
+            );
+        let mut new = if keeps_expired_values {
+            self.status_after(object, &Ending::Expired.into())
+        } else {
+            self.status_after(object, &end)
         };
         if let Some(binding) = end.binding {
             new.binding = binding;
         }
+
+        // The memory tracks failures, and ends the pause of a login check once a refresh has succeeded.
         let is_delayed = matches!(end.ending, Ending::Delayed { .. });
         let only_waits = is_delayed || matches!(end.ending, Ending::Held | Ending::AwaitsRotation);
-        let pause = self.remember(object, |memory| {
+        let pause = self.with_memory(object, |memory| {
             memory.failed = !conclusion.refreshed;
             let earlier = memory.failing.take();
             if memory.failed && !only_waits && is_annotated(object) {
-                let (version, now) = (object.synced_version(None), self.shared.clock.now());
-                memory.failing = Some(Failing::after(earlier, version, &end.detail, now));
+                memory.failing = Some(Failing::after(
+                    earlier,
+                    object.synced_version(None),
+                    &end.detail,
+                    self.shared.clock.now(),
+                ));
             }
             memory.pause.take_if(|_| conclusion.refreshed);
             memory.accepted.take_if(|_| conclusion.refreshed);
             let pause = memory.pause.as_ref().filter(|_| is_delayed || end.ending == Ending::LoginFailed);
             pause.map(|it| it.next_look(self.shared.clock.monotonic()))
         });
+
         if conclusion.refreshed {
-            // Whole seconds, as the object keeps them.
+            // The status holds only whole seconds.
             new.refresh_time = Timestamp::from_second(started.as_second()).ok();
             let newest = self.alive(object);
             new.synced =
                 object.synced_version(newest.as_deref().unwrap_or(object).source_versions.as_deref());
-            self.remember(object, |memory| memory.refreshed = Some(started));
+            self.with_memory(object, |memory| memory.refreshed = Some(started));
         }
         self.write_status(object, &new).await?;
         if conclusion.refreshed && new.ready() == "True" {
-            self.shared
-                .probes
-                .syncs
-                .succeeded(&crate::context::probes::subject("ExternalSecret", &object.key));
+            let subject = crate::context::probes::subject("ExternalSecret", &object.key);
+            self.shared.probes.syncs.succeeded(&subject);
         }
+
         Ok(match (conclusion.next, spec) {
             (Next::BackOff, _) => pause.map_or(Outcome::Retry, Outcome::After),
             (Next::AtInterval, Some(spec)) => {
@@ -156,7 +170,7 @@ impl Controller {
                 machine::next_look(&snapshot).map_or(Outcome::Done, Outcome::After)
             }
             (_, Some(spec)) if !spec.interval.is_zero() => {
-                // What has failed early may be allowed once the refresh is due.
+                // A refresh that failed ahead of its schedule may succeed once it is due.
                 let snapshot = Snapshot::new(spec, &new, &new.synced, self.shared.clock.now());
                 let due = machine::next_look(&snapshot).filter(|wait| Duration::from_secs(1) < *wait);
                 Outcome::After(due.unwrap_or(spec.interval).min(spec.interval))

@@ -16,8 +16,8 @@ use crate::context::view::View;
 use crate::generated::{Class, Stored, writer};
 use crate::generator;
 
-/// Why the missing Secret of `object` must not be created. Values with an interval wait only if one is a password, and
-/// only until it would be due.
+/// Returns a hold if `object` comes from a backup, so that its missing Secret should be restored rather than
+/// generated. Values with a refresh interval wait only if one is a password, and only for one interval.
 pub(crate) async fn obstacle(
     view: &View,
     object: &ExternalSecret,
@@ -33,6 +33,7 @@ pub(crate) async fn obstacle(
     {
         return Ok(None);
     }
+
     let generators = generator::resolve_all(view, object, spec).await.unwrap_or_default();
     let has_password = generators.values().flatten().any(|it| Class::of(it.kind(), false) == Class::Password);
     let age = object.created.map(|created| schedule::span(created, view.clock.now()));
@@ -41,8 +42,8 @@ pub(crate) async fn obstacle(
 }
 
 impl Controller {
-    /// Sets the finalizer of a copy again once it has its Secret, so that it is the operator's own. A later deletion of
-    /// the Secret then asks for new values.
+    /// Ends the wait of a restored ExternalSecret once it has its Secret, by removing the finalizer and setting it
+    /// again under the operator's field manager. A later deletion of the Secret then requests new values.
     pub(super) async fn end_restore(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let Some(object) = self.alive(object) else { return Ok(()) };
         if let Ok(spec) = &object.spec
@@ -61,14 +62,16 @@ impl Controller {
 
 /// Whether `object` generates values, has not refreshed yet, and arrived with a finalizer that no operator gave it.
 async fn is_new_copy(api: &Api, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
-    let may_be = writer::generates(spec)
+    let may_be_copy = writer::generates(spec)
         && object.status.refresh_time.is_none_or(|time| is_from_backup(time, object.created))
         && object.finalizers.iter().any(|finalizer| finalizer == FINALIZER);
-    if !may_be {
+    if !may_be_copy {
         return Ok(false);
     }
+
     // The cache has no `managedFields`, and the operator's role may list ExternalSecrets, but not get one.
-    let (key, field) = (&object.key, format!("v:{FINALIZER:?}"));
+    let key = &object.key;
+    let field = format!("v:{FINALIZER:?}");
     let objects: kube::Api<DynamicObject> =
         informer::dynamic(api.client().clone(), &EXTERNAL_SECRETS, &key.namespace);
     let list =

@@ -10,14 +10,13 @@ use crate::credential::act::searches::UNCOVERED;
 use crate::credential::ledger::owner::Request;
 
 impl Controller {
-    /// Returns whether there was a request. A rejection leaves the object as it was before, so it causes no refresh.
+    /// Accepts or rejects a pending rotation request, and returns whether there was one. A rejection leaves the
+    /// object as it was before the request, so it causes no refresh.
     pub(super) async fn take_request(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
         let Some(request) = Request::of(object) else { return Ok(false) };
         let is_covered = self.shared.rotations_in(&object.key.namespace).is_some();
-        let annotations = match is_covered {
-            true => request.accepted(self.shared.clock.now()),
-            false => Request::rejected(),
-        };
+        let annotations =
+            if is_covered { request.accepted(self.shared.clock.now()) } else { Request::rejected() };
         let patch =
             json!({"metadata": {"resourceVersion": object.resource_version, "annotations": annotations}});
         self.patch(&object.key, "", &patch).await?;

@@ -30,29 +30,31 @@ use crate::generated::{self, writer};
 /// The time until a companion that could not be written is tried again.
 const BLOCKED_RETRY: Duration = Duration::from_secs(60);
 
+/// The deadlines and holds that the credentials in a target, and their rotation, put on its next refresh.
 #[derive(Default)]
 pub(super) struct CredentialStatus {
     /// When each entry has to be replaced, if the refresh is periodic.
     due: BTreeMap<String, Timestamp>,
-    /// The first expiry.
+    /// When the first of the credentials expires.
     pub(super) expires: Option<Timestamp>,
-    /// When its rotation becomes urgent or stuck.
+    /// The times at which the rotation becomes urgent or stuck.
     deadlines: Vec<Timestamp>,
-    /// The policy of the credentials that a refresh issues.
+    /// How the credentials that a refresh issues are retired later.
     pub(super) retirement: Retirement,
-    /// The name of the companion, or "".
+    /// The name of the companion Secret, which has the previous values and the rotation's record, or "" without
+    /// one.
     companion: String,
     /// Why no refresh may replace the values, unless they are about to expire.
     pub(super) hold: Option<String>,
     /// The values that were undone, and that no periodic refresh delivers again.
     pub(super) undone: Option<Undone>,
-    /// What its refresh must not retire.
+    /// The credentials that a refresh must not retire.
     pub(super) reserved: Reserved,
     /// Whether the companion cannot be written.
     pub(super) is_blocked: bool,
     /// Whether the target still has values that an emergency names, and that Coffer cannot revoke.
     pub(super) has_leaked_values: bool,
-    /// Why the annotations allow no refresh.
+    /// The mistake in the annotations that forbids a refresh, if there is one.
     pub(super) invalid: Option<String>,
 }
 
@@ -62,6 +64,7 @@ impl CredentialStatus {
         self.due.iter().filter(|(_, due)| **due <= now).map(|(key, _)| key.as_str()).collect()
     }
 
+    /// Notes when each of `credentials` expires and is due. `terms` has the renewed leases by GeneratorState name.
     fn read(&mut self, spec: &Spec, credentials: &Credentials, terms: &BTreeMap<String, Term>, share: Share) {
         let replaces =
             spec.is_periodic() && !spec.target.immutable && spec.target.creation != CreationPolicy::None;
@@ -75,7 +78,8 @@ impl CredentialStatus {
         }
     }
 
-    /// What the target records after `run`. `leased` is the end of the first lease that a store has issued.
+    /// The record of credentials that the target gets after `run`, or `None` if it would be empty. `leased` is the
+    /// end of the first lease that a store has issued.
     pub(super) fn credentials(
         &self,
         run: &Run,
@@ -83,7 +87,8 @@ impl CredentialStatus {
         now: Timestamp,
     ) -> Option<Credentials> {
         let mut record = Credentials::default();
-        (record.entries, record.companion) = (run.credentials()?, self.companion.clone());
+        record.entries = run.credentials()?;
+        record.companion.clone_from(&self.companion);
         let leased = leased.filter(|end| now < *end).map(|end| Credential::new(now, Some(Term::until(end))));
         record.entries.extend(leased.map(|credential| (STORES.to_owned(), credential)));
         Some(record).filter(|record| *record != Credentials::default())
@@ -91,29 +96,26 @@ impl CredentialStatus {
 
     /// The time until an entry is due or expires, or a rotation becomes urgent or is tried again.
     pub(super) fn next_look(&self, now: Timestamp) -> Option<Duration> {
-        let next = self
-            .due
-            .values()
-            .copied()
-            .chain(self.expires)
-            .chain(self.deadlines.iter().copied())
-            .filter(|time| now < *time)
-            .min();
-        next.map(|time| schedule::span(now, time))
-            .into_iter()
-            .chain(self.is_blocked.then_some(BLOCKED_RETRY))
-            .min()
+        let times = self.due.values().copied().chain(self.expires).chain(self.deadlines.iter().copied());
+        let next = times.filter(|time| now < *time).min().map(|time| schedule::span(now, time));
+        let retry = self.is_blocked.then_some(BLOCKED_RETRY);
+        next.into_iter().chain(retry).min()
     }
 }
 
 impl Controller {
-    /// Takes the next step of a rotation, and reads the terms. Without credentials or a rotation, it sends no request.
-    pub(super) async fn standing(&self, object: &ExternalSecret) -> Result<CredentialStatus, ApiError> {
+    /// Takes the next step of the rotation of `object`, reads when its credentials expire, and updates its metrics
+    /// and its Rotation object. Without credentials or a rotation, it sends no request.
+    pub(super) async fn credential_status(
+        &self,
+        object: &ExternalSecret,
+    ) -> Result<CredentialStatus, ApiError> {
         let Ok(spec) = &object.spec else {
             self.searches.end(&object.key);
             self.show_unrecorded(object);
             return Ok(CredentialStatus::default());
         };
+
         let policy = Policy::of(&self.shared, object, spec);
         let is_emergency = policy.leaked.iter().any(|name| {
             self.shared.caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some()
@@ -126,20 +128,23 @@ impl Controller {
             errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message)
         };
         let invalid = first_mistake(is_emergency);
-        let mut standing =
+        let mut credential_status =
             CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
+
+        // The caches show whether there is anything to track, so that an ordinary ExternalSecret costs no request.
         let secrets = &self.shared.caches.secrets;
         let has_companion =
             secrets.get(&companion::key(object)).is_some_and(|it| it.controller == object.uid);
         let has_credentials = secrets.get(&object.target()).is_some_and(|it| it.has_credentials);
         let has_moved = has_moved(&self.shared, object, spec);
-        let was_exported = self.remember(object, |memory| memory.has_credentials);
-        if spec.target.manifest.is_some()
-            || !(policy.rotates() || has_companion || has_credentials || was_exported || has_moved)
-        {
+        let was_exported = self.with_memory(object, |memory| memory.has_credentials);
+        let has_nothing_to_track =
+            !(policy.rotates() || has_companion || has_credentials || was_exported || has_moved);
+        if spec.target.manifest.is_some() || has_nothing_to_track {
             self.show_unrecorded(object);
-            return Ok(standing);
+            return Ok(credential_status);
         }
+
         let target = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
         // Under Orphan, no repair would record the lease of a store again.
         let has_lost_lease = was_exported
@@ -149,58 +154,71 @@ impl Controller {
             && !(policy.rotates() || has_companion)
             && target.as_ref().is_some_and(|it| it.annotation(HASH_ANNOTATION).is_none());
         if has_lost_lease {
-            standing.due.insert(STORES.to_owned(), self.shared.clock.now());
-            return Ok(standing);
+            credential_status.due.insert(STORES.to_owned(), self.shared.clock.now());
+            return Ok(credential_status);
         }
+
         let mut rotator = Rotator {
             owner: Owner { shared: &self.shared, object, spec, policy: &policy },
             searches: &self.searches,
             writer: self,
             refreshes: self.refreshes(object, spec, target.as_ref()),
-            was_blocked: self.remember(object, |memory| memory.was_blocked),
+            was_blocked: self.with_memory(object, |memory| memory.was_blocked),
         };
-        let step = match policy.rotates() || has_companion {
-            true => Box::pin(rotator.rotate(target)).await?,
-            false => rotator.without_rotation(target).await?,
+        let step = if policy.rotates() || has_companion {
+            Box::pin(rotator.rotate(target)).await?
+        } else {
+            rotator.without_rotation(target).await?
         };
-        self.remember(object, |memory| memory.was_blocked = step.is_blocked);
+        self.with_memory(object, |memory| memory.was_blocked = step.is_blocked);
         if step.record.is_some() {
-            self.remember(object, |memory| memory.trigger = Trigger::Unknown);
+            self.with_memory(object, |memory| memory.trigger = Trigger::Unknown);
         }
+
         let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, reserved } = step;
-        (standing.deadlines, standing.undone, standing.reserved) = (deadlines, undone, reserved);
+        credential_status.deadlines = deadlines;
+        credential_status.undone = undone;
+        credential_status.reserved = reserved;
         let current = record.as_ref().and_then(Rotation::current);
         if current.is_some_and(|it| policy.leaked_generations.contains(&it.number)) {
-            standing.has_leaked_values = true;
-            standing.invalid = first_mistake(true);
+            credential_status.has_leaked_values = true;
+            credential_status.invalid = first_mistake(true);
         }
-        standing.read(spec, &credentials, &terms, share.unwrap_or_default());
-        // An undo has chosen the former address.
-        if has_moved && standing.undone.is_none() && !writer::never_refreshes(spec) && !spec.target.immutable
+        credential_status.read(spec, &credentials, &terms, share.unwrap_or_default());
+        // A credential whose generator has a new address is due at once, unless an undo has chosen the former
+        // address.
+        if has_moved
+            && credential_status.undone.is_none()
+            && !writer::never_refreshes(spec)
+            && !spec.target.immutable
         {
-            standing
+            credential_status
                 .due
                 .extend(self.moved_entries(object, &credentials).map(|key| (key, Timestamp::UNIX_EPOCH)));
         }
-        (standing.hold, standing.is_blocked) = (hold, is_blocked);
+        credential_status.hold = hold;
+        credential_status.is_blocked = is_blocked;
         if policy.rotates() || record.is_some() {
-            standing.companion = companion::key(object).name;
+            credential_status.companion = companion::key(object).name;
         }
+
+        // A rotation whose companion cannot be written has no record, and is shown as stuck.
         let mut blocked = Rotation::default();
         blocked.stuck = true;
         let record = record.or(is_blocked.then_some(blocked));
-        self.shared.metrics.rotations.set(&object.key, standing.expires, record.as_ref());
-        self.remember(object, |memory| {
-            memory.has_credentials = standing.expires.is_some() || record.is_some()
+        self.shared.metrics.rotations.set(&object.key, credential_status.expires, record.as_ref());
+        self.with_memory(object, |memory| {
+            memory.has_credentials = credential_status.expires.is_some() || record.is_some()
         });
-        let is_shown = |it: &Rotation| {
-            policy.is_annotated || policy.is_leaving || it.stuck || !it.unconfirmed.is_empty()
+        let is_shown = |record: &Rotation| {
+            policy.is_annotated || policy.is_leaving || record.stuck || !record.unconfirmed.is_empty()
         };
-        match record.is_some() || has_companion && !policy.rotates() {
-            true => self.mirror.set(&object.key, record.filter(is_shown)),
-            false => self.show_unrecorded(object),
+        if record.is_some() || has_companion && !policy.rotates() {
+            self.mirror.set(&object.key, record.filter(is_shown));
+        } else {
+            self.show_unrecorded(object);
         }
-        Ok(standing)
+        Ok(credential_status)
     }
 
     /// The entries whose generator has got another address, as after a failover. The target still has the old one.
@@ -210,20 +228,18 @@ impl Controller {
         credentials: &Credentials,
     ) -> impl Iterator<Item = String> {
         credentials.entries.iter().filter_map(|(key, credential)| {
-            let record = self
-                .shared
-                .caches
-                .generator_states
-                .get(&ObjectKey::new(&object.key.namespace, &credential.state))?;
+            let state = ObjectKey::new(&object.key.namespace, &credential.state);
+            let record = self.shared.caches.generator_states.get(&state)?;
             record.survey.has_moved.then(|| key.clone())
         })
     }
 
+    /// Collects what a rotation has to know about the recent refreshes of `object`.
     fn refreshes(&self, object: &ExternalSecret, spec: &Spec, target: Option<&Secret>) -> Refreshes {
-        let own = self.remember(object, |memory| memory.own.clone());
+        let own = self.with_memory(object, |memory| memory.own.clone());
         let is_intact = target.is_some_and(|it| super::target::is_intact(object, spec, it, own.as_ref()));
         let last = self.last_refresh(object);
-        self.remember(object, |memory| Refreshes {
+        self.with_memory(object, |memory| Refreshes {
             is_intact,
             last,
             trigger: memory.trigger,
@@ -244,7 +260,8 @@ impl Controller {
     }
 }
 
-/// The cause of a refresh. `replaced` is that for which it has replaced its generated values.
+/// The cause of a refresh, as a rotation's history records it. `replaced` says why the refresh has replaced its
+/// generated values, if it has.
 pub(super) fn trigger(why: Why, replaced: Option<generated::Trigger>, has_moved: bool) -> Trigger {
     match (replaced, why) {
         (Some(generated::Trigger::Due), _) => Trigger::Schedule,

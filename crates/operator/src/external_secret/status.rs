@@ -1,4 +1,4 @@
-//! The status that is written: pure.
+//! Merge patches for the status and the source versions of an ExternalSecret. Pure.
 
 use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::eso::external_secret::Status;
@@ -25,13 +25,13 @@ pub(crate) fn patch(uid: &str, old: &Status, new: &Status) -> Option<Json> {
     if old.conditions != new.conditions {
         status["conditions"] = json!(new.conditions);
     }
-    // The UID makes sure that an object of the same name that was made since is not touched.
+    // The UID keeps the patch from changing a newer object of the same name.
     Some(json!({"metadata": {"uid": uid}, "status": status}))
 }
 
-/// The merge patch that makes the source versions `wanted`, or `None` when they are that already.
+/// The merge patch that sets the annotation of source versions to `wanted`, or `None` if it has that value already.
 pub(crate) fn versions_patch(uid: &str, current: Option<&str>, wanted: Option<&str>) -> Option<Json> {
-    // The UID makes sure that an object of the same name that was made since is not touched.
+    // The UID keeps the patch from changing a newer object of the same name.
     (current != wanted).then(|| json!({"metadata": {"uid": uid, "annotations": {SOURCE_VERSIONS: wanted}}}))
 }
 

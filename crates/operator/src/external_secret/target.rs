@@ -1,4 +1,4 @@
-//! What the Secret becomes: pure, from what is there and what was fetched.
+//! Builds the wanted Secret from the existing one and the rendered content, and detects drift. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +18,14 @@ use crate::api::object::controller_reference;
 use crate::context::caches::is_anchor;
 use crate::generated::provenance::{self, Provenance};
 
-/// What an ExternalSecret wrote into a Secret that others may write too (O23).
+/// What an ExternalSecret has written into a Secret that others may write too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Own {
-    /// Sorted.
+    /// The keys that it has written, sorted for a binary search.
     pub(super) keys: Box<[String]>,
-    /// Covers the values of these keys.
+    /// A fingerprint of the values of these keys.
     values: u64,
-    /// Covers the data-hash annotation.
+    /// A digest of the data-hash annotation that was written with them.
     hash: u64,
 }
 
@@ -49,12 +49,12 @@ impl Own {
         hash::fingerprint(&(), own)
     }
 
-    /// Whether `secret` still holds it, whatever became of the keys of others.
+    /// Whether `secret` still has these values and this hash annotation, whatever became of the keys of others.
     pub(crate) fn is_in(&self, secret: &Secret) -> bool {
         self.hash == hash::digest(&secret.annotation(HASH_ANNOTATION)) && self.has_values_in(secret)
     }
 
-    /// Like [`Self::is_in`], whoever wrote last.
+    /// Whether `secret` still has these values, even if another writer has changed the hash annotation since.
     pub(super) fn has_values_in(&self, secret: &Secret) -> bool {
         Self::fingerprint(secret, &self.keys) == self.values
     }
@@ -76,12 +76,14 @@ pub(crate) fn is_intact(
         return true;
     }
 
-    // An older copy has a hash that matches its own values.
+    // A Secret that was reverted to an older version has a hash that matches its values, so the hash proves
+    // nothing.
     let may_be_older = remembered.is_some() && spec.target.creation == CreationPolicy::Owner
         || spec.is_periodic() && managed::has_foreign_hash(secret);
     if may_be_older && !provenance::is_needed(spec) {
         return false;
     }
+
     // Another ExternalSecret that drops the keys of this one also renews the hash.
     let were_dropped = |record: &Option<Provenance>| {
         let lacks = |keys: &[String]| keys.iter().any(|key| !secret.data.contains_key(key));
@@ -97,6 +99,7 @@ pub(crate) fn is_intact(
             }
         }
     };
+
     match Provenance::of(secret, owner) {
         Some(record) if record.is_in(secret) => !record.is_superseded(owner, spec),
         record if spec.target.creation.keeps_foreign_keys() && were_dropped(&record) => false,
@@ -138,16 +141,17 @@ pub(crate) fn holds(owner: &ExternalSecret, spec: &Spec, secret: &Secret, data: 
         && own_keys(owner, spec, secret).iter().all(|key| data.contains_key(key))
 }
 
-/// The Secret as it shall be.
+/// The Secret that a refresh wants to write.
 pub(crate) struct Wanted {
     pub(crate) secret: Secret,
-    /// What of it is ours.
+    /// The part of `secret` that the ExternalSecret writes.
     pub(crate) own: Own,
     /// Keys of others that are dropped, from a Secret that no operator has written.
     pub(crate) dropped: Vec<String>,
 }
 
-/// Makes `existing` (or nothing) into what `owner` wants.
+/// Applies `content` to the `existing` Secret, or to a new one, under the creation policy of `spec`. Fails if
+/// another controller owns the Secret, or if it is immutable and would change.
 pub(crate) fn build(
     owner: &ExternalSecret,
     spec: &Spec,
@@ -164,11 +168,13 @@ pub(crate) fn build(
     } else {
         Owned::of(owner, &secret)
     };
+
     if spec.target.immutable {
         secret.immutable = Some(true);
     }
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {
+        // What `owner` wrote earlier is removed first, so that whatever the content no longer has is gone.
         secret.data.retain(|key, _| !owned.data.contains(key));
         secret.metadata.labels.get_or_insert_default().retain(|key, _| !owned.labels.contains(key));
         secret.metadata.annotations.get_or_insert_default().retain(|key, _| !owned.annotations.contains(key));
@@ -194,6 +200,7 @@ pub(crate) fn build(
         }
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));
     }
+
     mark(&mut secret.metadata, owner, creation, hash::data_hash(&secret.data))?;
     correct_marks(owner, existing.map(|it| &it.metadata), &mut secret.metadata);
     if let Some(existing) = existing
@@ -204,6 +211,7 @@ pub(crate) fn build(
     {
         return Err(Refusal::Immutable(key.name));
     }
+
     let own = Own::of(&secret, own_keys);
     Ok(Wanted { secret, own, dropped })
 }
@@ -215,17 +223,19 @@ pub(super) fn correct_marks(owner: &ExternalSecret, present: Option<&ObjectMeta>
     }
 }
 
-/// Upstream lets a target inherit what makes kubectl prune it. Removing that is no reason for a write, or a switch of
-/// the operator would write to every Secret.
+/// Carries over the label and the annotation for which kubectl prunes a Secret, which upstream lets a target
+/// inherit. If their removal alone caused a write, a switch of the operator would write to every Secret.
 fn keep_inherited_claims(existing: &Secret, wanted: &mut ObjectMeta) {
     let entry = |name: &str, value: Option<&str>| value.map(|value| (name.to_owned(), value.to_owned()));
     wanted.labels.get_or_insert_default().extend(entry(APPLY_SET, existing.label(APPLY_SET)));
     wanted.annotations.get_or_insert_default().extend(entry(LAST_APPLIED, existing.annotation(LAST_APPLIED)));
 }
 
-/// Removes those claims from a Secret whose values a prune would destroy. Returns whether it had one.
+/// Removes the inherited label and annotation for which kubectl would prune `secret`. Returns whether it had
+/// either.
 pub(super) fn drop_inherited_claims(owner: &ExternalSecret, spec: &Spec, secret: &mut Secret) -> bool {
-    let (owned, metadata) = (Owned::exclusively(owner, secret), &mut secret.metadata);
+    let owned = Owned::exclusively(owner, secret);
+    let metadata = &mut secret.metadata;
     let remove = |all: &mut Option<BTreeMap<String, String>>, own: &BTreeSet<String>, name| {
         spec.target.template.is_none()
             && own.contains(name)
@@ -254,8 +264,8 @@ pub(crate) fn mark(
     Ok(())
 }
 
-/// Whether `existing` differs from `wanted` in keys of others only, which `policy` keeps: then the hash that was
-/// written with `own` may stand as it is.
+/// Whether writing `wanted` would only update the hash annotation for keys that others have changed and that
+/// `policy` keeps. The hash that was written with `own` may then stay as it is.
 pub(crate) fn differs_for_others_only(
     existing: &Secret,
     wanted: &Wanted,
@@ -273,6 +283,8 @@ pub(crate) fn differs_for_others_only(
     same(existing, &wanted)
 }
 
+/// Sets the controller reference of `owner` under the policy `Owner`, and removes its reference under any other.
+/// Fails if another ExternalSecret controls the target, or under `Owner` any other controller.
 fn take_ownership(
     metadata: &mut ObjectMeta,
     owner: &ExternalSecret,
@@ -289,6 +301,7 @@ fn take_ownership(
     {
         return Err(Refusal::OwnedByExternalSecret(current.name.clone()));
     }
+
     if creation == CreationPolicy::Owner {
         if let Some(current) = controller.map(|index| &references[index])
             && !is_ours(current)
@@ -306,7 +319,8 @@ fn take_ownership(
             None => references.push(wanted),
         }
     } else {
-        // A predecessor leaves the label, or a reference that is no controller's.
+        // The reference of a predecessor with the same name is stale too. The owner label shows it, even if it is
+        // no controller reference.
         let label = metadata.labels.as_ref().and_then(|labels| labels.get(OWNER_LABEL));
         let is_labelled = label == Some(&hash::owner_label(&owner.key.namespace, &owner.key.name));
         references.retain(|reference| {
@@ -314,9 +328,13 @@ fn take_ownership(
             !(is_ours(reference) && is_stale)
         });
     }
-    // Otherwise the Secret could go with a successor that never wrote it.
-    references.retain(|it| {
-        !(is_external_secret(it) && it.controller.is_none() && it.block_owner_deletion == Some(true))
+
+    // Drop the references that a hand-over has added, or the Secret could be deleted with a successor that never
+    // wrote it.
+    references.retain(|reference| {
+        !(is_external_secret(reference)
+            && reference.controller.is_none()
+            && reference.block_owner_deletion == Some(true))
     });
     if references.is_empty() {
         metadata.owner_references = None;
@@ -342,7 +360,7 @@ fn group(reference: &OwnerReference) -> &str {
     reference.api_version.split_once('/').map_or("", |(group, _)| group)
 }
 
-/// Whether nothing would change: what the API server adds by itself does not count.
+/// Whether writing `wanted` over `existing` would change nothing. Fields that the API server sets do not count.
 pub(crate) fn same(existing: &Secret, wanted: &Secret) -> bool {
     let metadata = |secret: &Secret| {
         let metadata = &secret.metadata;

@@ -33,7 +33,8 @@ fn secret(object: Json) -> Secret {
 }
 
 fn built(owner: &ExternalSecret, fetched: &SecretMap, existing: Option<&Secret>) -> Result<Wanted, Refusal> {
-    let (spec, engine) = (owner.spec.as_ref().unwrap(), engine());
+    let spec = owner.spec.as_ref().unwrap();
+    let engine = engine();
     let content = content(owner, spec, fetched.clone(), &TemplateSources::default(), &engine).unwrap();
     build(owner, spec, content, existing)
 }
@@ -42,7 +43,7 @@ fn keys(wanted: &Wanted) -> String {
     wanted.secret.data.keys().cloned().collect::<Vec<_>>().join(",")
 }
 
-/// Fields that `manager` wrote.
+/// The `managedFields` in which `manager` owns these keys, labels and annotations.
 fn fields(manager: &str, data: &[&str], labels: &[&str], annotations: &[&str]) -> Json {
     let set = |keys: &[&str]| {
         keys.iter().map(|key| (format!("f:{key}"), json!({}))).collect::<serde_json::Map<_, _>>()
@@ -84,6 +85,7 @@ fn a_new_secret_has_labels_annotations_owner_and_hash() {
 
 #[test]
 fn keys_by_creation_policy() {
+    // The policy, the keys that result, and the keys that are reported as dropped.
     let cases = [
         ("Owner", "new", "mine,other"),
         ("Orphan", "new", "mine,other"),
@@ -110,7 +112,7 @@ fn keys_by_creation_policy() {
 }
 
 #[test]
-fn o21_keys_of_others_are_named() {
+fn keys_of_others_are_named() {
     let owner = owner("es", json!({}));
     let existing =
         secret(json!({"metadata": {"name": "es"}, "data": {"a": "eA==", "b": "eA==", "c": "eA=="}}));
@@ -121,9 +123,9 @@ fn o21_keys_of_others_are_named() {
     assert!(built(&owner, &data(&[("c", "1")]), Some(&ours)).unwrap().dropped.is_empty());
 }
 
-/// O27: own metadata follows, foreign metadata stays, for names of any length.
+/// The field manager's name is shortened for a long name, so this tries names of several lengths.
 #[test]
-fn o27_stale_metadata_goes_and_foreign_metadata_stays() {
+fn stale_metadata_goes_and_foreign_metadata_stays() {
     for length in [5, 28, 63, 64, 200] {
         let name = "a".repeat(length);
         let template =
@@ -152,6 +154,7 @@ fn ownership() {
     let sibling = reference("external-secrets.io/v1", "ExternalSecret", "sibling", true);
     let foreign = reference("apps/v1", "Deployment", "web", true);
     let guest = reference("apps/v1", "Deployment", "web", false);
+    // The policy, the existing references, and the names of the resulting owners or the error.
     let cases = [
         ("Owner", vec![], Ok("es")),
         ("Owner", vec![&ours], Ok("es")),
@@ -186,7 +189,8 @@ fn immutable_targets() {
     let value = json!({"a": "eA=="});
     let immutable = secret(json!({"metadata": {"name": "es"}, "data": value, "immutable": true}));
     let mutable = secret(json!({"metadata": {"name": "es"}, "data": value}));
-    let (plain, frozen) = (owner("es", json!({})), owner("es", json!({"immutable": true})));
+    let plain = owner("es", json!({}));
+    let frozen = owner("es", json!({"immutable": true}));
     let refused = Refusal::Immutable("es".to_owned());
     assert_eq!(built(&plain, &data(&[("a", "y")]), Some(&immutable)).err(), Some(refused));
     assert!(built(&plain, &data(&[("a", "x")]), Some(&immutable)).is_ok(), "metadata only");
@@ -202,6 +206,7 @@ fn immutable_targets() {
 
 #[test]
 fn templates_without_an_engine() {
+    // The template, and the Secret's type (`-` for none) followed by its data.
     let cases = [
         (json!({"type": "kubernetes.io/tls"}), "kubernetes.io/tls a=1"),
         (json!({"data": {"b": "2"}}), "- b=2"),
@@ -226,7 +231,7 @@ fn the_second_write_is_none() {
         let owner = owner("es", json!({"creationPolicy": policy}));
         let fetched = data(&[("a", "1")]);
         let mut first = built(&owner, &fetched, None).unwrap().secret;
-        // What the API server adds.
+        // The API server adds these fields.
         first.metadata.resource_version = Some("7".to_owned());
         first.secret_type = Some("Opaque".to_owned());
         let second = built(&owner, &fetched, Some(&first)).unwrap().secret;

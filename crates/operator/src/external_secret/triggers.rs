@@ -10,7 +10,7 @@ use coffer_runtime::api::{ObjectKey, Resource, SECRETS};
 use coffer_runtime::informer::Change;
 use coffer_runtime::queue::Urgency;
 
-use super::controller::{Controller, Writing, counts};
+use super::controller::{Controller, Writing, needs_reconcile};
 use super::indexes::Link;
 use super::machine;
 use crate::api::object::requests_refresh;
@@ -23,14 +23,15 @@ use crate::generated::writer;
 use crate::internal::{self, GENERATED, Lifetime};
 
 impl Controller {
-    /// An ExternalSecret changed. Its own status does not count.
+    /// Updates the indexes and queues an ExternalSecret that has changed, unless only its status has.
     pub(crate) fn changed(&self, change: &Change<'_, ExternalSecret>) {
         self.shared.caches.note_edit(change);
         if let (Some(old), Some(new)) = (&change.old, &change.new)
-            && !counts(old, new)
+            && !needs_reconcile(old, new)
         {
             return;
         }
+
         {
             let mut indexes = self.indexes.lock();
             for (object, add) in [(&change.old, false), (&change.new, true)] {
@@ -39,20 +40,22 @@ impl Controller {
                 }
             }
         }
+
         if let (Some(old), None) = (&change.old, &change.new) {
-            self.left(old);
+            self.target_abandoned(old);
         }
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && old.generation != new.generation
             && old.target() != new.target()
         {
-            self.left(old);
+            self.target_abandoned(old);
         }
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && requests_refresh(&old.annotations, &new.annotations)
         {
-            self.remember(new, |memory| memory.is_requested = true);
+            self.with_memory(new, |memory| memory.is_requested = true);
         }
+
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,
             (_, Some(new)) if new.deleting => Urgency::Deletion,
@@ -66,23 +69,28 @@ impl Controller {
         self.notice(change.key.clone(), lane, urgency);
     }
 
-    /// Queues an ExternalSecret for an event, whose author may have written to the store just before.
+    /// Queues an ExternalSecret for a watch event, and notes the time. Whoever caused the event may have written to
+    /// the store just before, so the refresh must not reuse an older response.
     fn notice(&self, key: ObjectKey, lane: u64, urgency: Urgency) {
         self.memory.lock().entry(key.clone()).or_default().noticed = Some(self.shared.clock.monotonic());
         self.queue.add(key, lane, urgency);
     }
 
-    /// `old` no longer writes its target. A successor may continue from its record, or repair what it overwrote.
-    fn left(&self, old: &ExternalSecret) {
+    /// Wakes the other writers of a target that `old` no longer writes. They may continue from its record of
+    /// generated values, or repair what it overwrote.
+    fn target_abandoned(&self, old: &ExternalSecret) {
         self.review_record(&writer::subject(old));
         let target = old.target();
         self.wake(&target, &Link::Secret(&target.name), &|object| {
-            self.remember(object, |memory| (memory.secret, memory.has_lost_neighbour) = (None, true));
+            self.with_memory(object, |memory| {
+                memory.secret = None;
+                memory.has_lost_neighbour = true;
+            });
             true
         });
     }
 
-    /// Has the sweeper look at the record of `subject`, if there is one.
+    /// Queues the record of generated values of `subject` for the sweeper, if there is one.
     pub(super) fn review_record(&self, subject: &ObjectKey) {
         let key = internal::key(subject, GENERATED);
         if self.shared.caches.secrets.get(&key).is_some() {
@@ -90,13 +98,15 @@ impl Controller {
         }
     }
 
-    /// A Secret changed: whoever writes it looks after it.
+    /// Updates the indexes for a Secret that has changed, and queues the sweeper and the ExternalSecrets that it
+    /// concerns.
     pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
         for (meta, present) in [(&change.old, false), (&change.new, true)] {
             if let Some(meta) = meta.as_ref().filter(|meta| !meta.created_by.is_empty()) {
                 self.indexes.lock().set(&Link::OwnerLabel(&meta.created_by), change.key, present);
             }
         }
+
         match &change.new {
             Some(meta) if meta.lifetime.is_some() => {
                 self.sweeps.add(change.key.clone(), (), Urgency::Periodic)
@@ -107,11 +117,13 @@ impl Controller {
         if let (Some(old), None) = (&change.old, &change.new)
             && let Some(Lifetime::OfTarget(name, ..)) = old.lifetime.as_deref()
         {
-            // Its values are imported again while the target still has them.
+            // A record of generated values was deleted. They are imported again while the target still has them.
             self.wake(change.key, &Link::Secret(name), &|_| true);
         }
+
         let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
-        // A Secret of others concerns only those that could not take it.
+        // A Secret that no operator manages concerns only the ExternalSecrets that are waiting for it or have
+        // failed.
         self.wake(change.key, &Link::Secret(&change.key.name), &|object| {
             // A refresh that has just found it missing has not written that into the status yet.
             let is_awaited = change.old.is_none() && object.creation() == Some(CreationPolicy::Merge);
@@ -121,6 +133,7 @@ impl Controller {
                 || machine::says_missing(&object.status);
             is_concerned && !self.is_own_echo(&object.key, change)
         });
+
         self.wake(change.key, &Link::Companion(&change.key.name), &|_| true);
         // An ExternalSecret whose annotation was removed is not in that index, and can still undo.
         let owner =
@@ -132,21 +145,25 @@ impl Controller {
         {
             self.queue.add(owner.key.clone(), owner.lane(), Urgency::Fresh);
         }
+
         self.related_changed(SECRETS.kind, change.key, managed);
     }
 
-    /// A lease was renewed, or a credential that a rotation tracks has gone.
+    /// Queues the ExternalSecrets whose rotation depends on a GeneratorState that has changed, as when a lease is
+    /// renewed or a credential is revoked.
     pub(crate) fn state_changed(&self, Change { key, old, new }: &Change<'_, Record>) {
         let Some(state) = new.as_ref().or(old.as_ref()) else { return };
         if new.is_none() {
             self.sweeps.add(saved::key(key), (), Urgency::Fresh);
         }
+
         let writers = match &state.destination {
             Some(Destination::Secret(name)) => self.indexes.lock().get(&key.namespace, &Link::Secret(name)),
             _ => Vec::new(),
         };
         let owner = state.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
         owner.iter().for_each(|owner| self.mirror.update(owner));
+
         let is_news = match (old, new) {
             (Some(old), Some(new)) => {
                 // The deletion of a state without a deadline passes it to a successor.
@@ -185,7 +202,8 @@ impl Controller {
         if *resource == SECRETS || !self.indexes.lock().watched.insert(*resource) {
             return;
         }
-        let (Some(this), kind) = (self.this.upgrade(), resource.kind) else { return };
+        let Some(this) = self.this.upgrade() else { return };
+        let kind = resource.kind;
         let keep = |object: Object| {
             let managed = object.label(MANAGED_LABEL) == "true";
             wire::keep(object, managed)
@@ -196,6 +214,7 @@ impl Controller {
         tokio::spawn(self.watches.feed_on_demand(resource, &Arc::default(), keep, changed));
     }
 
+    /// Queues the ExternalSecrets that have the changed object as their generic target or as a template source.
     fn related_changed(&self, kind: &str, key: &ObjectKey, managed: bool) {
         self.wake(key, &Link::GenericTarget(kind, &key.name), &|_| true);
         // Templates that read each other's targets must not wake each other forever.
@@ -204,6 +223,7 @@ impl Controller {
         });
     }
 
+    /// Queues each ExternalSecret that `link` leads to in the namespace of `changed`, if it is `concerned`.
     fn wake(&self, changed: &ObjectKey, link: &Link<'_>, concerned: &dyn Fn(&ExternalSecret) -> bool) {
         let linked = self.indexes.lock().get(&changed.namespace, link);
         for key in linked {
@@ -215,25 +235,25 @@ impl Controller {
         }
     }
 
-    /// Whether `owner` has seen this state of its Secret already, or will when its write is answered.
+    /// Whether `owner` has seen this version of its Secret already, or will check it when its pending write ends.
     fn is_own_echo(&self, owner: &ObjectKey, change: &Change<'_, SecretMeta>) -> bool {
         let Some((version, _)) = self.shared.caches.secrets.get_versioned(change.key) else { return false };
         let mut memory = self.memory.lock();
         let Some(memory) = memory.get_mut(owner) else { return false };
         if let Some(writing) = &mut memory.writing {
-            writing.heard = true;
+            writing.saw_change = true;
             return true;
         }
         memory.seen(change.key, &version).is_some()
     }
 
-    /// From now until what is returned is dropped, changes of its Secret wait for the answer to the write.
+    /// Marks the Secret of `object` as being written. Until the guard is dropped, its watch events queue nothing.
     pub(super) fn writing<'a>(&'a self, object: &'a ExternalSecret) -> WritingGuard<'a> {
-        self.remember(object, |memory| memory.writing = Some(Writing::default()));
+        self.with_memory(object, |memory| memory.writing = Some(Writing::default()));
         WritingGuard { controller: self, object, written: None }
     }
 
-    /// A store became ready or changed: those that failed with it try again at once.
+    /// Queues the ExternalSecrets that are not ready and use `store`, if that store is ready after its change.
     pub(crate) fn store_changed(&self, store: &Store) {
         if !store.is_ready() {
             return;
@@ -248,11 +268,12 @@ impl Controller {
     }
 }
 
-/// The time of one write to a Secret. It also ends when the write is given up.
+/// Lasts for one write of a Secret. When it is dropped, it queues the ExternalSecret if the watch has meanwhile
+/// delivered a version that the write did not create.
 pub(super) struct WritingGuard<'a> {
     controller: &'a Controller,
     object: &'a ExternalSecret,
-    /// The version that the write made.
+    /// The resourceVersion that the write has created, if it succeeded.
     pub(super) written: Option<String>,
 }
 
@@ -261,7 +282,7 @@ impl Drop for WritingGuard<'_> {
         let mut memory = self.controller.memory.lock();
         let writing = memory.get_mut(&self.object.key).and_then(|memory| memory.writing.take());
         drop(memory);
-        if !writing.is_some_and(|writing| writing.heard) {
+        if !writing.is_some_and(|writing| writing.saw_change) {
             return;
         }
         let cached = self.controller.shared.caches.secrets.get_versioned(&self.object.target());
@@ -281,7 +302,7 @@ mod tests {
 
     /// Upstream's table of update events that pass.
     #[test]
-    fn o3_changes_that_count() {
+    fn changes_that_count() {
         let base = json!({"metadata": {"name": "a", "namespace": "ns", "uid": "u", "generation": 1}});
         let with = |path: &[&str], value: Json| {
             let mut object = base.clone();
@@ -311,10 +332,10 @@ mod tests {
             ("another object", with(&["metadata", "uid"], json!("v")), true),
         ];
         for (name, new, expected) in cases {
-            assert_eq!(counts(&old, &new), expected, "{name}");
+            assert_eq!(needs_reconcile(&old, &new), expected, "{name}");
         }
-        // Somebody took the operator's own away: it is set again.
+        // If somebody removes the operator's finalizer, a reconcile has to set it again.
         let held = with(&["metadata", "finalizers"], json!([FINALIZER]));
-        assert!(counts(&held, &old));
+        assert!(needs_reconcile(&held, &old));
     }
 }

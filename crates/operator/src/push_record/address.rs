@@ -1,11 +1,12 @@
-//! Where an entry leads. Two stores that lead to the same place have the same addresses. Pure.
+//! The resolved addresses of entries, and how two of them relate. Two stores that lead to the same remote secret
+//! give it the same address. Pure.
 
 use std::collections::BTreeMap;
 
 use coffer_providers::contract::Address;
 use serde::{Deserialize, Serialize};
 
-/// An address, with the provider that spelled it.
+/// A remote address, together with the provider that has resolved it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Location {
     pub(crate) provider: String,
@@ -37,7 +38,7 @@ impl Location {
             && self.provider == other.provider
     }
 
-    /// The address of the remote secret that this is, or is a property of.
+    /// The address of the whole remote secret, without any property.
     pub(crate) fn whole(&self) -> Self {
         let mut whole = self.clone();
         whole.address.part.clear();
@@ -80,7 +81,8 @@ pub(crate) fn grouped<T, K: Ord>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> Option<K>,
 ) -> Vec<Vec<T>> {
-    let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
+    let mut groups = Vec::<Vec<T>>::new();
+    let mut positions = BTreeMap::new();
     for item in items {
         let next = groups.len();
         match groups.get_mut(key(&item).map_or(next, |key| *positions.entry(key).or_insert(next))) {

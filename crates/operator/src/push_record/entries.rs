@@ -56,7 +56,7 @@ pub(crate) struct Write<'a> {
 }
 
 impl<'d> Write<'d> {
-    /// The write of an entry of `data`.
+    /// The write for one entry of `spec.data`, with the keys of `data` converted as the entry says.
     pub(crate) fn new(entry: &Entry, data: &'d SecretMap) -> Result<Self, EntryError> {
         let data = match entry.conversion_strategy {
             Conversion::None => Cow::Borrowed(data),
@@ -71,7 +71,7 @@ impl<'d> Write<'d> {
         Ok(Self { entry: entry.clone(), data })
     }
 
-    /// The entry, and its data unless that is the source's own.
+    /// Splits this into the entry and its data. The data is `None` if it is the unchanged source.
     pub(crate) fn detach(self) -> (Entry, Option<SecretMap>) {
         match self.data {
             Cow::Borrowed(_) => (self.entry, None),
@@ -79,7 +79,7 @@ impl<'d> Write<'d> {
         }
     }
 
-    /// Pays for the copies that this write holds.
+    /// Counts the copies that this write holds against the budget of `meter`.
     fn charged(self, meter: &Meter) -> Result<Self, Limit> {
         let data = if let Cow::Owned(data) = &self.data { budget::size(data) } else { 0 };
         let metadata = self.entry.metadata.as_ref().map_or(Ok(0), coffer_model::tree::measure);
@@ -109,14 +109,16 @@ impl<'d> Write<'d> {
     }
 }
 
-/// The writes in order. `is_target` says whether the storeRef of a dataTo rule means this store.
+/// Expands the spec into the writes for one store: first those of `dataTo`, then those of `data`. `is_target` says
+/// whether the storeRef of a dataTo rule means this store.
 pub(crate) fn expand<'a>(
     spec: &Spec,
     data: &'a SecretMap,
     is_target: &dyn Fn(&StoreRef) -> bool,
     engine: &Engine,
 ) -> Result<Vec<Write<'a>>, EntryError> {
-    let (meter, mut writes) = (&engine.meter(), Vec::new());
+    let meter = &engine.meter();
+    let mut writes = Vec::new();
     let mut origins = HashMap::new();
     let rules = spec.data_to.iter().filter(|rule| rule.store_ref.as_ref().is_some_and(is_target));
     for (index, rule) in rules.enumerate() {
@@ -131,25 +133,24 @@ pub(crate) fn expand<'a>(
             if let Some(other) =
                 origins.insert(remote_ref.remote_key.clone(), format!("dataTo[{index}]:{source}"))
             {
-                let (remote, source) = (go_quote(&remote_ref.remote_key), go_quote(&source));
+                let remote = go_quote(&remote_ref.remote_key);
+                let source = go_quote(&source);
                 return Err(failed(EntryError::DuplicateInRules { remote, key: source, other }));
             }
+
+            // An explicit entry for the same source key overrides the rule.
             meter.spend(spec.data.len() / 8)?;
-            if !spec
-                .data
-                .iter()
-                .any(|entry| converted(entry.conversion_strategy, secret_key) == entry.route.secret_key)
-            {
+            let overrides =
+                |entry: &Entry| converted(entry.conversion_strategy, secret_key) == entry.route.secret_key;
+            if !spec.data.iter().any(overrides) {
                 writes.push(write);
             }
         }
     }
+
     for entry in &spec.data {
-        meter.spend(if entry.conversion_strategy == Conversion::None {
-            1
-        } else {
-            KEY_STEPS * data.len()
-        })?;
+        let steps = if entry.conversion_strategy == Conversion::None { 1 } else { KEY_STEPS * data.len() };
+        meter.spend(steps)?;
         writes.push(Write::new(entry, data)?.charged(meter)?);
     }
     check_destinations(&writes).map_err(during("failed to merge data entries"))?;
@@ -171,6 +172,8 @@ pub(crate) fn matching<'a>(
     Ok(keys)
 }
 
+/// The writes of one `dataTo` rule: a single bundle if it names a remote key, and otherwise one for each matching
+/// key.
 fn expand_rule<'a>(
     rule: &DataTo,
     data: &'a SecretMap,
@@ -187,6 +190,7 @@ fn expand_rule<'a>(
     if let Some(entry) = rule.bundle() {
         return Ok(vec![Write { entry, data: select(data, keys) }.charged(meter)?]);
     }
+
     let mut remote_keys: Vec<String> = keys.keys().cloned().collect();
     for (index, operation) in rule.rewrite.iter().enumerate() {
         rewrite(index, operation, &mut remote_keys, engine).map_err(during("rewrite failed"))?;
@@ -200,6 +204,7 @@ fn expand_rule<'a>(
     writes.collect()
 }
 
+/// Applies the rewrite `operation`, which is at `index` in its rule, to each of `keys`.
 fn rewrite(
     index: usize,
     operation: &Rewrite,
@@ -240,12 +245,13 @@ fn rewrite(
     Ok(())
 }
 
-/// The price of converting one key.
+/// The steps of the budget that converting one key costs.
 const KEY_STEPS: usize = 4;
-/// Bounds the memory of chained rewrites. Remote keys are also stored in the status.
+/// The longest result of a rewrite, in bytes. It bounds the memory of chained rewrites, and the size of the status.
 const KEY_LIMIT: usize = 4096;
 const KEY_TOO_LONG: &str = "the result is longer than 4096 bytes";
 
+/// Fails if two writes have the same remote key and property.
 fn check_destinations(writes: &[Write<'_>]) -> Result<(), EntryError> {
     let mut sources = HashMap::new();
     for Route { secret_key, remote_ref, .. } in writes.iter().map(|write| &write.entry.route) {

@@ -11,11 +11,12 @@ use super::entries::EntryError;
 use super::ledger::SIZE_LIMIT;
 use crate::api::object::ADOPT;
 
-/// Keeps the condition readable, and small when thousands of entries fail.
+/// The most errors that one message lists. It keeps the condition readable, and small when thousands of entries
+/// fail.
 const LISTED_ERRORS: usize = 3;
 const INCOMPLETE: &str = "so the push is incomplete and deletes nothing; correct it or remove it";
 
-/// A step that the operator could take, but does not.
+/// Why the operator holds a write or a deletion that it could perform.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(
@@ -90,7 +91,7 @@ pub(crate) enum Error {
     Resolve(#[from] coffer_resolver::Error),
     #[error(transparent)]
     Limit(#[from] Limit),
-    /// The record or a copy cannot be used.
+    /// The record of generated values or a backup cannot be read or written.
     #[error(transparent)]
     Internal(#[from] Arc<crate::internal::Error>),
     #[error(transparent)]
@@ -162,7 +163,7 @@ impl Error {
         Self::Source(Box::new(self))
     }
 
-    /// For `map_err`: the request to `action` has failed.
+    /// Returns a function for `map_err` that says which `action` an API request has failed at.
     pub(crate) fn api(action: &'static str) -> impl Fn(ApiError) -> Self {
         move |error| Self::Api(action, error)
     }
@@ -173,6 +174,8 @@ fn summary(errors: &[Error]) -> String {
     texts.dedup();
     let more = texts.len().saturating_sub(LISTED_ERRORS);
     texts.truncate(LISTED_ERRORS);
-    texts.extend((0 < more).then(|| format!("and {more} more")));
+    if 0 < more {
+        texts.push(format!("and {more} more"));
+    }
     texts.join("; ")
 }

@@ -12,24 +12,25 @@ use crate::generated::{self, Occasion, Requests};
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct GenerationStamp {
-    /// The time of the run, or more, so that it exceeds that of the one before.
+    /// The time of the run, raised if necessary so that it exceeds the ID of the generation before.
     pub(crate) id: i64,
-    /// `KIND/NAME`, or "" if only the template is random.
+    /// The generator as `KIND/NAME`, or "" if only the template is random.
     pub(crate) generator: String,
     /// A digest of the template that rendered the value.
     pub(crate) template: String,
-    /// The requests that it has served.
+    /// The requests for new values, such as force-sync annotations, that this generation has served.
     #[serde(skip_serializing_if = "Requests::is_empty")]
     pub(crate) requests: Requests,
-    /// In milliseconds, or 0 if it never becomes due.
+    /// The interval after which the values are replaced, in milliseconds, or 0 if they never become due.
     pub(crate) interval: u64,
-    /// The start of that interval.
+    /// When the current interval began.
     pub(crate) since: i64,
     /// Whether it may replace values that exist. One that is generated once does so only on request.
     pub(crate) replaces: bool,
-    /// When a credential has to be replaced because it expires, and when it does.
+    /// When a credential among the values has to be replaced, ahead of its expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) due: Option<i64>,
+    /// When that credential expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expires: Option<i64>,
 }
@@ -45,7 +46,8 @@ impl GenerationStamp {
             || 0 < fresh.interval && self.due.is_some_and(|due| due <= now.as_second())
     }
 
-    /// The same values under the manifest of `newer`. A changed interval counts from the edit.
+    /// This stamp with the generator, the requests and the interval of `newer`, which describes the present
+    /// manifest. A changed interval counts from the edit.
     pub(crate) fn under(&self, newer: &Self) -> Self {
         let since = if self.interval == newer.interval { self.since.min(newer.since) } else { newer.since };
         // A request that is removed and comes back is no new one.
@@ -65,7 +67,7 @@ impl GenerationStamp {
         Timestamp::from_second(self.since).ok().filter(|_| 0 < self.interval)
     }
 
-    /// Its section of the record, without values.
+    /// This stamp in the form of the record of generated values, without any values.
     pub(crate) fn to_record(&self) -> generated::Generation {
         generated::Generation {
             id: self.id,

@@ -10,7 +10,8 @@ use serde_json::{Value as Json, json};
 use super::address::Location;
 use super::generation::GenerationStamp;
 
-/// Half of etcd's 1.5 MiB for an object. The spec and `managedFields`, which repeats every key, need the rest.
+/// The most bytes that receipts may take in the status: half of etcd's 1.5 MiB for an object. The spec and
+/// `managedFields`, which repeats every key, need the rest.
 pub(crate) const SIZE_LIMIT: usize = 768 * 1024;
 /// How long the receipt of a value that was left in its store is listed.
 const LEFT_SECONDS: u64 = 24 * 3600;
@@ -19,11 +20,11 @@ const LEFT_SECONDS: u64 = 24 * 3600;
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Receipt {
-    /// `KIND/NAME`.
+    /// The store that the entry was pushed through, as `KIND/NAME`.
     #[serde(skip)]
     pub(crate) store: String,
     pub(crate) entry: Entry,
-    /// `None` until an entry of ESO is resolved.
+    /// The resolved address. It is `None` for an entry that ESO has listed, until that is resolved.
     #[serde(rename = "address")]
     pub(crate) location: Option<Location>,
     #[serde(rename = "standing")]
@@ -36,15 +37,15 @@ pub(crate) struct Receipt {
     /// The credentials in that source. `None` if they are unknown.
     pub(crate) tokens: Option<Tokens>,
     pub(crate) generation: Option<GenerationStamp>,
-    /// Under an interval of 0, a digest of the manifest that asked for the value.
+    /// Under an interval of 0, a digest of the manifest that requested the value.
     pub(crate) request: Option<String>,
     /// The store's version after the write, or "" if it is unknown. `None` if periodic pushes vouch for the value.
     pub(crate) version: Option<String>,
-    /// What tells the remote secret from another of its name, if the store has such a thing.
+    /// What distinguishes the remote secret from a recreated one of the same name, if the store has such an ID.
     pub(crate) identity: Option<String>,
     /// The version of the store object at the last push.
     pub(crate) store_version: Option<String>,
-    /// A store that may not recognize its values has returned this one after the write.
+    /// Whether the store returned an equal value after the write, although it does not recognize values in general.
     #[serde(default)]
     pub(crate) recognized: bool,
     /// An ExternalSecret has written the source from this address, or may have. The value is then the original.
@@ -61,9 +62,9 @@ pub(crate) struct Receipt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Ownership {
-    /// It wants the address, and has left the value that it found.
+    /// The PushSecret wants the address, and has left the value that it found.
     Skipped,
-    /// It found its own value there.
+    /// The address already had the value that the PushSecret would write.
     Equal,
     /// ESO has listed the entry under IfNotExists, and may have skipped it.
     Uncertain,
@@ -71,16 +72,17 @@ pub(crate) enum Ownership {
     Intended,
     /// ESO has listed the entry.
     Legacy,
-    /// It has written over someone else's value.
+    /// The PushSecret has written over someone else's value.
     Adopted,
-    /// It has written where ESO had, where it had found its own value, or where the store shows nothing.
+    /// The PushSecret has written where ESO had, where it had found an equal value, or where the store shows
+    /// nothing.
     Inherited,
-    /// It has written where nothing was.
+    /// The PushSecret has written to an empty address.
     Created,
 }
 
 impl Ownership {
-    /// Whether the value was more than found.
+    /// Whether this operator or ESO may have pushed the value, as opposed to merely finding it there.
     pub(crate) fn may_be_pushed(self) -> bool {
         Self::Uncertain <= self
     }
@@ -96,14 +98,14 @@ impl Ownership {
     }
 }
 
-/// What a value was made from.
+/// The source and the spec from which a pushed value was rendered.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Input {
-    /// The name of the source Secret, and its resource version. Both are empty for a generator, and the version is
-    /// empty in a receipt from a backup.
+    /// The name of the source Secret, or "" for a generator.
     pub(crate) secret: String,
+    /// The resourceVersion of that Secret. It is empty for a generator, and in a receipt from a backup.
     pub(crate) version: String,
-    /// The `metadata.generation` of the PushSecret, or 0 if another one has made the value.
+    /// The `metadata.generation` of the PushSecret, or 0 if another PushSecret has handed the value over.
     pub(crate) generation: i64,
 }
 
@@ -117,7 +119,7 @@ pub(crate) struct Tokens {
     /// When the oldest and the newest of those were issued.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) issued: Option<[i64; 2]>,
-    /// Present if the names are unknown. It may then be any credential that was issued up to this time.
+    /// Set if the names are unknown. The value may then contain any credential that was issued up to this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<i64>,
 }
@@ -128,7 +130,7 @@ impl Tokens {
     }
 }
 
-/// Identifies a receipt. Records of one remote object are adjacent.
+/// Identifies a receipt. Its order keeps the receipts of one remote object adjacent.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     object: String,
@@ -200,12 +202,13 @@ impl Receipt {
         self.location.as_ref().map_or_else(|| self.entry.id(), |at| at.address.to_string())
     }
 
-    /// The bytes that it takes in the status as an entry of its own.
+    /// The bytes that this receipt takes in the status as an entry of its own.
     pub(crate) fn size(&self) -> usize {
         json!({self.entry.id(): encode_entry(&[self])}).to_string().len()
     }
 
-    /// Leaves out defaults, and the entry if that is the `holder` of the receipt.
+    /// The receipt as JSON, without defaults. Its entry is left out too if that equals `holder`, the status entry
+    /// whose metadata stores the receipt.
     fn encode(&self, holder: &Entry) -> Json {
         let mut json = json!(self);
         if let Json::Object(members) = &mut json {
@@ -239,7 +242,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// An entry without receipts gets the ownership `legacy`.
+    /// Reads the receipts from `status.syncedPushSecrets`. An entry without any, as ESO writes it, gets one with
+    /// the ownership `legacy`.
     pub(crate) fn decode(pushed: &Pushed, legacy: Ownership) -> Self {
         let mut ledger = Self::default();
         for (store, entry) in pushed.iter().flat_map(|(store, all)| all.values().map(move |one| (store, one)))
@@ -248,6 +252,7 @@ impl Ledger {
                 ledger.put(Receipt::new(store, entry, None, legacy));
                 continue;
             };
+
             let holder = without_receipts(entry);
             let stored = metadata[RECORDS].as_array().into_iter().flatten();
             let receipts = Vec::from_iter(stored.filter_map(|it| Receipt::decode(it, store, &holder)));
@@ -261,12 +266,14 @@ impl Ledger {
         ledger
     }
 
+    /// The value of `status.syncedPushSecrets`. The receipts that were given up are included only if they fit.
     pub(crate) fn encode(&self) -> Pushed {
         let mut pushed = self.encode_unless(|_| false);
-        let Some(room) = SIZE_LIMIT.checked_sub(json!(pushed).to_string().len()) else {
+        let Some(free_bytes) = SIZE_LIMIT.checked_sub(json!(pushed).to_string().len()) else {
             // A status from ESO may be too large to take a receipt for each entry.
             return self.encode_unless(|it| matches!(it.ownership, Ownership::Legacy | Ownership::Inherited));
         };
+
         let left = Json::from_iter(self.left.iter().map(|Left { time, receipt }| {
             let mut encoded = receipt.encode(&receipt.entry);
             encoded["entry"] = json!(receipt.entry);
@@ -275,7 +282,7 @@ impl Ledger {
         let mut all =
             pushed.values_mut().flat_map(|store| store.values_mut()).filter_map(|it| it.metadata.as_mut());
         if !self.left.is_empty()
-            && left.to_string().len() <= room
+            && left.to_string().len() <= free_bytes
             && let Some(metadata) = all.find(|it| it.get(RECORDS).is_some())
         {
             metadata[SHELF] = left;
@@ -283,6 +290,8 @@ impl Ledger {
         pushed
     }
 
+    /// Encodes the receipts in the metadata of their entries. A single current receipt that `stays_bare` becomes a
+    /// plain entry instead, as ESO writes it.
     fn encode_unless(&self, stays_bare: impl Fn(&Receipt) -> bool) -> Pushed {
         let mut groups = BTreeMap::<(&str, String), Vec<&Receipt>>::new();
         for receipt in self.receipts() {
@@ -301,14 +310,15 @@ impl Ledger {
         pushed
     }
 
-    /// ESO deletes every key that it does not want, so a stale receipt moves under the entry that it overlaps.
+    /// The receipt under whose status entry `receipt` is stored. ESO deletes every listed key that it does not
+    /// want, so a stale receipt moves under a current entry that it overlaps.
     fn holder<'a>(&'a self, receipt: &'a Receipt) -> &'a Receipt {
         let Some(at) = receipt.location.as_ref().filter(|_| receipt.stale) else { return receipt };
         self.near(at).find(|it| !it.stale && it.store == receipt.store && it.overlaps(at)).unwrap_or(receipt)
     }
 
-    /// The bytes that new receipts may take.
-    pub(crate) fn room(&self) -> usize {
+    /// The bytes that are left in the status for new receipts.
+    pub(crate) fn free_bytes(&self) -> usize {
         SIZE_LIMIT.saturating_sub(self.receipts().map(Receipt::size).sum())
     }
 
@@ -351,10 +361,11 @@ impl Ledger {
 
     /// The strongest receipt for `location`, preferably through `store`. One for a whole secret covers its properties.
     pub(crate) fn best(&self, store: &str, location: &Location) -> Option<&Receipt> {
-        let covering = self.near(location).filter(|it| {
-            it.location
+        let covering = self.near(location).filter(|receipt| {
+            receipt
+                .location
                 .as_ref()
-                .is_some_and(|at| at == location || it.ownership.is_pushed() && at.encloses(location))
+                .is_some_and(|at| at == location || receipt.ownership.is_pushed() && at.encloses(location))
         });
         covering.max_by_key(|it| (it.ownership, it.store == store, !it.stale))
     }
@@ -394,7 +405,8 @@ impl Ledger {
         }
     }
 
-    /// The receipt that was recently given up at `location`, as before a typo was undone. No push has vouched for it.
+    /// The receipt that was recently given up at `location`, for instance because of a typo that has now been
+    /// undone. The result does not vouch for the value, because no push has checked it since.
     pub(crate) fn left_at(&self, location: &Location) -> Option<Receipt> {
         let left =
             self.left.iter().map(|it| &it.receipt).rfind(|it| it.location.as_ref() == Some(location))?;
@@ -431,7 +443,7 @@ fn encode_entry(receipts: &[&Receipt]) -> Entry {
     holder
 }
 
-/// The result's metadata is absent or an object with members.
+/// `entry` without the receipts in its metadata. Metadata that would be empty is removed.
 fn without_receipts(entry: &Entry) -> Entry {
     let mut members = entry.metadata.as_ref().and_then(Json::as_object).cloned().unwrap_or_default();
     members.retain(|name, _| name != RECORDS && name != SHELF);

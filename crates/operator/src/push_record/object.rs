@@ -27,7 +27,7 @@ use crate::generated::{self, Class};
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
 pub(crate) const FINALIZER: &str = "pushsecret.externalsecrets.io/finalizer";
-/// Reasons of the Ready condition.
+// The reasons of the Ready condition that other modules act on.
 pub(crate) const ERRORED: &str = "Errored";
 pub(crate) const SOURCE_DELETED: &str = "SourceDeleted";
 
@@ -46,39 +46,44 @@ pub(crate) struct PushSecret {
     pub(crate) parent: Option<String>,
     /// What `status.syncedResourceVersion` is after a push.
     pub(crate) version: String,
-    /// Under an interval of 0, a digest of the manifest without labels, `deletionPolicy` and the annotations that request
-    /// nothing.
+    /// Under an interval of 0, a digest of the parts of the manifest whose edit requests a push. Labels,
+    /// `deletionPolicy` and most annotations of tools are not among them.
     pub(crate) request: Option<String>,
-    /// A digest of the parts of the template that make values.
+    /// A digest of the parts of the template that render values.
     template: String,
 }
 
 impl PushSecret {
     pub(crate) fn parse(meta: Meta, object: &Json) -> Self {
-        let (json, digest) = (&object["spec"], |json: Json| hash::json_hash(&json)[..8].to_owned());
+        let json = &object["spec"];
+        let digest = |json: Json| hash::json_hash(&json)[..8].to_owned();
         let interval = interval(json);
         let status = Status::deserialize(&object["status"]).unwrap_or_default();
         let legacy =
             if json["updatePolicy"] == "IfNotExists" { Ownership::Uncertain } else { Ownership::Legacy };
         let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+
         let request_with = |counts: fn(&str) -> bool| {
-            let (mut annotations, mut fields) =
-                (meta.annotations.clone(), json.as_object().cloned().unwrap_or_default());
+            let mut annotations = meta.annotations.clone();
+            let mut fields = json.as_object().cloned().unwrap_or_default();
             annotations.retain(|name, _| counts(name));
             fields.remove("deletionPolicy");
             digest(json!([annotations, fields]))
         };
         let request = matches!(interval, Ok(Duration::ZERO))
             .then(|| request_with(|name| is_request(name) || name == ADOPT));
+
         let mut ledger = Ledger::decode(&status.synced_push_secrets, legacy);
         if let Some(request) = &request {
-            // Up to 0.1.1, each of Coffer's own names counted, also a mistyped one.
+            // Convert the digests of earlier releases. Up to 0.1.1, each of Coffer's own names counted, even a
+            // mistyped one.
             ledger.rename_request(&request_with(|name| !is_bookkeeping(name)), request);
             ledger.rename_request(
                 &request_with(|name| !is_bookkeeping(name) || is_of_tool_unknown_in_0_1_0(name)),
                 request,
             );
         }
+
         Self {
             spec: interval.clone().and_then(|_| parse_spec(object)).map(Arc::new),
             interval: interval.unwrap_or_default(),
@@ -97,7 +102,7 @@ impl PushSecret {
         }
     }
 
-    /// The generation of values that would be made `now`.
+    /// The stamp that values would get if they were generated `now`, under the present manifest.
     pub(crate) fn fresh_generation(&self, now: Timestamp) -> GenerationStamp {
         let reference = self.spec.iter().flat_map(|spec| &spec.selector.generator_ref).next();
         GenerationStamp {
@@ -113,14 +118,17 @@ impl PushSecret {
         }
     }
 
+    /// Whether the adopt annotation allows it to overwrite and delete values that it did not write.
     pub(crate) fn adopts(&self) -> bool {
         self.meta.annotations.get(ADOPT).is_some_and(|value| value == "true")
     }
 
+    /// Whether its `deletionPolicy` is `Delete`.
     pub(crate) fn deletes(&self) -> bool {
         self.deletion_policy == DeletionPolicy::Delete
     }
 
+    /// Whether its `updatePolicy` replaces existing values, which all but `IfNotExists` do.
     pub(crate) fn replaces(&self) -> bool {
         !self.spec.as_ref().is_ok_and(|spec| spec.update_policy == UpdatePolicy::IfNotExists)
     }
@@ -130,7 +138,7 @@ impl PushSecret {
         !self.replaces() || self.request.is_some()
     }
 
-    /// Whether even an edit leaves the values that exist.
+    /// Whether it only fills empty addresses, so that even an edit leaves the values that exist.
     pub(crate) fn seeds(&self) -> bool {
         !self.replaces() || self.writes_once() && (self.has_generator() || self.ledger.generation().is_some())
     }
@@ -153,7 +161,7 @@ impl PushSecret {
         self.status.refresh_time.as_ref()?.parse().ok()
     }
 
-    /// Whether its status is that of an earlier object.
+    /// Whether its status comes from a backup, because the last push is older than the object.
     pub(crate) fn is_restored(&self) -> bool {
         self.pushed().is_some_and(|pushed| is_from_backup(pushed, self.created))
     }
@@ -183,8 +191,10 @@ impl PushSecret {
         if !self.is_synced() {
             return Some(Duration::ZERO);
         }
-        (!self.interval.is_zero())
-            .then(|| self.pushed().map_or(Duration::ZERO, |last| self.wait_after(last, now)))
+        if self.interval.is_zero() {
+            return None;
+        }
+        Some(self.pushed().map_or(Duration::ZERO, |last| self.wait_after(last, now)))
     }
 
     /// The time from `now` until the periodic push that follows the one at `last`. Generated values that are due
@@ -192,10 +202,10 @@ impl PushSecret {
     pub(crate) fn wait_after(&self, last: Timestamp, now: Timestamp) -> Duration {
         let period = |start| schedule::period(&self.meta.key(), self.interval, start);
         let generation = self.ledger.generation().filter(|_| !self.writes_once());
-        let due = generation.into_iter().flat_map(|it| {
+        let due = generation.into_iter().flat_map(|stamp| {
             [
-                it.start().and_then(|it| it.checked_add(period(it)).ok()),
-                it.due.and_then(|it| Timestamp::from_second(it).ok()),
+                stamp.start().and_then(|start| start.checked_add(period(start)).ok()),
+                stamp.due.and_then(|second| Timestamp::from_second(second).ok()),
             ]
         });
         // A value that the last push left although it was due must not cause one push after another.
@@ -228,6 +238,7 @@ impl PushSecret {
         other.meta.uid != self.meta.uid && !other.meta.is_deleting()
     }
 
+    /// How messages of this PushSecret refer to `other`: by name only within the same namespace.
     pub(crate) fn name_of(&self, other: &Self) -> OtherPushSecret {
         OtherPushSecret((other.meta.namespace == self.meta.namespace).then(|| other.meta.name.clone()))
     }
@@ -249,7 +260,8 @@ pub(crate) fn generates_once(spec: &Json) -> bool {
         && (spec["updatePolicy"] == "IfNotExists" || interval(spec).unwrap_or_default().is_zero())
 }
 
-/// Whether it may push a generated password with an interval that stands for "never".
+/// Whether a PushSecret with `spec` may push a generated password with an interval so long that it stands for
+/// "never".
 pub(crate) fn rarely_generates(spec: &Json) -> bool {
     let kind = spec["selector"]["generatorRef"]["kind"].as_str();
     interval(spec).is_ok_and(|it| RARE_INTERVAL <= it)

@@ -13,7 +13,8 @@ use crate::push_record::ledger::Receipt;
 /// The only provider whose addresses have accounts.
 const PROVIDER: &str = "aws";
 
-/// Gives each receipt the present address of its secret, if that differs only in whether it names the account.
+/// Updates each receipt whose secret's present address differs from the recorded one only in whether it names the
+/// account.
 pub(super) async fn follow(stores: &mut Stores<'_>) -> Result<(), Error> {
     let object = stores.object.clone();
     for receipt in object.ledger.receipts() {
@@ -24,6 +25,7 @@ pub(super) async fn follow(stores: &mut Stores<'_>) -> Result<(), Error> {
     Ok(())
 }
 
+/// The address that should replace the one in `receipt`, or `None` if the receipt stays as it is.
 async fn present_address(stores: &mut Stores<'_>, receipt: &Receipt) -> Result<Option<Location>, Error> {
     let Some(recorded) = receipt.location.as_ref().filter(|it| it.provider == PROVIDER) else {
         return Ok(None);

@@ -23,17 +23,20 @@ use crate::push_record::error::{Error, Refusal};
 use crate::push_record::generation::GenerationStamp;
 use crate::push_record::ledger::{Ownership, Receipt, Tokens};
 
-const LEFT: &str = "LeftInStore";
+/// The reason of the event for a value that is not deleted from its store.
+const LEFT_IN_STORE: &str = "LeftInStore";
 const NO_RECEIPT: &str = "that one gets no receipt, so it will delete the value only with the annotation";
-const REPLACED: &str = "ValueReplaced";
+/// The reason of the event for a remote value that a write displaces.
+const VALUE_REPLACED: &str = "ValueReplaced";
 
+/// Carries out a [`Decision`] against the stores, and updates the receipts in the status.
 pub(super) struct Actor<'r, 'a> {
     pub(super) stores: &'r mut Stores<'a>,
     pub(super) status: &'r mut StatusWriter<'a>,
     pub(super) run: &'r Run,
 }
 
-/// A [`Step::Write`].
+/// A [`Step::Write`] together with its target.
 #[derive(Clone, Copy)]
 struct Write<'d> {
     target: &'d Target,
@@ -42,19 +45,25 @@ struct Write<'d> {
 }
 
 impl Actor<'_, '_> {
-    /// Performs all steps. One that fails holds up no other remote secret.
+    /// Performs all steps of `decision`, and returns their errors together. A step that fails holds up no other
+    /// remote secret.
     pub(super) async fn push(&mut self, decision: &Decision<'_>) -> Result<(), Error> {
-        let (mut errors, mut writes, mut unconfirmed) = (decision.errors.clone(), Vec::new(), Vec::new());
+        let mut errors = decision.errors.clone();
+        let mut writes = Vec::new();
+        let mut unconfirmed = Vec::new();
         for (target, step) in &decision.steps {
             // An address that is wanted again must not be handed to another PushSecret.
             let known = self.status.ledger.get(&target.next.key()).cloned();
-            known.iter().for_each(|it| self.status.ledger.put(Receipt { stale: false, ..it.clone() }));
+            if let Some(known) = &known {
+                self.status.ledger.put(Receipt { stale: false, ..known.clone() });
+            }
+
             match *step {
                 Step::Write { ownership, keep } => writes.push(Write { target, ownership, keep }),
                 Step::Skip(ownership) => {
                     let receipt = self.skipped(target, ownership);
-                    let is_new = target.prior.as_ref().is_none_or(|it| {
-                        (it.ownership, &it.input, &it.version)
+                    let is_new = target.prior.as_ref().is_none_or(|prior| {
+                        (prior.ownership, &prior.input, &prior.version)
                             != (ownership, &receipt.input, &receipt.version)
                     });
                     if target.has(Content::Equal)
@@ -88,11 +97,14 @@ impl Actor<'_, '_> {
                 }
             }
         }
+
+        // Nothing is written before the displaced values are backed up and the intents are saved.
         self.keep_displaced(&mut writes, &mut errors).await?;
         self.record_intents(&writes).await?;
         for writes in grouped(writes, |it| Some((it.target.next.store.clone(), it.target.location.whole()))) {
             let remote = self.stores.open(&writes[0].target.next.store).await?;
-            // Beside an entry for the whole secret, the order of the writes matters.
+            // If one of the entries is for the whole secret, the order of the writes matters, so they stay
+            // separate.
             let joins =
                 remote.joins_properties() && writes.iter().all(|it| it.target.location.parent().is_some());
             for request in writes.chunks(if joins { writes.len() } else { 1 }) {
@@ -102,6 +114,7 @@ impl Actor<'_, '_> {
                 }
             }
         }
+
         // This comes last, because each write of a property changes the version of the others.
         for target in unconfirmed {
             errors.extend(self.confirm(target).await.err());
@@ -109,9 +122,11 @@ impl Actor<'_, '_> {
         if errors.is_empty() { Ok(()) } else { Err(Error::Push(errors)) }
     }
 
-    /// The receipt of a value that stays. Unless that is the source's, it goes on describing the earlier one.
+    /// The receipt for a target that is not written. Unless the store has the source's value, the receipt continues
+    /// to describe the value that was pushed earlier.
     fn skipped(&self, target: &Target, ownership: Ownership) -> Receipt {
-        let (next, prior) = (&target.next, target.prior.as_ref());
+        let next = &target.next;
+        let prior = target.prior.as_ref();
         let mut receipt = next_receipt(target, ownership);
         if !target.has(Content::Equal) {
             receipt.input = prior.and_then(|it| it.input.clone());
@@ -133,27 +148,36 @@ impl Actor<'_, '_> {
         receipt
     }
 
-    /// Keeps the values that `writes` displace, and says where. A remote secret for which that fails is not written.
+    /// Backs up the remote values that `writes` will displace, and says in events where. If that fails for a value,
+    /// all writes to its remote secret are removed from `writes`, and the cause is added to `errors`.
     async fn keep_displaced(
         &mut self,
         writes: &mut Vec<Write<'_>>,
         errors: &mut Vec<Error>,
     ) -> Result<(), Error> {
-        let (mut copy, mut copied, mut failed) = (SecretMap::new(), Vec::new(), Vec::new());
+        let mut copy = SecretMap::new();
+        let mut copied = Vec::new();
+        let mut failed = Vec::new();
         for &Write { target, keep, ownership } in writes.iter() {
             let Some(keep) = keep else { continue };
-            let (remote, at) = (self.stores.open(&target.next.store).await?, &target.location.address);
+            let remote = self.stores.open(&target.next.store).await?;
+            let at = &target.location.address;
             // Some stores replace the whole secret, whatever the property.
             let mut entry = target.next.entry.clone();
             entry.route.remote_ref.property.retain(|_| !at.part.is_empty());
+
+            // A store that keeps old versions is its own backup.
             let version = if keep == WayBack::Version { remote.version(&entry).await } else { String::new() };
             if !version.is_empty() {
                 self.warn(
-                    REPLACED,
+                    VALUE_REPLACED,
                     &format!("replacing the value of {at}; the store keeps it as version {version}"),
                 );
                 continue;
             }
+
+            // Otherwise the value is copied. One that cannot be read may be replaced only by a PushSecret that is
+            // entitled to it.
             let is_entitled = ownership != Ownership::Adopted
                 || self.stores.object.adopts()
                 || target.stored.as_ref().is_ok_and(|it| it.marker == Marker::Present);
@@ -166,14 +190,18 @@ impl Actor<'_, '_> {
                     copy.insert(key.clone(), value);
                     copied.push((target, key));
                 }
-                Ok(None) if is_entitled => self
-                    .warn(REPLACED, &format!("replacing the value of {at}, which the store does not return")),
+                Ok(None) if is_entitled => self.warn(
+                    VALUE_REPLACED,
+                    &format!("replacing the value of {at}, which the store does not return"),
+                ),
                 unread => {
                     errors.push(unread.err().unwrap_or_else(|| Refusal::NoWayBack(at.clone().into()).into()));
                     failed.push(target.location.whole());
                 }
             }
         }
+
+        // All copied values go into one Secret.
         if !copy.is_empty() {
             let view = self.stores.view;
             let labels = view.own_labels(&self.stores.object.meta.labels);
@@ -185,7 +213,7 @@ impl Actor<'_, '_> {
                             None => "there is no copy, because the API server has denied it".to_owned(),
                         };
                         self.warn(
-                            REPLACED,
+                            VALUE_REPLACED,
                             &format!("replacing the value of {}; {way_back}", target.location.address),
                         );
                     }
@@ -196,12 +224,13 @@ impl Actor<'_, '_> {
                 }
             }
         }
+
         writes.retain(|it| !failed.contains(&it.target.location.whole()));
         Ok(())
     }
 
-    /// Saves what a kill after a write must not lose. The working ledger gets an intent only when its write starts,
-    /// so the next save withdraws the others.
+    /// Saves the intents of `writes` in the status, so that a crash after a write does not lose track of it. The
+    /// ledger in memory gets an intent only when its write starts, so the next save withdraws the others.
     async fn record_intents(&mut self, writes: &[Write<'_>]) -> Result<(), Error> {
         let intents = Vec::from_iter(writes.iter().filter_map(intent));
         if intents.is_empty() {
@@ -214,12 +243,13 @@ impl Actor<'_, '_> {
         saved.map_err(Error::api("record the entries before writing them"))
     }
 
-    /// Sends one request.
+    /// Sends `writes` to their store in one request, and updates their receipts with the result.
     async fn write(&mut self, remote: &Remote, writes: &[Write<'_>]) -> Result<(), Error> {
         remote.check()?;
         let ledger = &mut self.status.ledger;
         writes.iter().filter_map(intent).for_each(|intent| ledger.put(intent));
         let delivered = remote.deliver(&Vec::from_iter(writes.iter().map(|it| it.target))).await;
+
         for &Write { target, ownership, .. } in writes {
             let Target { next, location, .. } = target;
             if delivered.is_ok() {
@@ -242,12 +272,15 @@ impl Actor<'_, '_> {
         delivered
     }
 
-    /// Adds to a receipt what shows later that its value is unchanged, and removes settings that its entry has lost.
+    /// Adds to the receipt of `target` the remote identity and version, which show later that its value is
+    /// unchanged. Also removes from the store the settings that its entry no longer has.
     async fn confirm(&mut self, target: &Target) -> Result<(), Error> {
-        let (remote, entry) = (self.stores.open(&target.next.store).await?, &target.next.entry);
+        let remote = self.stores.open(&target.next.store).await?;
+        let entry = &target.next.entry;
         let Some(mut receipt) = self.status.ledger.get(&target.next.key()).cloned() else { return Ok(()) };
         let mut result =
             remote.identity(entry).await.map(|it| receipt.identity = it.or(receipt.identity.take()));
+
         let version = if receipt.version.is_some() { remote.version(entry).await } else { String::new() };
         let is_new = !version.is_empty() && receipt.version.as_ref() != Some(&version);
         let is_unsure = self.stores.object.deletes()
@@ -265,6 +298,7 @@ impl Actor<'_, '_> {
             receipt.recognized = is_unsure && is_equal;
             receipt.version = (is_new && is_equal).then_some(version).or(receipt.version);
         }
+
         if receipt.restated.is_some() && self.stores.object.replaces() {
             let withdrawn =
                 remote.withdraw_settings(&entry.with_metadata(receipt.restated.clone()), entry).await;
@@ -274,13 +308,16 @@ impl Actor<'_, '_> {
         result.map_err(|error| remote.write_failed(entry, error))
     }
 
-    /// Performs all removals. Returns whether no value stays.
+    /// Performs all removals of `decision`. Returns whether none of their values stays in a store.
     pub(super) async fn remove(&mut self, decision: &Decision<'_>) -> Result<bool, Error> {
         if decision.removals.is_empty() {
             return Ok(true);
         }
         self.give_up(&Vec::from_iter(decision.removals.iter().map(|(receipt, _)| *receipt))).await?;
-        let (mut errors, mut proofs, mut left, mut is_complete) = (Vec::new(), Vec::new(), Vec::new(), true);
+        let mut errors = Vec::new();
+        let mut proofs = Vec::new();
+        let mut left = Vec::new();
+        let mut is_complete = true;
         for (receipt, removal) in &decision.removals {
             is_complete &= matches!(removal, Ok(Removal::Delete(_) | Removal::Forget));
             match removal {
@@ -290,7 +327,7 @@ impl Actor<'_, '_> {
                 Ok(Removal::Retain) => left.push(*receipt),
                 Ok(Removal::Postpone(reason)) => self.postpone(receipt, reason),
                 Ok(Removal::Leave(reason)) => {
-                    self.warn(LEFT, &format!("did not delete {}: {reason}", receipt.describe()));
+                    self.warn(LEFT_IN_STORE, &format!("did not delete {}: {reason}", receipt.describe()));
                     left.push(*receipt);
                 }
                 Ok(Removal::HandOver(want, reason)) => {
@@ -307,14 +344,14 @@ impl Actor<'_, '_> {
                         let meta = &self.stores.object.meta;
                         self.status.all.event(meta, Severity::Normal, "HandedOver", &message);
                     } else {
-                        self.warn(LEFT, &format!("{message}; {NO_RECEIPT} {ADOPT}: \"true\""));
+                        self.warn(LEFT_IN_STORE, &format!("{message}; {NO_RECEIPT} {ADOPT}: \"true\""));
                     }
                 }
             }
         }
-        let failed = Vec::from_iter(
-            decision.removals.iter().filter(|it| it.1.is_err()).filter_map(|it| it.0.location.as_ref()),
-        );
+        // A value is not deleted if it shares its history with one whose removal could not be decided.
+        let undecided = decision.removals.iter().filter(|(_, removal)| removal.is_err());
+        let failed = Vec::from_iter(undecided.filter_map(|(receipt, _)| receipt.location.as_ref()));
         proofs.retain(|proof| !failed.iter().any(|at| at.shares_history(proof.location())));
         for proofs in by_secret(proofs) {
             match self.delete(&proofs, &mut left).await {
@@ -324,11 +361,14 @@ impl Actor<'_, '_> {
                 }
             }
         }
+
         self.leave(&left).await?;
         if errors.is_empty() { Ok(is_complete) } else { Err(Error::Deletion(errors)) }
     }
 
-    /// Shows other PushSecrets that `receipts` are unwanted, and makes sure that the spec has not changed since.
+    /// Marks `receipts` as stale in the status, which shows other PushSecrets that they are unwanted. Before a
+    /// deletion, it also makes sure that the spec has not changed since, and records the readers of generated
+    /// credentials.
     async fn give_up(&mut self, receipts: &[&Receipt]) -> Result<(), Error> {
         let object = &self.stores.object;
         receipts.iter().for_each(|it| self.status.ledger.put(Receipt { stale: true, ..Receipt::clone(it) }));
@@ -336,6 +376,7 @@ impl Actor<'_, '_> {
         if !object.deletes() {
             return Ok(());
         }
+
         self.status.reload().await.map_err(Error::api("read the PushSecret"))?;
         if self.status.current.meta.generation != object.meta.generation {
             return Err(Error::Edited);
@@ -345,14 +386,16 @@ impl Actor<'_, '_> {
             .map_err(Error::api("record the readers of a generated credential"))
     }
 
-    /// Deletes one value, or properties of one remote secret. Returns whether the provider has left none.
+    /// Deletes one value, or several properties of one remote secret. Returns whether all are gone, and adds to
+    /// `left` the receipts of those that stay for good.
     async fn delete<'d>(
         &mut self,
         proofs: &[&Proof<'d>],
         left: &mut Vec<&'d Receipt>,
     ) -> Result<bool, Error> {
         let remote = self.stores.open(proofs[0].store()).await?;
-        let (stay_together, mut is_gone) = (remote.keeps_last_of(proofs).await?, true);
+        let stay_together = remote.keeps_last_of(proofs).await?;
+        let mut is_gone = true;
         for request in proofs.chunks(if remote.joins_properties() { proofs.len() } else { 1 }) {
             let leftover = match stay_together {
                 true => Some(Leftover::Irrecoverable),
@@ -362,6 +405,7 @@ impl Actor<'_, '_> {
                     leftover = remote.retract(request) => leftover?,
                 },
             };
+
             is_gone &= leftover.is_none();
             for proof in request {
                 let receipt = &proof.unwanted().receipt;
@@ -370,7 +414,7 @@ impl Actor<'_, '_> {
                         self.postpone(receipt, why)
                     }
                     Some(why) => {
-                        self.warn(LEFT, &format!("did not delete {}: {why}", receipt.describe()));
+                        self.warn(LEFT_IN_STORE, &format!("did not delete {}: {why}", receipt.describe()));
                         left.push(receipt);
                     }
                     None => {
@@ -383,7 +427,8 @@ impl Actor<'_, '_> {
         Ok(is_gone)
     }
 
-    /// Ends when the spec has changed. A person may set the policy None while a deletion waits for its store.
+    /// Completes once the cached spec has changed. A person may set the policy None while a deletion waits for its
+    /// store.
     async fn edited(&self) {
         let meta = &self.stores.object.meta;
         while self.status.all.cache.get(&meta.key()).is_none_or(|now| now.meta.generation <= meta.generation)
@@ -392,8 +437,8 @@ impl Actor<'_, '_> {
         }
     }
 
-    /// Drops `receipts`, whose values stay in their stores. Nothing shows those copies afterwards, so the credentials
-    /// in them have to stay valid.
+    /// Drops `receipts`, whose values stay in their stores. Nothing tracks those copies afterwards, so the
+    /// credentials in them are marked to stay valid.
     pub(super) async fn leave(&mut self, receipts: &[&Receipt]) -> Result<(), Error> {
         self.keep_copied_tokens(receipts).await?;
         self.keep_generated_tokens(receipts).await?;
@@ -415,7 +460,7 @@ impl Actor<'_, '_> {
     }
 
     fn postpone(&self, receipt: &Receipt, why: impl std::fmt::Display) {
-        self.warn(LEFT, &format!("did not delete {} for now: {why}", receipt.describe()));
+        self.warn(LEFT_IN_STORE, &format!("did not delete {} for now: {why}", receipt.describe()));
     }
 
     fn warn(&self, reason: &str, message: &str) {
@@ -426,27 +471,30 @@ impl Actor<'_, '_> {
     }
 }
 
-/// The properties of one remote secret are deleted together, so that no reader gets only some.
+/// Groups `proofs` by remote secret. The properties of one secret are deleted together, so that no reader gets only
+/// some.
 pub(super) fn by_secret<'p, 'd>(proofs: Vec<&'p Proof<'d>>) -> Vec<Vec<&'p Proof<'d>>> {
     grouped(proofs, |it| Some((it.store(), it.location().parent()?)))
 }
 
-/// The next receipt of `target`, with what the store has added to the last one.
+/// The next receipt of `target`. It keeps the remote version and identity of the prior one, unless the remote
+/// secret is absent or was recreated.
 fn next_receipt(target: &Target, ownership: Ownership) -> Receipt {
     let mut receipt = Receipt { ownership, ..target.next.clone() };
     if let Some(prior) =
         target.prior.as_ref().filter(|_| !target.has(Content::Absent) && !target.has(Content::Recreated))
     {
         receipt.version = receipt.version.map(|unknown| prior.version.clone().unwrap_or(unknown));
-        (receipt.identity, receipt.recognized) = (prior.identity.clone(), prior.recognized);
+        receipt.identity = prior.identity.clone();
+        receipt.recognized = prior.recognized;
     }
     receipt
 }
 
-/// What the status has to say while the result of a write is unknown.
+/// The receipt that the status has to hold while the result of a write is unknown, or `None` if it needs no change.
 fn intent(&Write { target, ownership, .. }: &Write<'_>) -> Option<Receipt> {
     match target.prior.as_ref().filter(|it| it.key() == target.next.key() && it.ownership.is_pushed()) {
-        // Undoing the edit has to write again.
+        // The request is cleared, so that undoing the edit causes another write.
         Some(prior) => {
             prior.request.is_some().then(|| Receipt { request: None, stale: false, ..prior.clone() })
         }

@@ -39,13 +39,14 @@ use crate::push_record::error::Error;
 use crate::push_record::ledger::Ledger;
 use crate::push_record::object::{ERRORED, FINALIZER, PUSH_SECRETS, PushSecret, SOURCE_DELETED};
 
-/// Keeps a store until the PushSecrets that must delete from it are gone.
+/// The finalizer that keeps a store until the PushSecrets that must delete from it are gone.
 const STORE_FINALIZER: &str = "secretstore.externalsecrets.io/finalizer";
 const EXPIRED: &str = "CredentialExpired";
 const SYNCED: &str = "PushSecret synced successfully";
 const UNCHANGED: &str = "Existing secrets in providers unchanged.";
 const NO_SOURCE: &str = "No Secret matches spec.selector, so nothing was pushed.";
-/// At shutdown, a remote call gets the grace period except for the time to record the calls before it.
+/// How long a remote call may continue at shutdown. The rest of the grace period is for recording the earlier
+/// calls.
 const CALL_GRACE: Duration = shutdown::GRACE.saturating_sub(Duration::from_secs(2));
 
 pub(crate) struct Controller {
@@ -82,35 +83,30 @@ impl Controller {
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         stop.run_until_cancelled(self.all.cache.wait_synced()).await;
         let running = self.all.queue.clone().run(stop.clone(), |work| {
-            let (controller, stop) = (self.clone(), stop.clone());
+            let controller = self.clone();
+            let stop = stop.clone();
             async move { controller.perform(&work.key, &stop, &work.cancelled).await }
         });
         running.await;
     }
 
-    /// `cancelled` also reports a deletion, which ends only the wait for a computation.
+    /// Runs one task from the queue, and reports its failure.
+    ///
+    /// `stop` signals a shutdown. `cancelled` also signals a deletion of the object, which ends only the wait for a
+    /// computation.
     async fn perform(&self, task: &Task, stop: &CancellationToken, cancelled: &CancellationToken) -> Outcome {
         let result = match task {
             Task::Push(key) => {
-                shutdown::within(
-                    shutdown::GRACE,
-                    &*self.shared.clock,
-                    stop,
-                    Box::pin(
-                        self.shared
-                            .resolver
-                            .pool
-                            .budget(&key.namespace)
-                            .scope(self.reconcile(key, stop, cancelled)),
-                    ),
-                )
-                .await
+                let budget = self.shared.resolver.pool.budget(&key.namespace);
+                let reconcile = Box::pin(budget.scope(self.reconcile(key, stop, cancelled)));
+                shutdown::within(shutdown::GRACE, &*self.shared.clock, stop, reconcile).await
             }
             Task::StoreFinalizer(key) => {
                 let updated = stop.run_until_cancelled(self.update_store_finalizer(key)).await;
                 updated.map(|result| result.map(|()| Outcome::Done))
             }
         };
+
         let about = self.subject(task);
         let key = ObjectKey::new(&about.namespace, &about.name);
         result
@@ -135,6 +131,7 @@ impl Controller {
         }
     }
 
+    /// Keeps [`STORE_FINALIZER`] on the store exactly while a PushSecret with `deletionPolicy: Delete` uses it.
     async fn update_store_finalizer(&self, key: &StoreKey) -> Result<(), ApiError> {
         let Some(store) = self.shared.store(key).filter(|store| self.shared.is_ours(store)) else {
             return Ok(());
@@ -144,6 +141,7 @@ impl Controller {
         } else {
             (&SECRET_STORES, self.shared.settings.secret_stores)
         };
+
         let needed = self.all.users_of(&store).iter().any(|object| object.deletes());
         if enabled
             && !(needed && store.deleting)
@@ -159,6 +157,7 @@ impl Controller {
         Ok(())
     }
 
+    /// Finalizes the cached PushSecret `key`, or pushes it if that is due, and updates its metrics.
     async fn reconcile(
         &self,
         key: &ObjectKey,
@@ -166,14 +165,16 @@ impl Controller {
         cancelled: &CancellationToken,
     ) -> Result<Outcome, ApiError> {
         let Some(cached) = self.all.cache.get(key) else {
-            self.all.followed.forget(key);
+            self.all.source_changes.forget(key);
             self.metrics.forget(&key.name, &key.namespace);
             return Ok(Outcome::Done);
         };
+
         let started = self.shared.clock.monotonic();
         for condition in &cached.status.conditions {
             self.metrics.condition(&key.name, &key.namespace, condition);
         }
+
         let imported = import(&self.shared, cached.clone()).await;
         let mut reconcile = Reconcile::new(&self.all, cached, imported, stop);
         let result = if reconcile.object().meta.is_deleting() {
@@ -184,17 +185,21 @@ impl Controller {
                 failed => failed,
             }
         };
+
         self.metrics.took(&key.name, &key.namespace, self.shared.clock.monotonic().saturating_sub(started));
         result
     }
 
+    /// Pushes if the interval is over, the spec, a store or a source has changed, or the last push has failed.
+    /// Otherwise returns the time until the next push.
     async fn push_if_due(
         &self,
         reconcile: &mut Reconcile<'_>,
         cancelled: &CancellationToken,
     ) -> Result<Outcome, ApiError> {
         let object = reconcile.object();
-        let (key, started) = (object.meta.key(), self.shared.clock.monotonic());
+        let key = object.meta.key();
+        let started = self.shared.clock.monotonic();
         reconcile.status.keep_finalizer(None).await?;
         if let Err(error) = &object.spec {
             return self.fail(reconcile, error).await.map(|_| Outcome::Done);
@@ -204,68 +209,71 @@ impl Controller {
             let unsynced = json!({"refreshTime": null, "syncedResourceVersion": null});
             return reconcile.status.save(unsynced).await.map(|()| Outcome::After(Duration::ZERO));
         }
-        // Under an interval of 0, an edit of labels or of the deletion policy asks for no push.
+
+        // Under an interval of 0, an edit of labels or of the deletion policy requests no push.
         let is_served = object.request.is_some()
             && object.pushed().is_some()
             && !object.ledger.is_empty()
             && object.ledger.receipts().all(|it| it.request == object.request);
         let needs_no_push = is_served && !object.is_synced() && !object.has_failed();
-        // This also saves what was imported.
-        reconcile
-            .status
-            .save(if needs_no_push { json!({"syncedResourceVersion": object.version}) } else { json!({}) })
-            .await?;
+        let status = if needs_no_push { json!({"syncedResourceVersion": object.version}) } else { json!({}) };
+        // This also saves the receipts that were imported.
+        reconcile.status.save(status).await?;
 
         let due = object.next_push(self.shared.clock.now()).filter(|_| !needs_no_push);
         let is_waiting = due.is_some_and(|it| !it.is_zero());
-        if object.has_failed()
-            || has_changed_store(&reconcile.observer.stores)
-            || !self.all.followed.has_pushed(&key)
+        let has_missed_push = || {
+            !self.all.source_changes.has_pushed(&key)
                 && (is_waiting && self.missed_change(&object) || self.was_interrupted(&object))
-        {
-            self.all.followed.postpone(&key);
+        };
+        if object.has_failed() || has_changed_store(&reconcile.observer.stores) || has_missed_push() {
+            self.all.source_changes.mark_changed(&key);
         }
         let search = if is_waiting { self.search(&object, started).await } else { None };
-        match due.into_iter().chain(self.all.followed.wait(&key, started)).chain(search).min() {
+        match due.into_iter().chain(self.all.source_changes.wait(&key, started)).chain(search).min() {
             Some(Duration::ZERO) => {}
             // Any other outcome would reset the backoff of a failing push.
             _ if object.has_failed() => return Ok(Outcome::Retry),
             wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
         }
-        let has_changed = self.all.followed.begin(&key, started);
+
+        let has_changed = self.all.source_changes.begin(&key, started);
         let outcome = self.push(reconcile, cancelled).await;
         if has_changed && matches!(outcome, Ok(Outcome::Retry) | Err(_)) {
-            self.all.followed.postpone(&key);
+            self.all.source_changes.mark_changed(&key);
         }
         outcome
     }
 
-    /// Asks for a push if the label selector matches a Secret that the last one did not read. Returns the time until
-    /// a search that has to wait.
+    /// Requests a push if the label selector now matches a Secret that the last push did not read. Searches are
+    /// rate-limited: if this one has to wait, it returns for how long.
     async fn search(&self, object: &PushSecret, now: Duration) -> Option<Duration> {
-        let (key, secret) = (object.meta.key(), object.spec.as_ref().ok()?.selector.secret.as_ref());
+        let key = object.meta.key();
+        let secret = object.spec.as_ref().ok()?.selector.secret.as_ref();
         let selector = secret.filter(|it| it.name.is_none())?.selector.as_ref()?.valid().ok()?;
-        let wait = self.all.followed.search(&key, now)?;
+        let wait = self.all.source_changes.search(&key, now)?;
         if !wait.is_zero() {
             return Some(wait);
         }
+
         let recorded =
             object.ledger.receipts().filter_map(|receipt| Some(receipt.input.as_ref()?.secret.clone()));
-        let read = self.all.followed.names(&key).unwrap_or_else(|| recorded.collect());
-        // The push repeats a list that failed, and reports the error.
+        let read = self.all.source_changes.names(&key).unwrap_or_else(|| recorded.collect());
+        // If the list fails, the push repeats it and reports the error.
         if !source::names(&self.shared, object, selector).await.is_ok_and(|all| all.is_subset(&read)) {
-            self.all.followed.postpone(&key);
+            self.all.source_changes.mark_changed(&key);
         }
         None
     }
 
-    /// Whether a push may have stopped halfway. Once its edit is undone, the status looks complete.
+    /// Whether the last push may have stopped halfway. The status does not show that once the edit that caused the
+    /// push has been undone.
     fn was_interrupted(&self, object: &PushSecret) -> bool {
         has_record(&self.shared, object)
             || object.request.is_some() && object.ledger.current().any(|it| it.request != object.request)
     }
 
-    /// Whether a source is not in the version that was last pushed, or may have returned.
+    /// Whether a source Secret has changed since the last push, or may have been recreated after its deletion.
     fn missed_change(&self, object: &PushSecret) -> bool {
         if object.has_reason(SOURCE_DELETED) {
             return true;
@@ -273,23 +281,24 @@ impl Controller {
         let mut read = object.ledger.current().filter_map(|it| it.input.as_ref());
         read.any(|input| {
             let key = ObjectKey::new(&object.meta.namespace, &input.secret);
-            self.shared
-                .caches
-                .secrets
-                .get_versioned(&key)
-                .is_some_and(|(version, _)| version != input.version)
+            let cached = self.shared.caches.secrets.get_versioned(&key);
+            cached.is_some_and(|(version, _)| version != input.version)
         })
     }
 
+    /// Runs a push, writes its result into the status, and returns when the next one is due.
     async fn push(
         &self,
         reconcile: &mut Reconcile<'_>,
         cancelled: &CancellationToken,
     ) -> Result<Outcome, ApiError> {
-        let (object, mut last) = (reconcile.object(), self.shared.clock.now());
+        let object = reconcile.object();
+        let mut last_push = self.shared.clock.now();
         let push = Box::pin(self.bounded(reconcile.observer.stores.stop, reconcile.push()));
         let finished = Budget::current().interruptible(cancelled.cancelled(), push).await;
-        let (mut status, mut success) = (json!({}), None);
+
+        let mut status = json!({});
+        let mut success = None;
         match finished.unwrap_or(Ok(Finished::Skipped)) {
             Err(error) => return self.fail(reconcile, &error).await,
             Ok(Finished::Skipped) => {}
@@ -299,15 +308,15 @@ impl Controller {
                 } else {
                     "some provider secrets were not deleted"
                 };
-                status = self
-                    .report(&object, (false, SOURCE_DELETED, &format!("source secret deleted; {result}")));
+                let message = format!("source secret deleted; {result}");
+                status = self.report(&object, (false, SOURCE_DELETED, &message));
             }
             Ok(Finished::NoSource) => {
                 self.all.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);
                 success = Some(format!("{SYNCED}. {NO_SOURCE}"));
             }
             Ok(Finished::Pushed { kept, since }) => {
-                last = since.filter(|since| object.created <= Some(*since)).unwrap_or(last);
+                last_push = since.filter(|since| object.created <= Some(*since)).unwrap_or(last_push);
                 success = Some(match object.replaces() {
                     false => format!("{SYNCED}. {UNCHANGED}"),
                     true if kept && object.writes_once() => format!(
@@ -317,34 +326,44 @@ impl Controller {
                 });
             }
         }
+
         if let Some(message) = success {
             status = match self.expired(&reconcile.status.ledger) {
                 Some(message) => self.report(&object, (false, EXPIRED, &message)),
                 None => self.report(&object, (true, "Synced", &message)),
             };
-            // An earlier time would look like that of a backup.
-            status["refreshTime"] = rfc3339(object.created.map_or(last, |created| last.max(created))).into();
+            // A time before the object's creation would look like a status from a backup.
+            status["refreshTime"] =
+                rfc3339(object.created.map_or(last_push, |created| last_push.max(created))).into();
             status["syncedResourceVersion"] = object.version.as_str().into();
         }
         reconcile.status.save(status).await?;
-        let wait = reconcile.status.current.wait_after(last, self.shared.clock.now());
+
+        let wait = reconcile.status.current.wait_after(last_push, self.shared.clock.now());
         Ok(if object.interval.is_zero() { Outcome::Done } else { Outcome::After(wait) })
     }
 
+    /// Deletes the pushed values of a deleted PushSecret if its policy and the kind of deletion call for that, and
+    /// then removes its finalizer.
     async fn finalize(&self, reconcile: &mut Reconcile<'_>) -> Result<Outcome, ApiError> {
         let object = reconcile.object();
-        let (api, meta) = (&self.shared.api, &object.meta);
-        let cascade = match object.deletes() && meta.has_finalizer(FINALIZER) {
-            true => self.all.deletions.cascade(api, meta).await?,
-            false => Cascade::Orphans,
+        let api = &self.shared.api;
+        let meta = &object.meta;
+        let cascade = if object.deletes() && meta.has_finalizer(FINALIZER) {
+            self.all.deletions.cascade(api, meta).await?
+        } else {
+            Cascade::Orphans
         };
+
         if cascade == Cascade::Orphans {
             notes::leave(&self.shared, &object, &Vec::from_iter(object.ledger.receipts())).await?;
         } else {
             if cluster::make_way(&self.shared, &PUSH_SECRETS, &meta.key(), &meta.uid, FINALIZER).await? {
                 return Ok(Outcome::Done);
             }
-            // An orphaning deletion takes the owner from its GeneratorStates.
+
+            // An orphaning deletion removes the owner from its GeneratorStates, so any that it still has rule one
+            // out.
             let may_orphan =
                 cascade == Cascade::Unknown && reconcile.run.states(GENERATOR_STATE_KEY).await?.is_empty();
             if let Err(error) =
@@ -352,6 +371,7 @@ impl Controller {
             {
                 return self.fail(reconcile, &error).await;
             }
+
             reconcile.status.save(json!({})).await?;
             if !reconcile.status.current.ledger.is_empty() {
                 // The operator of another class deletes the rest, or a receipt has just been handed over.
@@ -359,6 +379,7 @@ impl Controller {
             }
             reconcile.run.release(GENERATOR_STATE_KEY).await?;
         }
+
         reconcile.status.current.meta.set_finalizer(api, &PUSH_SECRETS, FINALIZER, false).await?;
         Ok(Outcome::Done)
     }
@@ -382,7 +403,7 @@ impl Controller {
         })
     }
 
-    /// The message for a credential of `ledger` that has expired.
+    /// The Ready message for a pushed credential that has expired, if `ledger` has one.
     fn expired(&self, ledger: &Ledger) -> Option<String> {
         let (receipt, time) = ledger.expiry().filter(|(_, time)| *time <= self.shared.clock.now())?;
         Some(format!(
@@ -393,6 +414,7 @@ impl Controller {
         ))
     }
 
+    /// Awaits `work`, but after `stop` only for [`CALL_GRACE`].
     async fn bounded<T>(
         &self,
         stop: &CancellationToken,
@@ -402,8 +424,10 @@ impl Controller {
         finished.unwrap_or(Err(Error::Stopping))
     }
 
+    /// Reports `error` in the log, the events and the Ready condition, saves the receipts, and requests a retry.
     async fn fail(&self, reconcile: &mut Reconcile<'_>, error: &Error) -> Result<Outcome, ApiError> {
-        let (object, mut status) = (reconcile.object(), json!({}));
+        let object = reconcile.object();
+        let mut status = json!({});
         // A shutdown is no failure of the object. Its push stays due.
         if !reconcile.observer.stores.stop.is_cancelled() {
             let mut message = error.to_string();
@@ -428,12 +452,14 @@ impl Controller {
 
     /// Records the event and metric of a Ready condition, and returns its status patch.
     fn report(&self, object: &PushSecret, ready: (bool, &str, &str)) -> Json {
-        let (meta, (_, reason, message)) = (&object.meta, ready);
+        let meta = &object.meta;
+        let (is_ready, reason, message) = ready;
         let severity = if matches!(reason, ERRORED | EXPIRED) { Severity::Warning } else { Severity::Normal };
         self.all.event(meta, severity, reason, message);
-        if ready.0 {
+        if is_ready {
             self.shared.probes.syncs.succeeded(&crate::context::probes::subject("PushSecret", &meta.key()));
         }
+
         let conditions = set_condition(&object.status.conditions, "Ready", ready, self.shared.clock.now());
         for condition in &conditions {
             self.metrics.condition(&meta.name, &meta.namespace, condition);
@@ -446,8 +472,11 @@ impl Controller {
 fn has_changed_store(stores: &Stores<'_>) -> bool {
     let ledger = &stores.object.ledger;
     let is_recorded = |store: &Arc<Store>| {
-        let (id, version) = (store_id(&store.key), store_version(store));
-        ledger.current().any(|it| it.store == id && it.store_version.as_ref().is_none_or(|it| *it == version))
+        let id = store_id(&store.key);
+        let version = store_version(store);
+        ledger.current().any(|receipt| {
+            receipt.store == id && receipt.store_version.as_ref().is_none_or(|it| *it == version)
+        })
     };
     ledger.current().next().is_some() && !stores.selected.iter().all(is_recorded)
         || ledger.receipts().any(|it| it.stale && stores.get(&it.store).is_some_and(|store| store.deleting))

@@ -8,16 +8,18 @@ use crate::push_record::error::{Error, Refusal};
 use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::PushSecret;
 
+/// What a push does at each address that the spec wants, and at each that it no longer wants.
 pub(super) struct Decision<'a> {
     pub(super) steps: Vec<(&'a Target, Step)>,
     /// Failures that concern no single target.
     pub(super) errors: Vec<Error>,
-    /// These follow only after every step has succeeded.
+    /// What becomes of the unwanted addresses. These are performed only after every step has succeeded.
     pub(super) removals: Vec<(&'a Receipt, Result<Removal<'a>, Error>)>,
 }
 
 impl Decision<'_> {
-    /// Whether upcoming values have to be made. Only they show the keys of a `dataTo` rule, which may have no target yet.
+    /// Whether the upcoming values have to be generated now: because an address takes them, or because only they
+    /// show which keys a `dataTo` rule matches.
     pub(super) fn needs_values(&self) -> bool {
         self.steps.iter().any(|(_, step)| matches!(step, Step::Write { .. }))
             || self.errors.iter().any(|it| matches!(it, Error::Refused(Refusal::NoKey(_))))
@@ -29,33 +31,38 @@ impl Decision<'_> {
     }
 }
 
+/// What a push does at one address that the spec wants.
 pub(super) enum Step {
-    /// Writes the value, after keeping the one that it displaces.
+    /// Writes the value. With `keep`, the value that it displaces is backed up first.
     Write {
         ownership: Ownership,
         keep: Option<WayBack>,
     },
     /// Leaves the value that is there, which is a success.
     Skip(Ownership),
-    /// Another property of the remote secret fails, and the two may belong together, like a certificate and its key.
+    /// Writes nothing, because another property of the remote secret fails and the two may belong together, like a
+    /// certificate and its key.
     Withhold,
     Fail(Error),
 }
 
+/// Chooses a step for each target. Removals are decided only if no step fails and the spec shows no sign of a typo.
 pub(super) fn decide(observed: &Observed) -> Decision<'_> {
     let Observed { object, targets, unwanted, .. } = observed;
     let mut decision = Decision { steps: Vec::new(), errors: observed.errors.clone(), removals: Vec::new() };
-    let (mut room, collisions) = (object.ledger.room(), collisions(object, targets));
+    let mut free_bytes = object.ledger.free_bytes();
+    let collisions = collisions(object, targets);
     for target in targets {
         let size = if target.prior.is_none() { target.next.size() } else { 0 };
-        let step = match (collisions.get(target.location.address.object.as_str()), room.checked_sub(size)) {
-            (Some(collision), _) => Err(collision.clone().into()),
-            (None, None) => Err(Refusal::StatusFull.into()),
-            (None, Some(left)) => {
-                room = left;
-                target.stored.clone().and_then(|stored| Ok(step(object, target, stored)?))
-            }
-        };
+        let step =
+            match (collisions.get(target.location.address.object.as_str()), free_bytes.checked_sub(size)) {
+                (Some(collision), _) => Err(collision.clone().into()),
+                (None, None) => Err(Refusal::StatusFull.into()),
+                (None, Some(left)) => {
+                    free_bytes = left;
+                    target.stored.clone().and_then(|stored| Ok(step(object, target, stored)?))
+                }
+            };
         decision.steps.push((target, step.unwrap_or_else(Step::Fail)));
     }
     withhold_partial_secrets(&mut decision.steps);
@@ -67,6 +74,7 @@ pub(super) fn decide(observed: &Observed) -> Decision<'_> {
     let Some(wanted) = wanted.collect::<Option<Vec<_>>>().filter(|_| decision.errors.is_empty()) else {
         return decision;
     };
+
     let drops_value = unwanted.iter().any(|it| !it.receipt.stale && it.receipt.ownership.may_be_pushed());
     match &observed.unmatched {
         Some(typo) if targets.is_empty() || object.deletes() && drops_value => {
@@ -79,7 +87,8 @@ pub(super) fn decide(observed: &Observed) -> Decision<'_> {
     decision
 }
 
-/// The manifest wins, unless the value is meant to stay or has a rival.
+/// The step for one target, given what its store has. The manifest wins, unless the value is meant to stay, another
+/// PushSecret has written it, or it could not be backed up.
 fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored) -> Result<Step, Refusal> {
     use Ownership::{Adopted, Created, Equal, Inherited, Intended, Skipped};
 
@@ -94,6 +103,7 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
     let write = |ownership| Ok(Step::Write { ownership, keep: None });
     let is_entitled = claim.is_pushed() || object.adopts();
 
+    // These cases displace nobody's value.
     match content {
         Content::Valueless => return Err(Refusal::Valueless(at())),
         // Following the source would take new random values, and only a trigger replaces those.
@@ -104,11 +114,8 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
             return Err(Refusal::Outdated(at()));
         }
         _ if exists(target) && stays(object, target) => {
-            return Ok(Step::Skip(if (claim, content) == (Intended, Content::Equal) {
-                Created
-            } else {
-                claim
-            }));
+            let has_written = claim == Intended && content == Content::Equal;
+            return Ok(Step::Skip(if has_written { Created } else { claim }));
         }
         Content::Unknown if !object.replaces() => return Err(Refusal::MayExist(at())),
         _ if target.value == Value::Erased => return Err(Refusal::Erased(at())),
@@ -119,12 +126,15 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
         Content::Equal if object.adopts() => return write(Adopted),
         Content::Equal if marker == Marker::Present => return write(Equal),
         Content::Equal => return Ok(Step::Skip(Equal)),
-        // The source is about to get this value. A mere repetition would undo its rotation.
+        // An ExternalSecret is about to copy this value into the source. Repeating the last push would undo that
+        // rotation.
         Content::Changed if target.feeds_source && is_repeated(object, target) => {
             return Ok(Step::Skip(claim));
         }
         _ => {}
     }
+
+    // From here on, the write may replace another value.
     if let Some(rival) = target.rival.clone().filter(|_| !is_entitled) {
         return Err(Refusal::Rival(at(), rival));
     }
@@ -157,12 +167,13 @@ pub(super) fn exists(target: &Target) -> bool {
     }
 }
 
-/// Whether the manifest asks for no write, provided that the address has a value.
+/// Whether the manifest calls for no write to this target, provided that its address has a value.
 pub(super) fn stays(object: &PushSecret, Target { prior, next, value, .. }: &Target) -> bool {
     let written = prior.as_ref().filter(|it| Ownership::Equal <= it.ownership);
     // With an interval of 0, each edit writes an address once.
     let is_served = written.is_some_and(|it| it.request.is_some() && it.request == next.request);
     let Some(generation) = &next.generation else { return !object.replaces() || is_served };
+
     let delivered =
         written.and_then(|it| Some((it, it.generation.as_ref().filter(|old| old.id == generation.id)?)));
     !object.replaces()
@@ -179,15 +190,15 @@ pub(super) fn stays(object: &PushSecret, Target { prior, next, value, .. }: &Tar
 
 /// Whether the last push had the same manifest, source and store.
 fn is_repeated(object: &PushSecret, Target { prior, next, .. }: &Target) -> bool {
-    let is_same = |it: &Receipt| {
-        (it.ownership.is_written() || it.ownership == Ownership::Equal)
-            && (&it.input, &it.store_version) == (&next.input, &next.store_version)
+    let is_same = |prior: &Receipt| {
+        (prior.ownership.is_written() || prior.ownership == Ownership::Equal)
+            && (&prior.input, &prior.store_version) == (&next.input, &next.store_version)
     };
     object.is_synced() && next.restated.is_none() && prior.as_ref().is_some_and(is_same)
 }
 
-/// Whether the PushSecret's own value needs a way back too: the new one is empty, an edit has changed how it is
-/// generated, or it was meant to last.
+/// Whether even a value that this PushSecret wrote needs a backup: because the new one is empty, an edit has
+/// changed how it is generated, or it was meant to last.
 fn discards(Target { prior, next, secret, value, .. }: &Target) -> bool {
     let mut pushed = secret.data.iter().filter(|(key, _)| ["", key.as_str()].contains(&next.source_key()));
     let generated = prior.as_ref().and_then(|it| it.generation.as_ref());
@@ -200,6 +211,7 @@ fn discards(Target { prior, next, secret, value, .. }: &Target) -> bool {
         })
 }
 
+/// Withholds the writes of properties whose remote secret has another property that fails.
 fn withhold_partial_secrets(steps: &mut [(&Target, Step)]) {
     let group = |it: &Target| Some((it.next.store.clone(), it.secret.name.clone(), it.location.parent()?));
     let failed = steps.iter().filter(|(_, step)| matches!(step, Step::Fail(_)));
@@ -211,13 +223,14 @@ fn withhold_partial_secrets(steps: &mut [(&Target, Step)]) {
     }
 }
 
-/// By name, the remote secrets in which two writes of this PushSecret would undo each other.
+/// Finds the remote secrets in which two writes of this PushSecret would undo each other. The keys are their names.
 fn collisions<'a>(object: &PushSecret, targets: &'a [Target]) -> HashMap<&'a str, Refusal> {
     let mut found = HashMap::new();
     let mut by_name = HashMap::<&str, Vec<&Target>>::new();
     let mut by_part = HashMap::<(&str, &str), Vec<&Target>>::new();
     for target in targets.iter().filter(|it| it.value == Value::Known && it.stored.is_ok()) {
-        let (name, part) = (target.location.address.object.as_str(), target.location.address.part.as_str());
+        let name = target.location.address.object.as_str();
+        let part = target.location.address.part.as_str();
         // A property can overlap only the whole secret and itself.
         let earlier = match part {
             "" => [by_name.get(name), None],
@@ -231,13 +244,16 @@ fn collisions<'a>(object: &PushSecret, targets: &'a [Target]) -> HashMap<&'a str
                 .or_else(|| erasure(first, target).filter(|_| !object.seeds()))
         });
 
-        found.extend(collision.map(|it| (name, it)));
+        if let Some(collision) = collision {
+            found.insert(name, collision);
+        }
         by_name.entry(name).or_default().push(target);
         by_part.entry((name, part)).or_default().push(target);
     }
     found
 }
 
+/// The refusal for two overlapping targets that would write different values.
 fn conflict(first: &Target, second: &Target) -> Option<Refusal> {
     let is_same = match (first.next.source_key(), second.next.source_key()) {
         ("", "") => first.secret.data == second.secret.data,
@@ -253,6 +269,7 @@ fn conflict(first: &Target, second: &Target) -> Option<Refusal> {
     (!is_same).then(|| Refusal::Collision { kind, names, at: Box::new(second.location.address.clone()) })
 }
 
+/// The refusal for a write of the `whole` secret that lacks the property which `part` writes.
 fn erasure(whole: &Target, part: &Target) -> Option<Refusal> {
     let is_erased = part.location.parent().as_ref() == Some(&whole.location)
         && whole.next.source_key().is_empty()

@@ -1,4 +1,5 @@
-//! A value is deleted only with a receipt, unchanged and unwanted. Pure.
+//! Decides whether a pushed value may be deleted: only if a receipt shows it as ours, it is unchanged, and nothing
+//! else needs it. Pure.
 
 use super::observed::{Content, Marker, Observed, Occasion, Stored, Unwanted, User, Want};
 use crate::push_record::address::Location;
@@ -33,6 +34,7 @@ pub(super) enum Reason {
     Unverifiable(Doubt),
 }
 
+/// What cannot be verified about a value that would otherwise be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
 pub(super) enum Doubt {
     #[error("it may have been replaced, because neither a version nor the source shows it unchanged")]
@@ -65,13 +67,15 @@ impl<'a> Proof<'a> {
     }
 }
 
-/// `wanted` has the addresses of the current entries, with their ownership after the push.
+/// Decides what becomes of one `unwanted` address. `wanted` has the addresses of the current entries, with their
+/// ownership after the push.
 pub(super) fn decide<'a>(
     observed: &Observed,
     wanted: &[(&Location, Ownership)],
     unwanted: &'a Unwanted,
 ) -> Result<Removal<'a>, Error> {
-    let (object, receipt) = (&observed.object, &unwanted.receipt);
+    let object = &observed.object;
+    let receipt = &unwanted.receipt;
     let is_superseded = |old: &Location| {
         wanted.iter().any(|(at, ownership)| {
             *at == old && receipt.ownership <= *ownership || ownership.is_written() && at.encloses(old)
@@ -84,6 +88,7 @@ pub(super) fn decide<'a>(
         Some(location) => location,
         None => return unwanted.stored.clone().map(|_| Removal::Leave(Reason::Unverifiable(Doubt::Store))),
     };
+
     let leave =
         |reason| Ok(if content == Some(Content::Absent) { Removal::Forget } else { Removal::Leave(reason) });
     let needed = |user| match Reason::StillNeeded(user) {
@@ -97,7 +102,8 @@ pub(super) fn decide<'a>(
         return leave(Reason::Changed);
     }
 
-    // Is it unwanted? Once a whole secret is shared by properties, its receipt would delete those of others.
+    // First, does anything still need the value? Once a whole secret is shared by properties, its receipt would
+    // delete those of others.
     let takes_over = |at: &Location| at.overlaps(location) && at.parent().as_ref() != Some(location);
     // An address that was not empty may be this one under another server name.
     let may_be_same = |at: &Location, ownership: Ownership| {
@@ -111,9 +117,10 @@ pub(super) fn decide<'a>(
     }
     if let Some(want) = unwanted.wants.iter().find(|it| it.receipt.location.as_ref().is_some_and(takes_over))
     {
-        return match unwanted.lacks_source && !matches!(unwanted.stored, Ok(None)) {
-            true => needed(wanted_by(want)),
-            false => Ok(Removal::HandOver(want, Reason::StillNeeded(wanted_by(want)))),
+        return if unwanted.lacks_source && !matches!(unwanted.stored, Ok(None)) {
+            needed(wanted_by(want))
+        } else {
+            Ok(Removal::HandOver(want, Reason::StillNeeded(wanted_by(want))))
         };
     }
     if wanted.iter().any(|(at, ownership)| may_be_same(at, *ownership)) {
@@ -123,7 +130,7 @@ pub(super) fn decide<'a>(
         if theirs.location.as_ref().is_some_and(|at| may_be_same(at, theirs.ownership)) {
             return leave(Reason::StillNeeded(wanted_by(want)));
         }
-        // Its address may be mistyped until a push has reached it.
+        // The other PushSecret's address may be mistyped until one of its pushes has reached it.
         let has_reached =
             |it: &Receipt| it.remote_key() == receipt.remote_key() && it.ownership != Ownership::Intended;
         if theirs.remote_key() == receipt.remote_key() && !owner.ledger.receipts().any(has_reached) {
@@ -134,7 +141,7 @@ pub(super) fn decide<'a>(
         return needed(user.clone());
     }
 
-    // Is it ours, and unchanged?
+    // Second, is the value ours, and unchanged?
     let Some((store, Stored { content, marker })) = unwanted.stored.as_ref().map_err(Error::clone)? else {
         return leave(Reason::Unverifiable(Doubt::Store));
     };
@@ -149,6 +156,7 @@ pub(super) fn decide<'a>(
     {
         return needed(User::OnlyCopy);
     }
+
     let is_unchanged = match content {
         Content::Equal | Content::Unchanged => true,
         // A secret whose newest version is deleted still has older ones.

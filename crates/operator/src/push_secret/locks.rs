@@ -19,7 +19,8 @@ type Name = (Option<String>, String);
 pub(super) struct Locks(parking_lot::Mutex<HashMap<Name, Weak<Mutex<()>>>>);
 
 impl Locks {
-    /// The caller must hold no lock. The order of the names then rules out a deadlock.
+    /// Locks the remote secrets `names`, first within `namespace` and then across namespaces. The caller must hold
+    /// no lock yet, so that the order of the names rules out a deadlock.
     ///
     /// After [`FOREIGN_TIMEOUT`], it continues without the locks that other namespaces still hold. Their PushSecrets
     /// then count as those of another cluster do, except that a deletion still respects their proven claims.

@@ -27,13 +27,16 @@ use crate::push_record::error::{Error, Refusal};
 use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::{PushSecret, SOURCE_DELETED};
 
+/// What is assumed about an address that was not read.
 const UNREAD: Stored = Stored { content: Content::Unknown, marker: Marker::NotRequired };
 
+/// Reads the source, the stores and the caches for one PushSecret, and holds the locks of its remote secrets.
 pub(super) struct Observer<'a> {
     pub(super) stores: Stores<'a>,
     pub(super) values: Values,
     cache: &'a Informer<PushSecret>,
-    /// `None` in a plan. That reads every address, because no write will show whether the store responds.
+    /// `None` in a plan, which takes no locks. A plan reads every address, because no write will show whether the
+    /// store responds.
     locks: Option<&'a Locks>,
     guards: Vec<OwnedMutexGuard<()>>,
 }
@@ -43,9 +46,11 @@ impl<'a> Observer<'a> {
         Self { values: Values::none(stores.object.clone()), stores, cache, locks, guards: Vec::new() }
     }
 
-    /// Observes for a push. `None` if no store or generator of this operator's class is involved.
+    /// Observes everything that a push depends on. Returns `None` if no store or generator of this operator's class
+    /// is involved.
     pub(super) async fn push(&mut self) -> Result<Option<Observed>, Error> {
-        let (view, object) = (self.stores.view, self.stores.object.clone());
+        let view = self.stores.view;
+        let object = self.stores.object.clone();
         object.spec.as_ref().map_err(Error::clone)?;
         if self.stores.selected.is_empty() {
             return if self.stores.errors.is_empty() {
@@ -54,10 +59,12 @@ impl<'a> Observer<'a> {
                 Err(Error::Stores(self.stores.errors.clone()))
             };
         }
+
         Box::pin(self.values.load(view)).await?;
         if self.values.generator.as_ref().is_some_and(|it| !it.is_ours(view)) {
             return Ok(None);
         }
+
         let occasion = match self.values.lacks_source() {
             false => Occasion::Push,
             true if object.selects_by_label() => Occasion::NoSource,
@@ -67,6 +74,7 @@ impl<'a> Observer<'a> {
             true if !object.follows_deleted_source() => return Err(Error::SourceUnproven.of_source()),
             true => Occasion::SourceDeleted,
         };
+
         let observed = self.observe(occasion).await?;
         if self.values.state == Value::Erased && Box::pin(self.find_values(&observed)).await? {
             return self.observe(occasion).await.map(Some);
@@ -86,6 +94,7 @@ impl<'a> Observer<'a> {
         self.observe(Occasion::Deletion { may_orphan }).await
     }
 
+    /// Works out the wanted and the unwanted addresses, locks them, and reads what their stores have.
     pub(super) async fn observe(&mut self, occasion: Occasion) -> Result<Observed, Error> {
         Box::pin(self.locate_legacy()).await;
         Box::pin(accounts::follow(&mut self.stores)).await?;
@@ -105,19 +114,16 @@ impl<'a> Observer<'a> {
             Box::pin(self.add_targets(&mut observed)).await?;
             observed.unmatched = self.unmatched().await?;
         }
+
         let wanted = BTreeSet::from_iter(observed.targets.iter().map(|it| it.next.key()));
         let mut unwanted = Vec::new();
         if observed.errors.is_empty() && occasion != Occasion::NoSource {
-            unwanted.extend(
-                object
-                    .ledger
-                    .receipts()
-                    .filter(|it| !wanted.contains(&it.key()) && !self.stores.is_other_class(it))
-                    .cloned(),
-            );
+            let is_unwanted = |it: &&Receipt| !wanted.contains(&it.key()) && !self.stores.is_other_class(it);
+            unwanted.extend(object.ledger.receipts().filter(is_unwanted).cloned());
         }
         Box::pin(self.lock(&observed.targets, &unwanted)).await;
 
+        // Under the locks, each target gets its rival, its prior receipt, and what its store has.
         for target in &mut observed.targets {
             let remote = self.stores.open(&target.next.store).await?;
             target.rival = users::rival(self.cache, &object, target);
@@ -125,6 +131,7 @@ impl<'a> Observer<'a> {
             target.prior = object.ledger.best(&remote.id, &target.location).cloned().or_else(left);
             target.is_outdated =
                 target.prior.as_ref().is_some_and(|it| self.values.has_same_source(it) == Some(false));
+
             let writer = Box::pin(users::source_writer(&mut self.stores, &target.next)).await;
             target.feeds_source =
                 writer.iter().flat_map(|it| &it.spec).any(|it| it.is_periodic() && !it.target.immutable);
@@ -132,19 +139,22 @@ impl<'a> Observer<'a> {
             target.next.read_back = writer.is_some()
                 || target.prior.as_ref().is_some_and(|it| it.read_back)
                     && target.secret.annotations.contains_key(HASH_ANNOTATION);
+
             let stated =
                 target.prior.as_ref().and_then(|it| it.restated.as_ref().or(it.entry.metadata.as_ref()));
             target.next.restated =
                 stated.filter(|it| Some(*it) != target.next.entry.metadata.as_ref()).cloned();
             target.stored = Box::pin(self.examine_target(&remote, target)).await;
         }
+
         if observed.targets.iter().all(|it| it.stored.is_ok()) {
             observed.unwanted = Box::pin(self.examine_unwanted(&observed, unwanted)).await?;
         }
         Ok(observed)
     }
 
-    /// Gives ESO's entries their addresses. One that fails stays unresolved, and is reported if it is needed.
+    /// Resolves the addresses of the entries that ESO has listed. One that fails stays unresolved, and is reported
+    /// if it is needed.
     async fn locate_legacy(&mut self) {
         let object = self.stores.object.clone();
         for receipt in Vec::from_iter(object.ledger.receipts().filter(|it| it.location.is_none())) {
@@ -154,6 +164,7 @@ impl<'a> Observer<'a> {
         }
     }
 
+    /// Adds a target for each entry of each source in each store, and counts their memory against the budget.
     async fn add_targets(&mut self, observed: &mut Observed) -> Result<(), Error> {
         for source in &self.values.sources {
             // Stores share equal bundles, so each counts once against the budget.
@@ -161,7 +172,9 @@ impl<'a> Observer<'a> {
             for store in self.stores.selected.clone() {
                 let remote = self.stores.open(&store_id(&store.key)).await;
                 let Ok(remote) = remote.map_err(|error| observed.errors.push(error)) else { continue };
-                let (charge, mut size) = (Budget::current().temporary(), 0);
+
+                let charge = Budget::current().temporary();
+                let mut size = 0;
                 let entries = match self.values.state {
                     Value::Known => self.stores.entries(&store, &source.secret).await,
                     _ => self.stores.likely_entries(&store, &source.secret).await,
@@ -185,6 +198,7 @@ impl<'a> Observer<'a> {
                         Err(error) => observed.errors.push(remote.write_failed(&entry, error)),
                     }
                 }
+
                 drop(charge);
                 Budget::current().keep(size).await?;
             }
@@ -192,6 +206,7 @@ impl<'a> Observer<'a> {
         Ok(())
     }
 
+    /// Resolves the address of `entry`, and builds its target. What the store has there is filled in later.
     async fn target(
         &self,
         remote: &Remote,
@@ -199,7 +214,9 @@ impl<'a> Observer<'a> {
         entry: &Entry,
         secret: Arc<SourceSecret>,
     ) -> Result<Target, Error> {
-        let (object, location) = (&self.stores.object, remote.locate(entry).await?);
+        let object = &self.stores.object;
+        let location = remote.locate(entry).await?;
+
         // Others change the version of a Kubernetes Secret with each of their own keys.
         let is_shared = remote.writes_kubernetes_secrets() && location.parent().is_some();
         let needs_version = remote.has_versions() && !is_shared || object.writes_once() && remote.compares();
@@ -212,6 +229,7 @@ impl<'a> Observer<'a> {
             store_version: Some(remote.store_version.clone()),
             ..Receipt::new(&remote.id, entry, Some(location.clone()), Ownership::Intended)
         };
+
         Ok(Target {
             location,
             secret,
@@ -227,22 +245,22 @@ impl<'a> Observer<'a> {
         })
     }
 
+    /// Finds a store selector or a `dataTo` rule that matches nothing, and so may be mistyped.
     async fn unmatched(&self) -> Result<Option<Refusal>, Error> {
         if let Some(index) = self.stores.unmatched {
             return Ok(Some(Refusal::NoStore(index)));
         }
-        let (spec, sources, is_known) = (
-            self.stores.object.spec.clone()?,
-            self.values.sources.clone(),
-            self.values.state == Value::Known,
-        );
+
+        let spec = self.stores.object.spec.clone()?;
+        let sources = self.values.sources.clone();
+        let is_known = self.values.state == Value::Known;
         if spec.data_to.is_empty() {
             return Ok(None);
         }
         let find = move |meter: &Meter| {
             spec.data_to.iter().position(|rule| {
-                let matches = |it: &Source| {
-                    entries::matching(rule, &it.secret.data, meter).is_ok_and(|keys| !keys.is_empty())
+                let matches = |source: &Source| {
+                    entries::matching(rule, &source.secret.data, meter).is_ok_and(|keys| !keys.is_empty())
                 };
                 (is_known || rule.remote_key.is_empty()) && !sources.iter().any(matches)
             })
@@ -250,9 +268,12 @@ impl<'a> Observer<'a> {
         Ok(Budget::current().run(find).await?.map(Refusal::NoKey))
     }
 
+    /// Replaces the held locks with those of the remote secrets that may be written or deleted.
     async fn lock(&mut self, targets: &[Target], unwanted: &[Receipt]) {
-        let (Some(locks), mut names) = (self.locks, BTreeSet::new()) else { return };
+        let Some(locks) = self.locks else { return };
         self.guards.clear();
+
+        let mut names = BTreeSet::new();
         for target in targets {
             names.extend(self.stores.open(&target.next.store).await.map(|it| it.lock_name(&target.location)));
         }
@@ -265,15 +286,20 @@ impl<'a> Observer<'a> {
             locks.acquire(&self.stores.object.meta.namespace, names, &*self.stores.view.clock).await;
     }
 
-    /// An unchanged value costs one inspection. The other reads are needed only before a value is replaced.
+    /// Reads what the store has at the address of `target`, unless the write would follow whatever the result. An
+    /// unchanged value costs one inspection. The other reads are needed only before a value is replaced.
     async fn examine_target(&self, remote: &Remote, target: &Target) -> Result<Stored, Error> {
-        let (object, entry, prior) = (&self.stores.object, &target.next.entry, target.prior.as_ref());
+        let object = &self.stores.object;
+        let entry = &target.next.entry;
+        let prior = target.prior.as_ref();
         let source = matches!(target.value, Value::Known | Value::Recovered).then_some(&*target.secret);
         let key = target.next.source_key();
         if source.is_some_and(|it| !key.is_empty() && !it.data.contains_key(key)) {
             return Err(EntryError::MissingKey(key.to_owned()).into());
         }
-        let (stays, has_written) = (stays(object, target), prior.is_some_and(|it| it.ownership.is_pushed()));
+
+        let stays = stays(object, target);
+        let has_written = prior.is_some_and(|it| it.ownership.is_pushed());
         let may_skip_read = self.locks.is_some() && !stays && (has_written || object.adopts());
         let can_tell = remote.shows_changes()
             || target.next.version.is_some() && !object.adopts()
@@ -281,6 +307,7 @@ impl<'a> Observer<'a> {
         if may_skip_read && !can_tell && (has_written || !remote.compares()) {
             return Ok(UNREAD);
         }
+
         let mut stored = match remote.inspect(entry, &target.location, source).await {
             // The login may be allowed to write, but not to read.
             Err(error) if may_skip_read && (!can_tell || !is_transient(&error)) => UNREAD,
@@ -297,7 +324,8 @@ impl<'a> Observer<'a> {
         Ok(stored)
     }
 
-    /// Whether a value that differs from the source of `entry` is still that of `receipt`.
+    /// Classifies a remote value that differs from the source of `entry`: it is still the one of `receipt`, someone
+    /// has changed it, or nothing shows which.
     async fn compare(&self, remote: &Remote, receipt: &Receipt, entry: &Entry) -> Result<Content, Error> {
         // Unless the spec is unedited, a template or the rule of a bundle may have given another value.
         let object = &self.stores.object;
@@ -317,16 +345,20 @@ impl<'a> Observer<'a> {
         })
     }
 
+    /// Collects for each unwanted receipt what a deletion depends on: what its store has, and who else needs the
+    /// value.
     async fn examine_unwanted(
         &mut self,
         observed: &Observed,
         receipts: Vec<Receipt>,
     ) -> Result<Vec<Unwanted>, Error> {
-        let (object, is_ending) = (&observed.object, matches!(observed.occasion, Occasion::Deletion { .. }));
+        let object = &observed.object;
+        let is_ending = matches!(observed.occasion, Occasion::Deletion { .. });
         let deletes = object.deletes() && !receipts.is_empty();
         let caches = self.stores.view.caches.require_current().and(Stale::check("pushsecrets", self.cache));
         let wants =
             if deletes { users::wants(&self.stores, self.cache, &receipts).await? } else { Vec::new() };
+
         let mut all = Vec::new();
         for receipt in receipts {
             let source = self.source_of(&receipt).await;
@@ -334,7 +366,8 @@ impl<'a> Observer<'a> {
                 && source.is_none()
                 && (self.values.generation.is_none() && receipt.generation.is_none()
                     || self.values.lacks_source());
-            let (mut stored, mut user) = (Ok(None), None);
+            let mut stored = Ok(None);
+            let mut user = None;
             if deletes {
                 stored = match caches {
                     Ok(()) => self.examine_receipt(&receipt, source.as_deref()).await,
@@ -355,10 +388,19 @@ impl<'a> Observer<'a> {
                 user,
             });
         }
+        self.mark_kept_histories(observed, &mut all);
+        Ok(all)
+    }
+
+    /// Sets [`Unwanted::keeps_history`] for each remote secret that has a value whose entry has moved, or whose
+    /// source may return.
+    fn mark_kept_histories(&self, observed: &Observed, all: &mut [Unwanted]) {
+        let object = &observed.object;
         // A ClusterPushSecret that renames its child may have edited a remote key too.
-        let siblings = self.cache.select(&object.meta.namespace, |_, it| {
-            (object.parent.is_some() && it.parent == object.parent && object.lives_beside(it))
-                .then(|| it.clone())
+        let siblings = self.cache.select(&object.meta.namespace, |_, other| {
+            let is_sibling =
+                object.parent.is_some() && other.parent == object.parent && object.lives_beside(other);
+            is_sibling.then(|| other.clone())
         });
         let current = observed
             .targets
@@ -366,28 +408,31 @@ impl<'a> Observer<'a> {
             .map(|it| &it.next)
             .chain(siblings.iter().flat_map(|it| it.ledger.current()));
         let keys = BTreeSet::from_iter(current.map(Receipt::source_key));
+
         let moved = all.iter().filter(|it| it.lacks_source || keys.contains(it.receipt.source_key()));
         let mut moved_by_name = HashMap::<String, Vec<_>>::new();
         for at in moved.filter_map(|it| it.receipt.location.clone()) {
             moved_by_name.entry(at.address.object.clone()).or_default().push(at);
         }
-        for unwanted in &mut all {
+
+        for unwanted in all {
             let Some(at) = &unwanted.receipt.location else { continue };
             let mut namesakes = moved_by_name.get(&at.address.object).into_iter().flatten();
             unwanted.keeps_history = namesakes.any(|it| it.shares_history(at));
         }
-        Ok(all)
     }
 
-    /// What the entry of `receipt` would push now.
+    /// The source from which the entry of `receipt` would push now, or `None` if its value is not known.
     async fn source_of(&self, receipt: &Receipt) -> Option<Arc<SourceSecret>> {
-        let (entry, is_selected) = (&receipt.entry, self.stores.object.selects_by_label());
+        let entry = &receipt.entry;
+        let is_selected = self.stores.object.selects_by_label();
         match self.values.value_of(entry) {
             Value::Known => {}
             // It may have been read from this very address, so being equal does not show who wrote it.
             Value::Recovered if receipt.ownership.is_pushed() => {}
             _ => return None,
         }
+
         for Source { secret, .. } in &self.values.sources {
             if is_selected && receipt.source().is_some_and(|name| name != secret.name) {
                 continue;
@@ -407,6 +452,8 @@ impl<'a> Observer<'a> {
         None
     }
 
+    /// Reads what is at the address of `receipt`, and returns it with the ID of the store that it used. Returns
+    /// `None` if no store leads there.
     async fn examine_receipt(
         &mut self,
         receipt: &Receipt,
@@ -430,8 +477,10 @@ impl<'a> Observer<'a> {
         Ok(Some((remote.id.clone(), stored)))
     }
 
+    /// Finds something in the cluster, other than a PushSecret, for which the value of `receipt` has to stay.
     async fn user(&mut self, receipt: &Receipt, lacks_source: bool) -> Option<User> {
-        let (object, view) = (self.stores.object.clone(), self.stores.view);
+        let object = self.stores.object.clone();
+        let view = self.stores.view;
         let exists =
             |name: &str| view.caches.secrets.get(&ObjectKey::new(&object.meta.namespace, name)).is_some();
         // Under an invalid spec, any Secret may be the source.
@@ -439,6 +488,7 @@ impl<'a> Observer<'a> {
             self.values.secrets.iter().any(|it| it.secret.name == name)
                 || object.spec.is_err() && exists(name)
         };
+
         let remote = self.stores.route(receipt).await.ok().flatten();
         if let Some(name) = remote.and_then(|it| it.secret_in(&object.meta.namespace, &receipt.entry)) {
             // A Secret that was absent while its namesake was read is in another cluster.
@@ -447,6 +497,7 @@ impl<'a> Observer<'a> {
                 return Some(User::Source);
             }
         }
+
         let is_deselected = |name: &str| !is_source(name) && (exists(name) || receipt.is_restored());
         if lacks_source && object.selects_by_label() && receipt.source().is_some_and(is_deselected) {
             return Some(User::Deselected);
@@ -457,8 +508,8 @@ impl<'a> Observer<'a> {
         users::external_secret(&mut self.stores, receipt, lacks_source).await
     }
 
-    /// Finds values for the addresses that need some after the generated ones were erased. Returns whether to
-    /// observe again.
+    /// Finds values for the addresses that need some after the generated ones were erased from the record. It reads
+    /// them back from other addresses, or plans a new generation. Returns whether to observe again.
     async fn find_values(
         &mut self,
         Observed { object, targets, errors, .. }: &Observed,
@@ -471,25 +522,29 @@ impl<'a> Observer<'a> {
         let Some(generation) = self.values.generation.clone() else { return Ok(false) };
         // A password that was only found, as after a reinstall, counts too. Such a token may be revoked by its issuer.
         let counts_found = !self.values.are_tokens();
-        let mut holders = Vec::from_iter(object.ledger.receipts().filter(|it| {
-            (counts_found || it.ownership.may_be_pushed())
-                && it.generation.as_ref().is_some_and(|it| it.id == generation.id)
+        let mut holders = Vec::from_iter(object.ledger.receipts().filter(|receipt| {
+            (counts_found || receipt.ownership.may_be_pushed())
+                && receipt.generation.as_ref().is_some_and(|it| it.id == generation.id)
         }));
         holders.sort_by_key(|it| !it.ownership.may_be_pushed());
         if holders.is_empty() && !unread.is_empty() {
             return Err(Error::Push(unread));
         }
+
         let is_target = |it: &&Receipt| targets.iter().any(|target| target.next.location == it.location);
         if unread.is_empty() && !targets.iter().any(exists) && holders.iter().all(is_target) {
             // It is the first push, or the values were deleted everywhere.
             self.values.renew(self.stores.view, false);
             return Ok(true);
         }
+
+        // Read the erased values back from the addresses that have them, for the targets that lack them.
         let lacking = Vec::from_iter(targets.iter().filter(|it| !(exists(it) && stays(object, it))));
         let is_erased = |values: &Values, it: &Target| values.value_of(&it.next.entry) == Value::Erased;
         // What this push finds has no receipt yet.
-        let is_found = |it: &&Target| {
-            it.has(Content::Different) && it.prior.as_ref().is_none_or(|it| !it.ownership.may_be_pushed())
+        let is_found = |target: &&Target| {
+            target.has(Content::Different)
+                && target.prior.as_ref().is_none_or(|it| !it.ownership.may_be_pushed())
         };
         let found =
             Vec::from_iter(targets.iter().filter(is_found).filter(|it| counts_found && stays(object, it)));
@@ -502,6 +557,8 @@ impl<'a> Observer<'a> {
                 self.read_back(holder).await?;
             }
         }
+
+        // A token that could not be read back is simply issued again.
         if unread.is_empty()
             && self.values.are_tokens()
             && !object.writes_once()
@@ -512,6 +569,7 @@ impl<'a> Observer<'a> {
         Ok(!lacking.is_empty())
     }
 
+    /// Recovers erased values from the address of `holder`, if the store returns them as they were pushed.
     async fn read_back(&mut self, holder: &Receipt) -> Result<(), Error> {
         let (Ok(Some(remote)), Some(at)) = (self.stores.route(holder).await, &holder.location) else {
             return Ok(());

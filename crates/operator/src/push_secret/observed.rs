@@ -9,12 +9,13 @@ use crate::push_record::error::{Error, OtherPushSecret, Refusal};
 use crate::push_record::ledger::Receipt;
 use crate::push_record::object::PushSecret;
 
+/// A PushSecret, with what its stores and the cluster have at each address that it wants or has wanted.
 pub(super) struct Observed {
     pub(super) object: Arc<PushSecret>,
     pub(super) occasion: Occasion,
     /// The addresses that the spec wants, in the order of their writes.
     pub(super) targets: Vec<Target>,
-    /// The other receipts. They are not examined while a target is unknown.
+    /// The receipts for addresses that the spec no longer wants. This is empty while a target could not be read.
     pub(super) unwanted: Vec<Unwanted>,
     /// Why some stores or entries have no target.
     pub(super) errors: Vec<Error>,
@@ -22,6 +23,7 @@ pub(super) struct Observed {
     pub(super) unmatched: Option<Refusal>,
 }
 
+/// What a PushSecret is observed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
     Push,
@@ -42,12 +44,14 @@ pub(super) struct Target {
     pub(super) value: Value,
     /// The receipt that a write would leave, except for its ownership and what only the store can add.
     pub(super) next: Receipt,
+    /// The strongest earlier receipt for the address, if there is one.
     pub(super) prior: Option<Receipt>,
-    /// Whether the source Secret is known to have changed since that receipt.
+    /// Whether the source Secret is known to have changed since the `prior` receipt.
     pub(super) is_outdated: bool,
     pub(super) stored: Result<Stored, Error>,
+    /// How a displaced value can be backed up, if it can.
     pub(super) way_back: Option<WayBack>,
-    /// A living PushSecret that has written to the address.
+    /// Another PushSecret that has written to the address and is not being deleted.
     pub(super) rival: Option<OtherPushSecret>,
     /// Whether two writes to the address certainly replace each other. A webhook's body can tell them apart.
     pub(super) is_exact: bool,
@@ -61,15 +65,15 @@ impl Target {
     }
 }
 
-/// Whether the value to push is at hand.
+/// Whether the value to push is available.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Value {
     Known,
-    /// It will be generated if an address takes it.
+    /// The value will be generated if an address takes it.
     Upcoming,
-    /// It was generated earlier, and only the stores have it.
+    /// The value was generated earlier, and only the stores have it.
     Erased,
-    /// It was erased, and has been read back from another address.
+    /// The value was erased, and has been read back from another address.
     Recovered,
 }
 
@@ -80,22 +84,23 @@ pub(super) struct Stored {
     pub(super) marker: Marker,
 }
 
+/// How the value at an address relates to the source and to the receipt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     Absent,
     /// The remote secret exists, but no reader gets a value from it.
     Valueless,
-    /// The value that the source gives now.
+    /// The address has the value that the source gives now.
     Equal,
-    /// The value of the receipt, according to the store's versions.
+    /// The address still has the value of the receipt, according to the store's versions.
     Unchanged,
     /// Someone else has written since the receipt.
     Changed,
     /// The receipt is for another secret of the same name.
     Recreated,
-    /// A value, and nothing shows who wrote it.
+    /// The address has a value that is not known to be the source's, and nothing shows who wrote it.
     Different,
-    /// The store cannot tell whether a value exists, or was not asked.
+    /// The store cannot show whether a value exists, or was not queried.
     Unknown,
 }
 
@@ -108,10 +113,12 @@ pub(super) enum Marker {
     NotRequired,
 }
 
-/// Where a displaced value survives.
+/// How a remote value that a write displaces is backed up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WayBack {
+    /// The store keeps it as an earlier version.
     Version,
+    /// The operator copies it into a Secret.
     Copy,
     /// The namespace cannot read the address, so a copy may have only what it has pushed itself.
     CopyIfOwn,
@@ -120,7 +127,8 @@ pub(super) enum WayBack {
 /// A receipt for an address that the spec no longer wants.
 pub(super) struct Unwanted {
     pub(super) receipt: Receipt,
-    /// A store that leads to the address, and what it has there. `None` if no store does, or nothing is to be deleted.
+    /// The ID of a store that leads to the address, and what it has there. `None` if no store does, or nothing is
+    /// to be deleted.
     pub(super) stored: Result<Option<(String, Stored)>, Error>,
     /// The entries of other PushSecrets that may be for the same value.
     pub(super) wants: Vec<Want>,

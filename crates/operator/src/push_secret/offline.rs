@@ -35,13 +35,14 @@ pub fn render(
     sources: &TemplateSources,
     engine: &Engine,
 ) -> Result<Vec<Rendered>, String> {
-    let (spec, engine) =
-        (parse_spec(manifest).map_err(|error| error.to_string())?, &engine.with_meter(&Meter::default()));
+    let spec = parse_spec(manifest).map_err(|error| error.to_string())?;
+    let engine = &engine.with_meter(&Meter::default());
     let mut secret = SourceSecret { data: data.clone(), ..SourceSecret::default() };
     if let Some(template) = &spec.template {
         source::apply_template(&mut secret, template, sources, engine)?;
     }
     let secret = Arc::new(secret);
+
     let mut rendered = Vec::new();
     for store in &spec.secret_store_refs {
         let name = match &store.label_selector {
@@ -51,9 +52,9 @@ pub fn render(
         let is_target = |target: &StoreRef| {
             target.kind == store.kind && (target.name.is_none() || target.name == store.name)
         };
-        for write in
-            entries::expand(&spec, &secret.data, &is_target, engine).map_err(|error| error.to_string())?
-        {
+        let writes =
+            entries::expand(&spec, &secret.data, &is_target, engine).map_err(|error| error.to_string())?;
+        for write in writes {
             write.check_key().map_err(|error| error.to_string())?;
             let route = write.entry.route.clone();
             let secret = write.secret(&secret);

@@ -10,7 +10,7 @@ use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::queue::{Urgency, WorkQueue};
 use serde_json::Value as Json;
 
-use super::follow::Followed;
+use super::follow::SourceChanges;
 use super::locks::Locks;
 use super::orphaning::Deletions;
 use crate::api::object::{Meta, kept};
@@ -20,6 +20,7 @@ use crate::push_record::address::Location;
 use crate::push_record::ledger::Ownership;
 use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 
+/// One item in the queue of the PushSecret controller.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Task {
     Push(ObjectKey),
@@ -42,7 +43,7 @@ pub(super) struct PushSecrets {
     pub(super) queue: Arc<WorkQueue<Task, Vec<StoreKey>>>,
     pub(super) cache: Informer<PushSecret>,
     pub(super) locks: Locks,
-    pub(super) followed: Followed,
+    pub(super) source_changes: SourceChanges,
     pub(super) deletions: Deletions,
 }
 
@@ -53,11 +54,12 @@ impl PushSecrets {
             shared,
             cache: Informer::default(),
             locks: Locks::default(),
-            followed: Followed::default(),
+            source_changes: SourceChanges::default(),
             deletions: Deletions::default(),
         }
     }
 
+    /// Queues a PushSecret that was edited, its rivals, and the stores whose finalizers may have to change.
     pub(super) fn changed(&self, old: Option<&PushSecret>, new: Option<&PushSecret>) {
         let orphaned = self.deletions.observe(old.map(|old| &old.meta), new.map(|new| &new.meta));
         let edited = orphaned || old.zip(new).is_none_or(|(old, new)| old.meta.differs(&new.meta));
@@ -92,7 +94,7 @@ impl PushSecrets {
         }
         let rivals = self.cache.select("", |_, other| {
             let wants = |(at, is_given_up): &(&Location, bool)| {
-                // Two with receipts would wake each other forever.
+                // Two PushSecrets that have both written there would wake each other forever.
                 let mut receipts =
                     other.ledger.near(at).filter(|it| *is_given_up || it.ownership == Ownership::Equal);
                 receipts.any(|it| !it.stale && it.overlaps(at))
@@ -104,6 +106,8 @@ impl PushSecrets {
         }
     }
 
+    /// Queues the finalizer of a store that has changed, and the PushSecrets that use it if the change matters to
+    /// them.
     pub(super) fn store_changed(&self, change: &Change<'_, Store>) {
         let Some(store) = &change.new else { return };
         self.queue.add(Task::StoreFinalizer(store.key.clone()), Vec::new(), Urgency::Fresh);
@@ -116,12 +120,13 @@ impl PushSecrets {
         }
     }
 
-    /// The first list changes nothing. A deleted source waits for the interval, because it may be created again.
+    /// Queues the PushSecrets whose source may be the changed Secret. The initial list queues none. A deleted
+    /// source waits for the interval, because it may be recreated.
     pub(super) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
         if change.new.is_some() && self.shared.caches.secrets.has_synced() {
             let now = self.shared.clock.monotonic();
             let follows = |_: &ObjectKey, object: &Arc<PushSecret>| {
-                self.followed.notice(object, &change.key.name, now).then(|| object.clone())
+                self.source_changes.notice(object, &change.key.name, now).then(|| object.clone())
             };
             self.cache.select(&change.key.namespace, follows).iter().for_each(|object| self.enqueue(object));
         }
@@ -138,9 +143,9 @@ impl PushSecrets {
             .concat()
     }
 
-    /// Asks for a push, even if none is due.
+    /// Requests a push, even if none is due.
     pub(super) fn push_again(&self, object: &PushSecret) {
-        self.followed.postpone(&object.meta.key());
+        self.source_changes.mark_changed(&object.meta.key());
         self.enqueue(object);
     }
 

@@ -24,7 +24,8 @@ use crate::{generated, internal};
 
 /// How a push has ended without an error.
 pub(super) enum Finished {
-    /// The next push counts from `since`, if generated values have an interval of their own.
+    /// The stores have the values. `kept` says whether an address keeps another value than the source's. If
+    /// generated values have an interval of their own, the next push counts from `since`.
     Pushed {
         kept: bool,
         since: Option<Timestamp>,
@@ -37,7 +38,8 @@ pub(super) enum Finished {
     Skipped,
 }
 
-/// It holds the locks of its remote secrets, so the status has to be saved before it is dropped.
+/// One reconcile of a PushSecret. It holds the locks of its remote secrets, so the status has to be saved before it
+/// is dropped.
 pub(super) struct Reconcile<'a> {
     pub(super) observer: Observer<'a>,
     pub(super) status: StatusWriter<'a>,
@@ -45,32 +47,29 @@ pub(super) struct Reconcile<'a> {
 }
 
 impl<'a> Reconcile<'a> {
-    /// `imported` is `cached` with complete receipts.
+    /// Prepares the reconcile of `cached`. `imported` is the same object with its receipts converted to the present
+    /// form.
     pub(super) fn new(
         all: &'a PushSecrets,
         cached: Arc<PushSecret>,
         imported: Arc<PushSecret>,
         stop: &'a CancellationToken,
     ) -> Self {
-        let (run, mut status) = (new_run(all, &cached), StatusWriter::new(all, cached));
+        let run = new_run(all, &cached);
+        let mut status = StatusWriter::new(all, cached);
         status.ledger = imported.ledger.clone();
-        Self {
-            observer: Observer::new(
-                Stores::select(&all.shared, imported, stop),
-                &all.cache,
-                Some(&all.locks),
-            ),
-            status,
-            run,
-        }
+        let stores = Stores::select(&all.shared, imported, stop);
+        Self { observer: Observer::new(stores, &all.cache, Some(&all.locks)), status, run }
     }
 
     pub(super) fn object(&self) -> Arc<PushSecret> {
         self.observer.stores.object.clone()
     }
 
+    /// Observes, generates the values that are needed, writes to the stores, and then removes what is unwanted.
     pub(super) async fn push(&mut self) -> Result<Finished, Error> {
-        let (all, object) = (self.status.all, self.object());
+        let all = self.status.all;
+        let object = self.object();
         let Some(observed) = Box::pin(self.observer.push()).await? else { return Ok(Finished::Skipped) };
         if observed.occasion == Occasion::SourceDeleted && object.ledger.is_empty() {
             return Ok(Finished::Skipped);
@@ -80,8 +79,10 @@ impl<'a> Reconcile<'a> {
             all.push_again(&object);
             return Ok(Finished::Skipped);
         }
+
         let secrets = &self.observer.values.secrets;
-        all.followed.read(&object.meta.key(), secrets.iter().map(|it| it.secret.name.clone()).collect());
+        all.source_changes
+            .read(&object.meta.key(), secrets.iter().map(|it| it.secret.name.clone()).collect());
         let has_tokens = secrets.iter().flat_map(|it| &it.tokens).any(|it| it.has_names());
         self.status.keep_finalizer(Some(has_tokens)).await.map_err(Error::api("update the finalizer"))?;
         let observed = Box::pin(self.store_values(observed)).await?;
@@ -93,10 +94,16 @@ impl<'a> Reconcile<'a> {
         let is_complete = Box::pin(self.actor().remove(&decision)).await?;
 
         // Two addresses can name one value in ways that no provider reveals. Another push restores what went missing.
-        let may_be_wanted = |removal: &Removal<'_>| matches!(removal, Removal::Delete(proof) if observed.targets.iter().any(|it| it.location.may_alias(proof.location())));
+        let may_be_wanted = |removal: &Removal<'_>| match removal {
+            Removal::Delete(proof) => {
+                observed.targets.iter().any(|it| it.location.may_alias(proof.location()))
+            }
+            _ => false,
+        };
         if decision.removals.iter().flat_map(|(_, removal)| removal).any(may_be_wanted) {
             all.push_again(&object);
         }
+
         Ok(match observed.occasion {
             Occasion::NoSource => Finished::NoSource,
             Occasion::SourceDeleted => Finished::SourceDeleted { is_complete },
@@ -111,16 +118,18 @@ impl<'a> Reconcile<'a> {
         })
     }
 
-    /// Makes the values that a write needs, and stores them before any address receives them.
+    /// Generates the values that a write needs, and records them before any address receives them. Returns the
+    /// observation to decide on, which is a new one if values were generated.
     async fn store_values(&mut self, observed: Observed) -> Result<Observed, Error> {
-        let (view, object, values) = (self.observer.stores.view, &observed.object, &mut self.observer.values);
+        let view = self.observer.stores.view;
+        let object = &observed.object;
+        let values = &mut self.observer.values;
         if !object.is_synced() {
             self.run.former_places = pushed::places_of(view, object, object.ledger.receipts());
         }
-        self.run.spare(
-            object.interval,
-            object.is_synced() && object.next_push(view.clock.now()).is_some_and(|it| it.is_zero()),
-        );
+        let is_due = object.is_synced() && object.next_push(view.clock.now()).is_some_and(|it| it.is_zero());
+        self.run.spare(object.interval, is_due);
+
         if values.state == Value::Known {
             values.resume(&mut self.run);
             values.store(view).await?;
@@ -128,6 +137,7 @@ impl<'a> Reconcile<'a> {
         if values.state != Value::Upcoming || !decide(&observed).needs_values() {
             return Ok(observed);
         }
+
         if let Err(error) = values.generate(view, &mut self.run).await {
             // A token that the record may have stays valid, because the retry would deliver it.
             let is_unstored = match &error {
@@ -139,6 +149,7 @@ impl<'a> Reconcile<'a> {
             self.finish_run(if is_unstored { Delivery::NotWanted } else { Delivery::Uncertain }).await;
             return Err(error);
         }
+
         if let Some(last) = object.ledger.generation() {
             let new = &generated::requests(&object.meta.annotations) - &last.requests;
             if let Some(text) = generated::explain(&object.meta.annotations, &new) {
@@ -158,7 +169,8 @@ impl<'a> Reconcile<'a> {
     }
 
     async fn finish_run(&mut self, delivery: Delivery) {
-        let (all, object) = (self.status.all, self.object());
+        let all = self.status.all;
+        let object = self.object();
         if let Err(why) = std::mem::replace(&mut self.run, new_run(all, &object)).finish(delivery).await {
             all.event(&object.meta, Severity::Warning, ERRORED, &why);
         }
@@ -179,19 +191,20 @@ impl<'a> Reconcile<'a> {
 
     /// Gives up on the stores that nobody can log in to any more, because their namespace is being deleted.
     async fn abandon_unreachable(&mut self) -> Result<(), Error> {
-        let (view, object) = (self.observer.stores.view, self.object());
+        let view = self.observer.stores.view;
+        let object = self.object();
         if !view.is_terminating(&object.meta.namespace).await {
             return Ok(());
         }
+
         let ledger = self.status.ledger.clone();
         for id in object.status.synced_push_secrets.keys() {
             let is_lost = match self.observer.stores.get(id) {
                 None => !object.store_key(id).cluster,
                 Some(store) => {
+                    let connections = &view.resolver.connections;
                     view.is_ours(&store)
-                        && view
-                            .resolver
-                            .connections
+                        && connections
                             .cleanup_writer(&store, &object.meta.namespace)
                             .await
                             .is_err_and(|why| why.lacks_login)

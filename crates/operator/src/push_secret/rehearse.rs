@@ -1,4 +1,4 @@
-//! Prints the decisions for a push and a deletion of one PushSecret. It writes nothing.
+//! Works out for the plan what a push and a deletion of one PushSecret would do. It writes nothing.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ pub(crate) async fn rehearse(
     cache: &Informer<PushSecret>,
     object: &Arc<PushSecret>,
 ) -> PushEntry {
-    let (meta, stop) = (&object.meta, CancellationToken::new());
+    let meta = &object.meta;
+    let stop = CancellationToken::new();
     let rehearsal = async {
         let object = import(view, object.clone()).await;
         let observer = || Observer::new(Stores::select(view, object.clone(), &stop), cache, None);
@@ -41,46 +42,40 @@ pub(crate) async fn rehearse(
     view.resolver.pool.budget(&meta.namespace).scope(Box::pin(rehearsal)).await
 }
 
+/// The effects that the next push would have.
 async fn push(mut observer: Observer<'_>) -> Vec<Effect> {
     let observed = match observer.push().await {
         Ok(Some(observed)) => observed,
         Ok(None) => {
-            return vec![effect(
-                Action::Skip,
-                None,
-                "no store or generator of this operator's class is involved",
-            )];
+            let detail = "no store or generator of this operator's class is involved";
+            return vec![effect(Action::Skip, None, detail)];
         }
         Err(error) => return vec![failure(None, &error)],
     };
+
     let mut effects = effects(&mut observer, &observed).await;
     if observer.values.state == Value::Upcoming
         && observed.object.spec.as_ref().is_ok_and(|it| !it.data_to.is_empty())
     {
-        effects.push(effect(
-            Action::Unknown,
-            None,
-            "the keys of dataTo are known only when the generator runs",
-        ));
+        let detail = "the keys of dataTo are known only when the generator runs";
+        effects.push(effect(Action::Unknown, None, detail));
     }
     if observed.object.has_failed()
         && !effects.iter().any(|it| matches!(it.action, Action::Blocked | Action::Unknown))
     {
-        effects.push(effect(
-            Action::Unknown,
-            None,
-            "its last push failed, and only a write shows whether the cause remains",
-        ));
+        let detail = "its last push failed, and only a write shows whether the cause remains";
+        effects.push(effect(Action::Unknown, None, detail));
     }
     effects
 }
 
+/// The effects that deleting the PushSecret now would have.
 async fn deletion(mut observer: Observer<'_>) -> Vec<Effect> {
     let object = observer.stores.object.clone();
     let for_all = |action, detail: &str| {
         Vec::from_iter(object.ledger.receipts().map(|it| effect(action, Some(it), detail)))
     };
-    if orphaning::is_shown(&object.meta) {
+    if orphaning::is_orphaning(&object.meta) {
         return for_all(Action::Leave, "it is deleted with --cascade=orphan");
     }
     let mut effects = match observer.deletion(false).await {
@@ -93,14 +88,17 @@ async fn deletion(mut observer: Observer<'_>) -> Vec<Effect> {
     effects
 }
 
+/// Decides on `observed`, and describes the steps, the errors and the removals, in that order.
 async fn effects(observer: &mut Observer<'_>, observed: &Observed) -> Vec<Effect> {
-    let (decision, mut proofs) = (decide(observed), Vec::new());
+    let decision = decide(observed);
     let mut effects = Vec::from_iter(decision.steps.iter().map(|(target, step)| step_effect(target, step)));
-    let is_certain = |it: &&Error| {
-        observer.values.state != Value::Upcoming || !matches!(it, Error::Refused(Refusal::NoKey(_)))
+    let is_certain = |error: &&Error| {
+        observer.values.state != Value::Upcoming || !matches!(error, Error::Refused(Refusal::NoKey(_)))
     };
     effects.extend(decision.errors.iter().filter(is_certain).map(|error| failure(None, error)));
+
     let first_removal = effects.len();
+    let mut proofs = Vec::new();
     for (receipt, removal) in &decision.removals {
         let leave = |detail: &str| effect(Action::Leave, Some(receipt), detail);
         match removal {
@@ -113,17 +111,15 @@ async fn effects(observer: &mut Observer<'_>, observed: &Observed) -> Vec<Effect
             Ok(Removal::Leave(Reason::Changed))
                 if may_have_pushed(observer.stores.view, &observed.object).await =>
             {
-                effects.push(effect(
-                    Action::Unknown,
-                    Some(receipt),
-                    "it has changed, and a running operator may have written it",
-                ));
+                let detail = "it has changed, and a running operator may have written it";
+                effects.push(effect(Action::Unknown, Some(receipt), detail));
             }
             Ok(Removal::Leave(why) | Removal::Postpone(why) | Removal::HandOver(_, why)) => {
                 effects.push(leave(&why.to_string()))
             }
         }
     }
+
     for proofs in by_secret(proofs) {
         let stay =
             async { observer.stores.open(proofs[0].store()).await?.keeps_last_of(&proofs).await }.await;
@@ -176,11 +172,8 @@ fn step_effect(target: &Target, step: &Step) -> Effect {
 }
 
 fn failure(receipt: Option<&Receipt>, error: &Error) -> Effect {
-    effect(
-        if matches!(error, Error::Refused(_)) { Action::Blocked } else { Action::Unknown },
-        receipt,
-        &error.to_string(),
-    )
+    let action = if matches!(error, Error::Refused(_)) { Action::Blocked } else { Action::Unknown };
+    effect(action, receipt, &error.to_string())
 }
 
 fn effect(action: Action, receipt: Option<&Receipt>, detail: &str) -> Effect {

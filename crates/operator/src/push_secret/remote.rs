@@ -30,27 +30,28 @@ use crate::push_record::ledger::Receipt;
 /// After so many transient failures in a row the store counts as down, so that its remaining entries do not each
 /// wait for a timeout ahead of the other stores.
 const OUTAGE_CALLS: u32 = 5;
-/// A longer version or identity of a remote secret is not recorded.
+/// The longest version or identity of a remote secret that a receipt records.
 const VERSION_BYTES: usize = 128;
 /// The time that the read of an identity gets after SIGTERM.
 const LAST_READ: Duration = Duration::from_secs(2);
 
-/// At shutdown a read is abandoned, a write in flight continues, and no call starts.
+/// An open store. At shutdown a read is abandoned, a write in flight continues, and no call starts.
 pub(super) struct Remote {
-    /// `KIND/NAME`.
+    /// The store as receipts name it: `KIND/NAME`.
     pub(super) id: String,
-    /// See [`store_version`].
+    /// The version of the store object; see [`store_version`].
     pub(super) store_version: String,
     name: String,
     provider: Arc<dyn Provider>,
     spec: Json,
     server: String,
-    /// The backend of addresses for which the writer names none.
+    /// The backend to record in an address for which the writer names none.
     identity: String,
     writer: Arc<dyn SecretWriter>,
     reader: Arc<dyn SecretsClient>,
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
+    /// The transient failures in a row; see [`OUTAGE_CALLS`].
     failures: AtomicU32,
 }
 
@@ -66,13 +67,14 @@ impl Remote {
         let (provider, spec) = view.resolver.connections.provider(&store)?;
         let server = provider.address(&spec).unwrap_or_default();
         let writer = if owner.is_deleting() {
-            until(stop, view.resolver.connections.cleanup_writer(&store, namespace))
+            until_stopped(stop, view.resolver.connections.cleanup_writer(&store, namespace))
                 .await?
                 .map_err(|why| why.error)
         } else {
-            until(stop, view.resolver.connections.writer(&store, namespace)).await?
+            until_stopped(stop, view.resolver.connections.writer(&store, namespace)).await?
         };
         let Writable { reader, writer, .. } = writer?;
+
         Ok(Self {
             id: store_id(key),
             store_version: store_version(&store),
@@ -89,9 +91,10 @@ impl Remote {
         })
     }
 
+    /// The address to which this store leads `entry`.
     pub(super) async fn locate(&self, entry: &Entry) -> Result<Location, Error> {
         self.check()?;
-        let address = until(&self.stop, self.writer.address_of(&destination(entry))).await?;
+        let address = until_stopped(&self.stop, self.writer.address_of(&destination(entry))).await?;
         // Most writers resolve an address without a request, so success does not show that the store is up.
         Ok(self.qualify(address.or_else(|error| self.count(Err(error)))?))
     }
@@ -104,15 +107,17 @@ impl Remote {
         source: Option<&SourceSecret>,
     ) -> Result<Stored, Error> {
         self.check()?;
-        let (none, to) = (SourceSecret::default(), destination(entry));
+        let none = SourceSecret::default();
+        let to = destination(entry);
         let push = push(source.unwrap_or(&none), &to);
-        let mut found = self.count(until(&self.stop, self.writer.inspect(&push)).await?);
+        let mut found = self.count(until_stopped(&self.stop, self.writer.inspect(&push)).await?);
         if matches!(found, Err(ProviderError::Auth(_)))
-            && until(&self.stop, self.writer.may_only_write(&push)).await? == Ok(true)
+            && until_stopped(&self.stop, self.writer.may_only_write(&push)).await? == Ok(true)
         {
             found = Ok(Found::Unknown);
         }
         let found = found.map_err(Error::Inspect)?;
+
         let content = match found {
             Found::Absent => Content::Absent,
             Found::Unknown => Content::Unknown,
@@ -133,18 +138,19 @@ impl Remote {
 
     /// Whether the remote secret of `entry` exists although no reader gets a value.
     pub(super) async fn lacks_value(&self, entry: &Entry) -> Result<bool, Error> {
-        until(&self.stop, self.writer.lacks_value(&destination(entry))).await?.map_err(Error::Inspect)
+        until_stopped(&self.stop, self.writer.lacks_value(&destination(entry))).await?.map_err(Error::Inspect)
     }
 
     /// Whether someone has deleted the remote secret of `receipt`, and created another of its name.
     pub(super) async fn is_recreated(&self, receipt: &Receipt) -> Result<bool, Error> {
         let Some(written) = &receipt.identity else { return Ok(false) };
         self.check()?;
-        let identity = until(&self.stop, self.writer.identity(&destination(&receipt.entry))).await?;
+        let identity = until_stopped(&self.stop, self.writer.identity(&destination(&receipt.entry))).await?;
         Ok(self.count(identity).map_err(Error::Inspect)?.is_some_and(|now| now != *written))
     }
 
-    /// Whether the value is the one in the version of `receipt`. `None` if the store's versions cannot tell.
+    /// Whether the current value equals that in the version which `receipt` records, or `None` if the store's
+    /// versions cannot show that.
     pub(super) async fn is_unchanged(&self, receipt: &Receipt) -> Result<Option<bool>, Error> {
         let written = receipt.version.as_deref().filter(|it| !it.is_empty());
         let Some((written, prefix)) = written.zip(self.writer.version_prefix()) else { return Ok(None) };
@@ -154,6 +160,7 @@ impl Remote {
             let document = self.read(reader.fetch(&remote.remote)).await?;
             Ok::<_, Error>(document.map(|it| (it.version.clone(), reader.value(&it, &remote).ok())))
         };
+
         let value = match read(String::new()).await? {
             Some((version, _)) if version == written => return Ok(Some(true)),
             Some((_, Some(value))) => value,
@@ -180,12 +187,13 @@ impl Remote {
         let (true, Ok(Some(reader))) = (self.has_versions(), self.reader(entry).await) else {
             return String::new();
         };
-        let read = until(&self.stop, reader.current_version(&entry.route.remote_ref.remote_key)).await;
+        let read =
+            until_stopped(&self.stop, reader.current_version(&entry.route.remote_ref.remote_key)).await;
         read.ok().and_then(Result::ok).flatten().filter(|it| it.len() <= VERSION_BYTES).unwrap_or_default()
     }
 
-    /// The identity of a remote secret after a write, of which this read is a part at shutdown. It fails only if a
-    /// retry may help: a login may be allowed to write, but not to read.
+    /// Reads the identity of a remote secret after a write. At shutdown, this read still gets [`LAST_READ`]. It
+    /// fails only if a retry may help, because a login may be allowed to write but not to read.
     pub(super) async fn identity(&self, entry: &Entry) -> Result<Option<String>, Error> {
         match within(LAST_READ, &*self.clock, &self.stop, self.writer.identity(&destination(entry))).await {
             Some(Ok(identity)) => Ok(identity.filter(|it| it.len() <= VERSION_BYTES)),
@@ -204,7 +212,7 @@ impl Remote {
         })?)
     }
 
-    /// Removes the settings that `earlier` has stated for the remote secret of `entry`, and that no longer states.
+    /// Removes from the remote secret the settings that the `earlier` entry has stated and `entry` no longer does.
     pub(super) async fn withdraw_settings(&self, earlier: &Entry, entry: &Entry) -> Result<(), Error> {
         self.check()?;
         let withdrawn = self.writer.withdraw_settings(&destination(earlier), &destination(entry)).await;
@@ -212,7 +220,7 @@ impl Remote {
         Ok(withdrawn.or_else(|error| self.count(Err(error)))?)
     }
 
-    /// Deletes one value, or properties of one remote secret.
+    /// Deletes one value, or properties of one remote secret. Returns why the provider has left it, if it has.
     pub(super) async fn retract(&self, proofs: &[&Proof<'_>]) -> Result<Option<Leftover>, Error> {
         self.check()?;
         let receipts = Vec::from_iter(proofs.iter().map(|proof| {
@@ -240,7 +248,8 @@ impl Remote {
         let properties = Vec::from_iter(
             proofs.iter().map(|it| it.unwanted().receipt.entry.route.remote_ref.property.as_str()),
         );
-        let kept = until(&self.stop, self.writer.keeps_last_of(first.remote_key(), &properties)).await?;
+        let kept =
+            until_stopped(&self.stop, self.writer.keeps_last_of(first.remote_key(), &properties)).await?;
         self.count(kept).map_err(Error::Read)
     }
 
@@ -248,6 +257,7 @@ impl Remote {
         Error::Write { key: entry.route.secret_key.clone(), store: self.name.clone(), cause: Box::new(cause) }
     }
 
+    /// How a value at the address of `entry` can be backed up, or `None` if the store returns no values.
     pub(super) async fn way_back(&self, entry: &Entry) -> Result<Option<WayBack>, Error> {
         // A Kubernetes Secret has a version, but no history.
         if self.has_versions() && !self.writes_kubernetes_secrets() {
@@ -272,17 +282,17 @@ impl Remote {
         self.writer.joins_properties()
     }
 
-    /// Whether the store returns its values, so that a foreign one has to be taken for a different one.
+    /// Whether the store returns its values, so that they can be compared with the source.
     pub(super) fn compares(&self) -> bool {
         self.provider.capabilities() != Capabilities::WriteOnly || self.has_versions()
     }
 
-    /// Whether a value that an inspection does not find equal is another one than that of the push.
+    /// Whether an inspection recognizes pushed values, so that one which it does not find equal has really changed.
     pub(super) fn shows_changes(&self) -> bool {
         self.compares() && self.writer.recognizes_values()
     }
 
-    /// [`Self::shows_changes`] for the value of `target`.
+    /// Like [`Self::shows_changes`], but for the particular value of `target`.
     pub(super) fn recognizes(&self, target: &Target) -> bool {
         self.compares() && self.writer.recognizes(&push(&target.secret, &destination(&target.next.entry)))
     }
@@ -296,7 +306,7 @@ impl Remote {
         self.writer.version_prefix().is_some()
     }
 
-    /// Equal for all stores that may lead to the remote secret at `location`.
+    /// The name of the lock for the remote secret at `location`. It is the same for all stores that may lead there.
     pub(super) fn lock_name(&self, Location { provider, address }: &Location) -> String {
         let backend = if address.backend == self.identity { &self.server } else { &address.backend };
         format!("{provider} {backend} {}", address.object)
@@ -310,7 +320,7 @@ impl Remote {
         secret.filter(|(its, _)| its == namespace).map(|(_, name)| name)
     }
 
-    /// Fails if no further call may start.
+    /// Fails if no further call may start, because the operator is stopping or the store counts as down.
     pub(super) fn check(&self) -> Result<(), Error> {
         if self.stop.is_cancelled() {
             Err(Error::Stopping)
@@ -321,7 +331,8 @@ impl Remote {
         }
     }
 
-    /// A reader that looks where `entry` is written. The store's own knows no metadata, which can lead a write elsewhere.
+    /// A reader for the address to which `entry` is written, if there is one. The store's own reader ignores the
+    /// entry's metadata, which can lead a write elsewhere.
     async fn reader(&self, entry: &Entry) -> Result<Option<Arc<dyn SecretsClient>>, Error> {
         Ok(if self.is_readable(entry).await? {
             Some(self.reader.clone())
@@ -330,18 +341,19 @@ impl Remote {
         })
     }
 
-    /// `None` after a lasting error, like that of a version that was disabled.
+    /// Awaits a read. Only a transient error fails. A lasting one, as for a disabled version, gives `None`.
     async fn read<T>(
         &self,
         call: impl Future<Output = Result<T, ProviderError>>,
     ) -> Result<Option<T>, Error> {
         self.check()?;
-        match self.count(until(&self.stop, call).await?) {
+        match self.count(until_stopped(&self.stop, call).await?) {
             Err(error @ ProviderError::Retryable(_)) => Err(Error::Read(error)),
             result => Ok(result.ok()),
         }
     }
 
+    /// Counts `result` towards [`OUTAGE_CALLS`], and returns it.
     fn count<T>(&self, result: Result<T, ProviderError>) -> Result<T, ProviderError> {
         if matches!(result, Err(ProviderError::Retryable(_))) {
             self.failures.fetch_add(1, Ordering::Relaxed);
@@ -359,12 +371,12 @@ impl Remote {
     }
 }
 
-/// A short text that changes with the spec of `store`, and when it is created again.
+/// A short digest that changes with the spec of `store`, and when the store is recreated.
 pub(super) fn store_version(store: &Store) -> String {
     coffer_model::hash::text_hash(&format!("{} {}", store.uid, store.generation))[..8].to_owned()
 }
 
-async fn until<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, Error> {
+async fn until_stopped<T>(stop: &CancellationToken, read: impl Future<Output = T>) -> Result<T, Error> {
     tokio::select! {
         biased;
         () = stop.cancelled() => Err(Error::Stopping),

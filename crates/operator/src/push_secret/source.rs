@@ -34,7 +34,8 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn generated(object: &PushSecret, data: SecretMap) -> Self {
-        let (name, namespace) = ("___generated-secret".to_owned(), object.meta.namespace.clone());
+        let name = "___generated-secret".to_owned();
+        let namespace = object.meta.namespace.clone();
         let input = Input { generation: object.meta.generation, ..Input::default() };
         Self {
             secret: Arc::new(SourceSecret { name, namespace, data, ..SourceSecret::default() }),
@@ -50,7 +51,8 @@ pub(super) async fn read(
     object: &PushSecret,
     selector: Option<&SecretSource>,
 ) -> Result<Vec<Source>, Error> {
-    let (namespace, mut sources) = (&object.meta.namespace, Vec::new());
+    let namespace = &object.meta.namespace;
+    let mut sources = Vec::new();
     match selector {
         Some(SecretSource { name: Some(name), .. }) => {
             let key = ObjectKey::new(namespace, &name.0);
@@ -98,14 +100,15 @@ pub(super) async fn names(
         .collect())
 }
 
-/// A Secret that `object` has created has the labels of its source, so the selector would match it too.
+/// Whether a label selector may pick `secret` as a source. Coffer's internal Secrets are excluded, and so are those
+/// that `object` has created, which have the labels of their source.
 fn is_selectable(object: &PushSecret, secret: &ObjectMeta) -> bool {
     let is_copy = secret.uid.is_some()
         && object.ledger.receipts().any(|it| it.ownership == Ownership::Created && it.identity == secret.uid);
     !is_copy && !is_internal(secret.labels.as_ref())
 }
 
-/// Counts the Secret against the budget.
+/// Converts `secret` into a source with the credentials that it records, and counts it against the budget.
 async fn convert(object: &PushSecret, secret: Secret) -> Result<Source, Error> {
     let Secret { mut metadata, data, secret_type, .. } = secret;
     bookkeeping::prepare_copy(&mut metadata);
@@ -113,6 +116,7 @@ async fn convert(object: &PushSecret, secret: Secret) -> Result<Source, Error> {
     let (states, times): (_, BTreeSet<i64>) =
         credentials.filter(|it| !it.state.is_empty()).map(|it| (it.state, it.since.as_second())).unzip();
     let issued = times.first().zip(times.last()).map(|(first, last)| [*first, *last]);
+
     let secret = SourceSecret {
         name: metadata.name.unwrap_or_default(),
         namespace: metadata.namespace.unwrap_or_default(),
@@ -121,9 +125,11 @@ async fn convert(object: &PushSecret, secret: Secret) -> Result<Source, Error> {
         annotations: metadata.annotations.unwrap_or_default(),
         data,
     };
+
     let texts: usize =
         secret.labels.iter().chain(&secret.annotations).map(|(key, value)| key.len() + value.len()).sum();
     Budget::current().keep(budget::size(&secret.data) + texts).await?;
+
     let input = Input {
         secret: secret.name.clone(),
         version: metadata.resource_version.unwrap_or_default(),
@@ -132,7 +138,7 @@ async fn convert(object: &PushSecret, secret: Secret) -> Result<Source, Error> {
     Ok(Source { secret: Arc::new(secret), input, tokens: Some(Tokens { states, issued, until: None }) })
 }
 
-/// Stands for a source of which only `keys` are known.
+/// A source with empty values, which stands in for one of which only the `keys` are known.
 pub(super) fn placeholder<'a>(keys: impl IntoIterator<Item = &'a str>) -> SourceSecret {
     let data = keys.into_iter().filter(|key| !key.is_empty()).map(|key| (key.to_owned(), Vec::new().into()));
     SourceSecret { data: data.collect(), ..SourceSecret::default() }
@@ -145,9 +151,12 @@ pub(super) async fn render(
     secret: &mut Arc<SourceSecret>,
     known: SecretMap,
 ) -> Result<SecretMap, Error> {
-    let (template, original, engine) = (template.clone(), secret.clone(), view.resolver.engine.clone());
+    let template = template.clone();
+    let original = secret.clone();
+    let engine = view.resolver.engine.clone();
     let render = move |meter: &Meter| {
-        let (mut secret, draws) = (SourceSecret::clone(&original), Draws::new(known.clone()));
+        let mut secret = SourceSecret::clone(&original);
+        let draws = Draws::new(known.clone());
         apply_template(&mut secret, &template.0, &template.1, &engine.with_meter(meter).with_draws(&draws))
             .map(|()| (secret, draws.used()))
     };
@@ -156,7 +165,7 @@ pub(super) async fn render(
     Ok(used)
 }
 
-/// The original keys remain, whatever the template's merge policy.
+/// Adds the template's output to `secret`. The original keys remain, whatever the template's merge policy.
 pub(super) fn apply_template(
     secret: &mut SourceSecret,
     template: &Template,

@@ -15,16 +15,16 @@ use crate::push_record::generation::GenerationStamp;
 use crate::push_record::ledger::{Input, Ledger, Ownership, Receipt};
 use crate::push_record::object::{FINALIZER, PUSH_SECRETS, PushSecret};
 
-/// Each conflict means another write to the object. After so many, the reconcile is retried instead.
-const CONFLICTS: usize = 5;
+/// How often a write of the status is repeated after a conflict, before the whole reconcile is retried instead.
+const MAX_CONFLICTS: usize = 5;
 
 pub(super) struct StatusWriter<'a> {
     pub(super) all: &'a PushSecrets,
     /// The newest version that the API server returned.
     pub(super) current: Arc<PushSecret>,
-    /// The working copy, which stays accurate when a step fails or is cancelled.
+    /// The working copy of the receipts, which stays accurate when a step fails or is cancelled.
     pub(super) ledger: Ledger,
-    /// That copy at its last write.
+    /// The working copy as it was last saved. A save applies only the changes since then.
     base: Ledger,
 }
 
@@ -33,21 +33,22 @@ impl<'a> StatusWriter<'a> {
         Self { all, ledger: current.ledger.clone(), base: current.ledger.clone(), current }
     }
 
-    /// Writes the changes to the ledger, and `fields`.
+    /// Patches the status with `fields` and with the changes to the ledger. After a conflict, it merges those into
+    /// the newer object.
     pub(super) async fn save(&mut self, fields: Json) -> Result<(), ApiError> {
         let mut conflicts = 0;
         loop {
             let mut merged = self.current.ledger.clone();
             merged.merge(&self.base, &self.ledger);
             match self.write(&merged, fields.clone()).await {
-                Err(error) if error.is_conflict() && conflicts < CONFLICTS => self.reload().await?,
+                Err(error) if error.is_conflict() && conflicts < MAX_CONFLICTS => self.reload().await?,
                 result => return result.map(|()| self.base = self.ledger.clone()),
             }
             conflicts += 1;
         }
     }
 
-    /// Reads the object past the cache. Fails if it is gone or was recreated.
+    /// Reads the object from the API server instead of the cache. Fails if it is gone or was recreated.
     pub(super) async fn reload(&mut self) -> Result<(), ApiError> {
         let meta = &self.current.meta;
         let found = self.all.shared.look_up(&PUSH_SECRETS, &meta.key()).await?;
@@ -57,8 +58,10 @@ impl<'a> StatusWriter<'a> {
         Ok(())
     }
 
-    /// The finalizer is needed to delete values, or to keep copied credentials valid. It stays until a push has
-    /// shown whether a source Secret `has_tokens`, because those need it before any receipt names them.
+    /// Adds or removes the finalizer, which is needed to delete values or to keep copied credentials valid.
+    ///
+    /// `has_tokens` says whether a source Secret has credentials, which need the finalizer before any receipt names
+    /// them. With `None` that is not known yet, so a finalizer that may be there for them stays.
     pub(super) async fn keep_finalizer(&mut self, has_tokens: Option<bool>) -> Result<(), ApiError> {
         let object = &self.current;
         let may_have_tokens = || {
@@ -78,14 +81,17 @@ impl<'a> StatusWriter<'a> {
     }
 
     /// Passes `receipt` on to the PushSecret that still wants its address, so that the last one deletes the value.
-    /// Returns `false` if that one is in another namespace and may not have the receipt.
+    /// Returns `false` if that one is in another namespace and is not entitled to the receipt.
     pub(super) async fn hand_over(&self, receipt: &Receipt, want: &Want) -> Result<bool, ApiError> {
         let heir = self.all.cache.get(&want.owner.meta.key());
         let heir = heir
             .filter(|it| it.meta.uid == want.owner.meta.uid && !it.meta.is_deleting())
             .ok_or_else(gone)?;
-        let (is_exact, is_local) =
-            (receipt.location == want.receipt.location, heir.meta.namespace == self.current.meta.namespace);
+
+        // Adapt the receipt to the heir's store and entry. What it says about the source holds only in this
+        // namespace.
+        let is_exact = receipt.location == want.receipt.location;
+        let is_local = heir.meta.namespace == self.current.meta.namespace;
         let fresh = heir.fresh_generation(self.all.shared.clock.now());
         let mut passed = Receipt { store: want.receipt.store.clone(), stale: !is_exact, ..receipt.clone() };
         if is_exact {
@@ -93,22 +99,24 @@ impl<'a> StatusWriter<'a> {
         }
         passed.input = passed.input.filter(|_| is_local).map(|input| Input { generation: 0, ..input });
         passed.tokens = passed.tokens.filter(|_| is_local);
-        // A rename is no trigger, even if the generator gets another name too. Nor may it outdate the heir's values.
+        // A rename must not cause new values, even if the generator is renamed too. Nor may it outdate the heir's
+        // values.
         let mut own =
-            heir.ledger.current().filter(|it| it.input.as_ref().is_some_and(|it| it.generation != 0));
+            heir.ledger.current().filter(|it| it.input.as_ref().is_some_and(|input| input.generation != 0));
         let own = own.find_map(|it| it.generation.clone());
-        passed.generation = passed.generation.map(|it| {
-            own.unwrap_or(GenerationStamp { template: fresh.template.clone(), ..it.under(&fresh) })
+        passed.generation = passed.generation.map(|stamp| {
+            own.unwrap_or(GenerationStamp { template: fresh.template.clone(), ..stamp.under(&fresh) })
         });
         if heir.writes_once() && !self.current.writes_once() {
             // No push of the heir vouches for the value.
             passed.version.get_or_insert_default();
         }
+
         let mut ledger = heir.ledger.clone();
         let mut is_entitled = true;
         match ledger.get(&passed.key()) {
             Some(known) if known.ownership.is_written() || passed.ownership <= known.ownership => {}
-            // Without a receipt, another tenant keeps the way back when it overwrites the value.
+            // Another tenant gets no receipt, so that it backs the value up when it overwrites it.
             Some(known) if !is_local && known.ownership == Ownership::Skipped && !heir.seeds() => {
                 is_entitled = false;
             }
@@ -118,19 +126,22 @@ impl<'a> StatusWriter<'a> {
                 ledger.put(passed);
             }
         }
+
         let mut writer = Self::new(self.all, heir.clone());
         if heir.deletes() || pushed::is_copy(receipt) {
             writer.set_finalizer(true).await?;
         }
-        // A conflict is not retried here, because the heir may no longer be one.
+        // A conflict is not retried here, because the heir may no longer want the address.
         writer.write(&ledger, json!({})).await?;
         self.all.push_again(&heir);
         Ok(is_entitled)
     }
 
+    /// Sends one patch with the fields in `status` and the difference to `ledger`, unless it would be empty.
     async fn write(&mut self, ledger: &Ledger, mut status: Json) -> Result<(), ApiError> {
-        let (meta, old, new) =
-            (&self.current.meta, &self.current.status.synced_push_secrets, ledger.encode());
+        let meta = &self.current.meta;
+        let old = &self.current.status.synced_push_secrets;
+        let new = ledger.encode();
         if *old != new {
             status["syncedPushSecrets"] =
                 if new.is_empty() { Json::Null } else { merge_diff(&json!(old), &json!(new)) };
@@ -138,6 +149,7 @@ impl<'a> StatusWriter<'a> {
         if status == json!({}) {
             return Ok(());
         }
+
         let patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}, "status": status});
         let api = &self.all.shared.api;
         let written: Object =

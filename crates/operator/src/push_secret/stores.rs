@@ -19,13 +19,14 @@ use crate::push_record::error::Error;
 use crate::push_record::ledger::Receipt;
 use crate::push_record::object::PushSecret;
 
+/// The stores that one PushSecret selects, and the connections that one reconcile has opened.
 pub(super) struct Stores<'a> {
     pub(super) view: &'a View,
     pub(super) object: Arc<PushSecret>,
     pub(super) stop: &'a CancellationToken,
     /// The stores of this operator's class that the spec selects.
     pub(super) selected: Vec<Arc<Store>>,
-    /// Why others cannot be used.
+    /// Why some stores of the spec cannot be used.
     pub(super) errors: Vec<Error>,
     /// The index of a label selector that matches no store.
     pub(super) unmatched: Option<usize>,
@@ -34,7 +35,9 @@ pub(super) struct Stores<'a> {
 
 impl<'a> Stores<'a> {
     pub(super) fn select(view: &'a View, object: Arc<PushSecret>, stop: &'a CancellationToken) -> Self {
-        let (mut all, mut errors, mut unmatched) = (BTreeMap::new(), Vec::new(), None);
+        let mut all = BTreeMap::new();
+        let mut errors = Vec::new();
+        let mut unmatched = None;
         for (index, reference) in object.spec.iter().flat_map(|spec| &spec.secret_store_refs).enumerate() {
             match resolve(view, &object.meta.namespace, reference) {
                 Ok(found) if found.is_empty() => unmatched = unmatched.or(Some(index)),
@@ -42,11 +45,15 @@ impl<'a> Stores<'a> {
                 Err(error) => errors.push(error),
             }
         }
-        errors.extend((all.is_empty() && unmatched.is_some()).then_some(Error::NoStore));
+        if all.is_empty() && unmatched.is_some() {
+            errors.push(Error::NoStore);
+        }
+
         let (deleting, selected): (Vec<_>, Vec<_>) =
             all.values().filter(|it| view.is_ours(it)).cloned().partition(|it| it.deleting);
         // Without an error its entries would count as removed, although the spec still wants them.
         errors.extend(deleting.iter().map(|store| Error::StoreDeleting(store_id(&store.key))));
+
         for (index, rule) in object.spec.iter().flat_map(|spec| &spec.data_to).enumerate() {
             if let Some(target @ StoreRef { name: None, .. }) = &rule.store_ref
                 && !selected.is_empty()
@@ -70,6 +77,7 @@ impl<'a> Stores<'a> {
         self.get(&receipt.store).is_some_and(|store| !self.view.is_ours(&store))
     }
 
+    /// Opens the store `id` once per reconcile. A failure is cached too.
     pub(super) async fn open(&mut self, id: &str) -> Result<Arc<Remote>, Error> {
         if let Some(known) = self.opened.get(id) {
             return known.clone();
@@ -81,12 +89,13 @@ impl<'a> Stores<'a> {
         remote
     }
 
-    /// Where the store `id` leads `entry` now.
+    /// The address to which the store `id` now leads `entry`.
     pub(super) async fn locate(&mut self, id: &str, entry: &Entry) -> Result<Location, Error> {
         self.open(id).await?.locate(entry).await
     }
 
-    /// A store that leads to the address of `receipt`, preferably its own. It fails if that is unknown.
+    /// Opens a store that leads to the address of `receipt`, preferably its own. If none does, it returns the error
+    /// of the receipt's own store, or `None` if that merely leads elsewhere.
     pub(super) async fn route(&mut self, receipt: &Receipt) -> Result<Option<Arc<Remote>>, Error> {
         let mut result = Ok(None);
         let mut ids = vec![receipt.store.clone()];
@@ -107,8 +116,10 @@ impl<'a> Stores<'a> {
         store: &Arc<Store>,
         source: &Arc<SourceSecret>,
     ) -> Result<Vec<(Entry, Arc<SourceSecret>)>, Error> {
-        let (spec, engine) = (self.object.spec.clone()?, self.view.resolver.engine.clone());
-        let (store, input) = (store.clone(), source.clone());
+        let spec = self.object.spec.clone()?;
+        let engine = self.view.resolver.engine.clone();
+        let store = store.clone();
+        let input = source.clone();
         let expand = move |meter: &Meter| -> Result<Vec<(Entry, Option<SecretMap>)>, Error> {
             let is_target = |target: &StoreRef| target.means(&store.key, &store.labels);
             let writes = entries::expand(&spec, &input.data, &is_target, &engine.with_meter(meter));
@@ -122,7 +133,8 @@ impl<'a> Stores<'a> {
             .collect())
     }
 
-    /// [`Self::entries`] for a source of which only some keys are known. Any rule may then have a bundle.
+    /// Like [`Self::entries`], for a source of which only some keys are known. It includes the bundle of each
+    /// `dataTo` rule, because any of them may match.
     pub(super) async fn likely_entries(
         &self,
         store: &Arc<Store>,
@@ -138,14 +150,12 @@ impl<'a> Stores<'a> {
     }
 }
 
+/// The stores that one entry of `secretStoreRefs` names or selects.
 fn resolve(view: &View, namespace: &str, reference: &StoreRef) -> Result<Vec<Arc<Store>>, Error> {
     let Some(selector) = &reference.label_selector else {
         let name = reference.name.as_ref().ok_or_else(|| Error::invalid("refStore Name must be provided"))?;
-        return Ok(vec![view.resolver.existing_store(&StoreKey::new(
-            reference.is_cluster(),
-            namespace,
-            &name.0,
-        ))?]);
+        let key = StoreKey::new(reference.is_cluster(), namespace, &name.0);
+        return Ok(vec![view.resolver.existing_store(&key)?]);
     };
     selector.valid().map_err(|error| Error::invalid(format!("could not convert labels: {error}")))?;
     let caches = &view.caches;

@@ -27,7 +27,7 @@ const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after its deletion a PushSecret tries again while those stores are unavailable.
 const PROOF_PERIOD: Duration = Duration::from_secs(300);
 
-/// A living PushSecret that has written to the address of `target`.
+/// Another PushSecret that has written to the address of `target`, preferably one of the same namespace.
 pub(super) fn rival(
     cache: &Informer<PushSecret>,
     object: &PushSecret,
@@ -36,8 +36,10 @@ pub(super) fn rival(
     let rivals = cache.select("", |_, other| {
         // A generator also waits for the receipts that are about to be handed over, so that a rename replaces nothing.
         let hands_over = target.next.generation.is_some() && other.meta.is_deleting() && other.deletes();
-        let has_written = |it: &Receipt| {
-            (hands_over || !it.stale) && it.ownership.is_written() && it.overlaps(&target.location)
+        let has_written = |receipt: &Receipt| {
+            (hands_over || !receipt.stale)
+                && receipt.ownership.is_written()
+                && receipt.overlaps(&target.location)
         };
         ((hands_over || object.lives_beside(other)) && other.ledger.near(&target.location).any(has_written))
             .then(|| object.name_of(other))
@@ -93,7 +95,7 @@ pub(super) async fn wants(
     Ok(wants)
 }
 
-/// What a PushSecret of another namespace has shown.
+/// The addresses that a PushSecret of another namespace has proven to want.
 #[derive(Default)]
 struct Claims {
     proven: Vec<Want>,
@@ -141,6 +143,7 @@ pub(super) fn concerns(object: &PushSecret, receipt: &Receipt, want: &Want) -> b
         || want.owner.meta.namespace == object.meta.namespace && resembles(receipt, &want.receipt)
 }
 
+/// Whether two receipts have the same remote key, or addresses that may be aliases.
 fn resembles(one: &Receipt, other: &Receipt) -> bool {
     one.remote_key() == other.remote_key()
         || one.location.as_ref().zip(other.location.as_ref()).is_some_and(|(a, b)| a.may_alias(b))
@@ -155,6 +158,7 @@ async fn intentions(theirs: &mut Stores<'_>, unwanted: &[Receipt]) -> Vec<Receip
         Vec::from_iter(owner.spec.iter().flat_map(|spec| {
             spec.data.iter().cloned().chain(spec.data_to.iter().filter_map(DataTo::bundle))
         }));
+
     for store in &theirs.selected {
         let entries = theirs.likely_entries(store, &source).await;
         let entries =
@@ -163,6 +167,7 @@ async fn intentions(theirs: &mut Stores<'_>, unwanted: &[Receipt]) -> Vec<Receip
             entries.iter().map(|it| Receipt::new(&store_id(&store.key), it, None, Ownership::Intended)),
         );
     }
+
     for receipt in &mut receipts {
         receipt.location = theirs.locate(&receipt.store, &receipt.entry).await.ok();
     }
@@ -173,14 +178,13 @@ async fn intentions(theirs: &mut Stores<'_>, unwanted: &[Receipt]) -> Vec<Receip
     receipts
 }
 
-/// The ExternalSecret that writes the source of `receipt` from its address.
+/// The ExternalSecret that syncs the source Secret of `receipt` from the address to which that is pushed.
 pub(super) async fn source_writer(stores: &mut Stores<'_>, receipt: &Receipt) -> Option<Arc<ExternalSecret>> {
     let source = ObjectKey::new(&stores.object.meta.namespace, receipt.source()?);
     let writes =
         |it: &ExternalSecret| it.status.binding == source.name && !it.deleting && it.targets_secret(&source);
-    for writer in
-        stores.view.caches.external_secrets.select(&source.namespace, |_, it| writes(it).then(|| it.clone()))
-    {
+    let cache = &stores.view.caches.external_secrets;
+    for writer in cache.select(&source.namespace, |_, it| writes(it).then(|| it.clone())) {
         if reads(stores, &writer, receipt).await {
             return Some(writer);
         }
@@ -188,17 +192,20 @@ pub(super) async fn source_writer(stores: &mut Stores<'_>, receipt: &Receipt) ->
     None
 }
 
-/// An ExternalSecret for which the value of `receipt` has to stay. One that writes the source from the address makes
-/// the value the original. While the source is missing, any reader counts, and so does the writer of the source.
+/// Finds an ExternalSecret for which the value of `receipt` has to stay. If one syncs the source from this address,
+/// the remote value is the original. While the source is missing, any reader counts, and so does the writer of the
+/// source.
 pub(super) async fn external_secret(
     stores: &mut Stores<'_>,
     receipt: &Receipt,
     lacks_source: bool,
 ) -> Option<User> {
-    let (object, caches) = (stores.object.clone(), &stores.view.caches);
+    let object = stores.object.clone();
+    let caches = &stores.view.caches;
     let source =
         ObjectKey::new(&object.meta.namespace, receipt.source().or(object.source_name()).unwrap_or_default());
     let is_missing = lacks_source && caches.secrets.get(&source).is_none();
+
     for other in caches.external_secrets.select(&source.namespace, |_, it| (!it.deleting).then(|| it.clone()))
     {
         let has_written = !source.name.is_empty() && other.status.binding == source.name;
@@ -220,7 +227,10 @@ pub(super) async fn external_secret(
 /// Whether `reader` may read the value of `receipt`. An invalid spec or a failing store does not rule that out.
 async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Receipt) -> bool {
     let Ok(spec) = &reader.spec else { return reader.status.refresh_time.is_some() };
-    let (view, to) = (stores.view, &receipt.entry.route.remote_ref);
+    let view = stores.view;
+    let to = &receipt.entry.route.remote_ref;
+
+    // Collect the store, the remote key and the property of everything that the spec reads.
     let mut reads = Vec::from_iter(
         spec.data
             .iter()
@@ -237,11 +247,13 @@ async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Recei
             _ => {}
         }
     }
-    // Two stores may differ by a prefix.
+
+    // The keys need not be equal, because one of the stores may add a prefix.
     reads.retain(|(_, key, property)| {
         (key.ends_with(&to.remote_key) || to.remote_key.ends_with(key))
             && (property.is_empty() || to.property.is_empty() || *property == to.property)
     });
+
     for (store, key, _) in reads {
         let Some(store) = store.or(spec.store.as_ref()).map(|it| it.key(&reader.key.namespace)) else {
             continue;
@@ -259,7 +271,7 @@ async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Recei
     false
 }
 
-/// A pattern that is invalid or too expensive does not rule out that `find` is meant for `key`.
+/// Whether `find` may match `key`. A pattern that is invalid or too expensive does not rule that out.
 async fn may_find(find: &Find, key: &str) -> bool {
     let Ok(pattern) = NamePattern::of(find).await else { return true };
     pattern.matches(key).await.unwrap_or(true)

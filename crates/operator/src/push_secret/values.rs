@@ -26,6 +26,7 @@ use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 /// ESO's key for the GeneratorStates of a PushSecret.
 pub(super) const GENERATOR_STATE_KEY: &str = "__pushsecret";
 
+/// The values that one reconcile pushes, and the record of the generated ones.
 pub(super) struct Values {
     object: Arc<PushSecret>,
     /// The source Secrets before the template.
@@ -33,16 +34,16 @@ pub(super) struct Values {
     /// What to push, after the template. Unless the values are known, it has only their likely keys.
     pub(super) sources: Vec<Source>,
     pub(super) state: Value,
-    /// Present if a generator or a random template makes the values.
+    /// The generation of the values, if a generator or a random template creates them.
     pub(super) generation: Option<GenerationStamp>,
     pub(super) generator: Option<Resolved>,
     /// Whether the same spec and source always give these values.
     pub(super) is_repeatable: bool,
-    /// The source keys that were read back from a store, with "" for all.
+    /// The source keys that were read back from a store. "" stands for the whole source.
     recovered: BTreeSet<String>,
     template: Option<Arc<(Template, TemplateSources)>>,
     record: Option<Record>,
-    /// What the record has to hold before a write.
+    /// The generated values that the record has to hold before any write to a store.
     stored: Option<generated::Generation>,
 }
 
@@ -65,13 +66,11 @@ impl Values {
 
     /// Reads the source and the record. It writes nothing, and runs no generator.
     pub(super) async fn load(&mut self, view: &View) -> Result<(), Error> {
-        let (object, spec) = (self.object.clone(), self.object.spec.clone()?);
+        let object = self.object.clone();
+        let spec = self.object.spec.clone()?;
         if let Some(reference) = &spec.selector.generator_ref {
-            self.generator = Some(
-                generator::resolve(view, &object.meta.namespace, reference)
-                    .await
-                    .map_err(generator_failed)?,
-            );
+            let resolved = generator::resolve(view, &object.meta.namespace, reference).await;
+            self.generator = Some(resolved.map_err(generator_failed)?);
         } else {
             self.secrets =
                 source::read(view, &object, spec.selector.secret.as_ref()).await.map_err(Error::of_source)?;
@@ -79,6 +78,7 @@ impl Values {
         if self.lacks_source() {
             return Ok(());
         }
+
         let mut is_generated = self.generator.is_some();
         if let Some(template) = &spec.template {
             let texts = view.resolver.template_sources(&object.meta.namespace, Some(template)).await?;
@@ -89,6 +89,7 @@ impl Values {
             let record = Record::read(&view.api, &subject(&object)).await.map_err(Arc::new)?;
             self.record.insert(record).labels = view.own_labels(&object.meta.labels);
         }
+
         if is_generated {
             self.choose_generation(view);
         }
@@ -111,11 +112,14 @@ impl Values {
 
     /// Continues the newest generation of the receipts and the record, unless a trigger replaces it.
     fn choose_generation(&mut self, view: &View) {
-        let (object, now) = (self.object.clone(), view.clock.now());
-        let (fresh, delivered) = (object.fresh_generation(now), object.ledger.generation());
+        let object = self.object.clone();
+        let now = view.clock.now();
+        let fresh = object.fresh_generation(now);
+        let delivered = object.ledger.generation();
         let stored = self.record.as_ref().and_then(|it| it.sections.get(&object.meta.name)?.pending.clone());
         self.stored = stored
             .filter(|it| it.writer_uid == object.meta.uid && delivered.is_none_or(|last| last.id <= it.id));
+
         let last = match (self.stored.as_ref().map(GenerationStamp::of_record), delivered) {
             (Some(stored), Some(delivered)) if stored.id == delivered.id => Some(stored.under(delivered)),
             (stored, delivered) => stored.or(delivered.cloned()),
@@ -143,12 +147,14 @@ impl Values {
         self.without_values(Value::Upcoming);
     }
 
+    /// Replaces the sources with a placeholder that has only the keys which the spec and the receipts name.
     fn without_values(&mut self, state: Value) {
         let object = &self.object;
         let listed = object.spec.iter().flat_map(|spec| &spec.data).map(|it| it.route.secret_key.as_str());
         let keys = listed.chain(object.ledger.current().map(Receipt::source_key));
         self.sources = vec![Source::generated(object, source::placeholder(keys).data)];
-        (self.state, self.recovered) = (state, BTreeSet::new());
+        self.state = state;
+        self.recovered = BTreeSet::new();
     }
 
     /// Adds erased values that a store has returned for the source key `key`.
@@ -163,13 +169,13 @@ impl Values {
         if self.recovered.contains(&entry.route.secret_key) { Value::Recovered } else { self.state }
     }
 
-    /// Whether the generator's service issues another value whenever one is in doubt.
+    /// Whether the generated values are tokens, which their service can issue again whenever one is in doubt.
     pub(super) fn are_tokens(&self) -> bool {
         let expires = self.generation.as_ref().is_some_and(|it| it.expires.is_some());
         self.generator.as_ref().is_some_and(|it| Class::of(it.kind(), expires) == Class::Token)
     }
 
-    /// Makes the upcoming values.
+    /// Runs the generator and the template for the upcoming values, and stores the result in the record.
     pub(super) async fn generate(&mut self, view: &View, run: &mut Run) -> Result<(), Error> {
         let planned = self.generation.take().unwrap_or_default();
         let mut stored =
@@ -183,13 +189,16 @@ impl Values {
         }
         self.generation =
             Some(GenerationStamp { template: planned.template, ..GenerationStamp::of_record(&stored) });
-        (self.stored, self.state) = (Some(stored), Value::Known);
+        self.stored = Some(stored);
+        self.state = Value::Known;
+
         // A template that fails must not cost a token for each retry.
         let rendered = self.render(view).await;
         self.store(view).await.and(rendered)
     }
 
-    /// Tells `run` what a complete delivery of values that it did not make has to confirm and retire.
+    /// Lets `run` continue the delivery of values from an earlier reconcile, so that completing it confirms their
+    /// credential and retires older ones.
     pub(super) fn resume(&self, run: &mut Run) {
         let credential = self.stored.as_ref().and_then(|it| it.entries.first()?.credential.clone());
         match self.generator.as_ref().zip(credential) {
@@ -200,6 +209,7 @@ impl Values {
         }
     }
 
+    /// Applies the template to each source, with the recorded results of its random calls.
     async fn render(&mut self, view: &View) -> Result<(), Error> {
         let mut sources = match self.stored.as_ref().and_then(|it| it.entries.first()) {
             Some(entry) => vec![Source::generated(&self.object, entry.values.clone())],
@@ -224,13 +234,15 @@ impl Values {
                 && !template.0.data.values().any(|it| may_read_clock(it));
             self.stored.iter_mut().for_each(|it| it.draws.clone_from(&draws));
         }
-        (self.sources, self.is_repeatable) = (sources, is_repeatable);
+        self.sources = sources;
+        self.is_repeatable = is_repeatable;
         Ok(())
     }
 
     /// Brings the record up to date. Nothing may be pushed before that.
     pub(super) async fn store(&mut self, view: &View) -> Result<(), Error> {
-        let (Some(record), meta) = (&mut self.record, &self.object.meta) else { return Ok(()) };
+        let Some(record) = &mut self.record else { return Ok(()) };
+        let meta = &self.object.meta;
         record.owner = Some(OwnerReference {
             api_version: PUSH_SECRETS.api_version(),
             kind: PUSH_SECRETS.kind.to_owned(),
@@ -242,14 +254,16 @@ impl Values {
         Ok(record.store(&view.api, &meta.name, section).await.map_err(Arc::new)?)
     }
 
-    /// Ends a delivery. The random calls of a template over a Secret stay, because each change of that renders again.
+    /// Erases the generator's values from the record after a delivery. The random calls of a template over a Secret
+    /// stay, because each change of that Secret renders the template again.
     pub(super) async fn erase(&mut self, view: &View) -> Result<(), Error> {
         self.stored.take_if(|it| !it.entries.is_empty());
         self.store(view).await
     }
 }
 
-/// What the record and the copies of `object` are named after. An ExternalSecret's target may have its name.
+/// The key after which the record and the backups of `object` are named. It has a suffix, because an
+/// ExternalSecret's target may have the same name as the PushSecret.
 pub(crate) fn subject(object: &PushSecret) -> ObjectKey {
     ObjectKey::new(&object.meta.namespace, format!("{}.pushsecret", object.meta.name))
 }

@@ -1,4 +1,4 @@
-//! The child that a parent asks for, and the patch that brings an existing child there. No I/O.
+//! The child that a parent wants, and the patch that turns an existing child into it. No I/O.
 
 use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::annotations::rotation::ROTATE;
@@ -16,7 +16,8 @@ use crate::push_record::object::{generates_once, rarely_generates};
 /// so that no other change of the status queues the parent.
 #[derive(PartialEq)]
 pub(super) struct Child {
-    /// Its controller or, once the garbage collector has removed that reference, the first parent that waits.
+    /// The name of the parent that controls it. Once the garbage collector has removed that reference, it is the
+    /// first parent that waits.
     pub(super) parent: String,
     /// The parents that own it without controlling it.
     pub(super) waiting: Vec<String>,
@@ -32,14 +33,15 @@ pub(super) struct Child {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Readiness {
     Ready,
-    /// Ready, although it has not delivered all of its values.
+    /// The child is Ready, although it has not delivered all of its values.
     Idle,
     Failing,
     Pending,
 }
 
 impl Child {
-    /// `None` for an object that no parent of this kind controls or has inherited.
+    /// Parses an object of the child kind. Returns `None` if no parent of this kind controls it or has inherited
+    /// it.
     pub(super) fn parse(kind: &Kind, mut meta: Meta, object: &Json) -> Option<Box<Self>> {
         let owners = &object["metadata"]["ownerReferences"];
         let list = owners.as_array()?;
@@ -49,10 +51,12 @@ impl Child {
         if !is_parent(kind, owner) {
             return None;
         }
+
         // The ExternalSecret controller writes or removes these, so they are not the parent's to remove.
         meta.annotations.remove(SOURCE_VERSIONS);
         meta.annotations.remove(ROTATE);
         meta.annotations.remove(coffer_model::annotations::NOTIFIED);
+
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let ready = conditions.find(|condition| condition["type"] == "Ready");
         let has_delivered = if kind.is_external_secret() {
@@ -65,6 +69,7 @@ impl Child {
         } else {
             object["status"]["syncedPushSecrets"].as_object().is_some_and(|stores| !stores.is_empty())
         };
+
         Some(Box::new(Self {
             readiness: match ready.and_then(|ready| ready["status"].as_str()) {
                 Some("True") if has_delivered => Readiness::Ready,
@@ -111,7 +116,8 @@ impl Child {
         for field in ["labels", "annotations"] {
             metadata[field] = desired["metadata"][field].clone();
         }
-        // Removing it would be a second edit, and would retire a generated credential that is still in use.
+        // Removing a force-sync would be a second edit, and would retire a generated credential that is still in
+        // use.
         for key in FORCE_SYNC {
             let forced = &self.metadata["annotations"][key];
             if self.has_generator() && forced.is_string() && metadata["annotations"][key].is_null() {
@@ -123,6 +129,7 @@ impl Child {
                 *owner = desired["metadata"]["ownerReferences"][0].clone();
             }
         }
+
         let same_spec = self.has_spec_of(desired);
         if same_spec && metadata == self.metadata {
             return None;
@@ -230,13 +237,11 @@ pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Js
     annotations.remove(coffer_model::annotations::NOTIFIED);
     if kind.is_external_secret() {
         annotations.remove(PARENT_FORCE_SYNC);
-        annotations.extend(
-            parent
-                .annotations
-                .get(PARENT_FORCE_SYNC)
-                .map(|value| (PARENT_FORCE_SYNC.to_owned(), value.clone())),
-        );
+        if let Some(value) = parent.annotations.get(PARENT_FORCE_SYNC) {
+            annotations.insert(PARENT_FORCE_SYNC.to_owned(), value.clone());
+        }
     }
+
     let owner = owner_reference(kind, parent, true);
     json!({
         "apiVersion": kind.child.api_version(),
@@ -248,7 +253,8 @@ pub(super) fn desired(kind: &Kind, parent: &Meta, spec: &Spec, name: &str) -> Js
     })
 }
 
-/// One spelling for specs that mean the same. `within` is the name of the field that holds `value`.
+/// Normalizes a spec, so that two that mean the same compare equal. `within` is the name of the field that holds
+/// `value`.
 ///
 /// Upstream writes children through Go structs, which reformat durations and add or drop empty fields. Treating
 /// that as a difference would increment the child's generation, and so regenerate its passwords.
@@ -267,6 +273,7 @@ fn canonical(value: &Json, within: &str, known: &Fields) -> Json {
         }
         _ => return value.clone(),
     };
+
     let fields = fields.iter().filter_map(|(name, field)| {
         let Some(known) = known.member(name) else { return Some((name, field.clone())) };
         // Outside a template, `metadata` is free-form input for the provider.

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::duration;
 use coffer_model::eso::Condition;
 use coffer_model::eso::cluster::Failure;
-
-use coffer_model::duration;
 use coffer_resolver::spec::CreationPolicy;
 use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
 use coffer_runtime::events::Severity;
@@ -34,14 +33,16 @@ use crate::context::shared::{FIELD_MANAGER, Shared};
 use crate::context::watches::Watches;
 use crate::generated::Stored;
 
+/// The start of the finalizer that a ClusterExternalSecret puts on its namespaces. The parent's name follows.
 const NAMESPACE_FINALIZER: &str = "externalsecrets.external-secrets.io/ces-";
 const DEFAULT_REFRESH: Duration = Duration::from_secs(3600);
 
+/// A cached ClusterExternalSecret or ClusterPushSecret.
 pub(super) struct Parent {
     pub(super) meta: Meta,
     /// The spec with its refresh time, or the reason why it is invalid.
     pub(super) spec: Result<(Spec, Duration), String>,
-    /// As it is stored, so that a patch also removes what cannot be decoded.
+    /// The status as it is stored, so that a patch also removes what cannot be decoded.
     status: Json,
     /// The children's name in `status`.
     child_name: String,
@@ -67,7 +68,7 @@ impl Parent {
     }
 }
 
-/// The controller of one kind.
+/// The controller of ClusterExternalSecrets, or that of ClusterPushSecrets.
 pub(crate) struct Controller {
     pub(super) kind: &'static Kind,
     pub(super) shared: Arc<Shared>,
@@ -97,49 +98,30 @@ impl Controller {
 
     /// Fills the caches. Children and namespaces are watched only once a parent exists.
     pub(crate) async fn watch(self: Arc<Self>, watches: Watches) {
+        // Cancelling this token starts the watches of children and namespaces.
         let needed = watches.stop.child_token();
         let parse = |meta, object: &Json| Parent::parse(self.kind, meta, object);
-        let parents = watches.run(
-            self.kind.parent.plural.to_owned(),
-            &self.kind.parent,
-            &self.parents,
-            parse,
-            |change| {
-                needed.cancel();
-                if self.kind.is_external_secret() {
-                    let (mut names, parent) = (self.shared.child_names.lock(), &change.key.name);
-                    match change
-                        .new
-                        .as_ref()
-                        .and_then(|new| Some(new.spec.as_ref().ok()?.0.child_name(&new.meta)))
-                    {
-                        Some(name) => names.insert(parent.clone(), name.to_owned()),
-                        None => names.remove(parent),
-                    };
-                }
-                self.enqueue(&change.key.name);
-            },
-        );
+        let resource = &self.kind.parent;
+        let parents = watches.run(resource.plural.to_owned(), resource, &self.parents, parse, |change| {
+            needed.cancel();
+            self.parent_changed(&change);
+        });
+
         let dependents = async {
             needed.cancelled().await;
             let parse = |meta, object: &Json| Child::parse(self.kind, meta, object);
             let name = |plural| format!("{}/{plural}", self.kind.parent.plural);
-            tokio::join!(
-                watches.run(
-                    name(self.kind.child.plural),
-                    &self.kind.child,
-                    &self.children,
-                    parse,
-                    |change| self.child_changed(&change)
-                ),
-                watches.run(
-                    name(NAMESPACES.plural),
-                    &NAMESPACES,
-                    &self.namespaces,
-                    |meta, _| meta,
-                    |change| self.namespace_changed(&change)
-                ),
+            let child = &self.kind.child;
+            let children = watches
+                .run(name(child.plural), child, &self.children, parse, |change| self.child_changed(&change));
+            let namespaces = watches.run(
+                name(NAMESPACES.plural),
+                &NAMESPACES,
+                &self.namespaces,
+                |meta, _| meta,
+                |change| self.namespace_changed(&change),
             );
+            tokio::join!(children, namespaces);
         };
         tokio::join!(parents, dependents);
     }
@@ -152,6 +134,20 @@ impl Controller {
         for name in self.parents.select("", |key, parent| affected(parent).then(|| key.name.clone())) {
             self.enqueue(&name);
         }
+    }
+
+    /// Queues a parent that has changed. For a ClusterExternalSecret, also publishes the name that it gives its
+    /// children.
+    fn parent_changed(&self, change: &Change<'_, Parent>) {
+        let parent = &change.key.name;
+        if self.kind.is_external_secret() {
+            let mut names = self.shared.child_names.lock();
+            match change.new.as_ref().and_then(|new| Some(new.spec.as_ref().ok()?.0.child_name(&new.meta))) {
+                Some(name) => names.insert(parent.clone(), name.to_owned()),
+                None => names.remove(parent),
+            };
+        }
+        self.enqueue(parent);
     }
 
     fn child_changed(&self, change: &Change<'_, Option<Box<Child>>>) {
@@ -200,6 +196,7 @@ impl Controller {
             self.shared.probes.forget(self.kind.parent.kind, &ObjectKey::new("", name));
             return Outcome::Done;
         };
+
         let started = self.shared.clock.monotonic();
         let result = match &parent.spec {
             _ if parent.meta.is_deleting() => self.finalize(&parent).await,
@@ -207,38 +204,47 @@ impl Controller {
             Err(error) => self.reject(&parent, error).await,
         };
         self.metrics.took(name, "", self.shared.clock.monotonic().saturating_sub(started));
+
         let result = result.inspect(|_| {
             crate::api::object::updated(&self.shared, self.kind.parent.kind, &parent.meta.key())
         });
         result.unwrap_or_else(|error| retry(&self.shared, &parent.meta.reference(&self.kind.parent), &error))
     }
 
-    /// The children of a ClusterPushSecret that have no successor are left to the garbage collector, as upstream.
+    /// Passes the children of a deleted parent to their successors, deletes the others, and removes the finalizers.
+    /// As in upstream, a ClusterPushSecret leaves the children without a successor to the garbage collector.
     async fn finalize(&self, object: &Parent) -> Result<Outcome, ApiError> {
         let parent = &object.meta;
         if !parent.has_finalizer(self.kind.finalizer) {
             return Ok(Outcome::Done);
         }
         self.require_current()?;
-        let (mut report, mut children) = (Report::default(), self.children_of(object));
+
+        let mut report = Report::default();
+        let mut children = self.children_of(object);
         // An orphaning deletion destroys nothing, so no child needs a parent that may have a typo.
-        let guesses = !parent.has_finalizer("orphan");
-        for child in children.iter_mut().filter(|_| guesses && self.kind.is_external_secret()) {
-            child.has_only_copy = self.has_only_copy(child, &mut report);
+        let cascades = !parent.has_finalizer("orphan");
+        if cascades && self.kind.is_external_secret() {
+            for child in &mut children {
+                child.has_only_copy = self.has_only_copy(child, &mut report);
+            }
         }
-        let unwanted = self.pass_on(parent, children, |child| &child.key, &mut report).await?;
-        let unwanted =
-            if guesses { self.pass_on_misspelled(parent, unwanted, &mut report).await? } else { unwanted };
+        let mut unwanted = self.pass_on(parent, children, |child| &child.key, &mut report).await?;
+        if cascades {
+            unwanted = self.pass_on_misspelled(parent, unwanted, &mut report).await?;
+        }
+
         if !self.kind.is_external_secret() {
             for child in unwanted.iter().filter(|child| child.is_too_destructive) {
                 self.leave_values(&child.key, &mut report).await;
             }
-        } else if !parent.has_finalizer("orphan") {
+        } else if cascades {
             for removal in removal::decide(Goal::NoChildren, unwanted).removals {
                 self.delete_child(removal, &mut report).await;
             }
         }
         self.hold_namespaces(parent, |_| false, &mut report).await;
+
         if report.retry {
             let kind = self.kind.parent.kind;
             tracing::warn!(name = parent.name, errors = ?report.failed, "could not clean up a {kind}");
@@ -258,12 +264,14 @@ impl Controller {
         let finalizer = format!("{NAMESPACE_FINALIZER}{}", parent.meta.name);
         let keep = |namespace: &Meta| namespace.has_finalizer(&finalizer) && !namespace.is_deleting();
         self.hold_namespaces(&parent.meta, keep, &mut report).await;
+
         let mut status = (self.kind.decode_status)(&parent.status);
         status.namespaces.failed_namespaces = vec![Failure::new("unknown", error.to_string())];
         if self.kind.is_external_secret() {
             self.write_status(parent, status, "", NAMESPACES_FAILED).await?;
         } else {
-            let (reason, message) = ("Errored", "failed to get target Namespaces");
+            let reason = "Errored";
+            let message = "failed to get target Namespaces";
             let recorder = self.shared.recorder.with_source("external-secrets-controller");
             recorder.record(&parent.meta.reference(&self.kind.parent), Severity::Warning, reason, message);
             self.write_status(parent, status, reason, message).await?;
@@ -271,23 +279,32 @@ impl Controller {
         Ok(if report.retry { Outcome::Retry } else { Outcome::Done })
     }
 
+    /// Writes a child into each selected namespace, removes the children that are no longer wanted unless that is
+    /// held, and reports the result in the parent's status.
     async fn provision(&self, parent: &Parent, spec: &Spec, refresh: Duration) -> Result<Outcome, ApiError> {
         let meta = &parent.meta;
         let needs_finalizer = self.needs_finalizer(parent, spec);
         meta.set_finalizer(&self.shared.api, &self.kind.parent, self.kind.finalizer, needs_finalizer).await?;
+
         let name = spec.child_name(meta);
         let targets = self.namespaces.select("", |key, namespace| {
             (spec.selects(namespace) && !namespace.is_deleting()).then(|| key.name.clone())
         });
         let targets = BTreeSet::from_iter(targets);
-        let (mut report, mut written) = (Report::default(), BTreeMap::new());
+        let mut report = Report::default();
+        let mut written = BTreeMap::new();
         let desired = child::desired(self.kind, meta, spec, name);
         for namespace in &targets {
             let readiness =
                 self.write_child(meta, &ObjectKey::new(namespace, name), &desired, &mut report).await;
-            written.extend(readiness.map(|readiness| (namespace.clone(), readiness)));
+            if let Some(readiness) = readiness {
+                written.insert(namespace.clone(), readiness);
+            }
         }
-        let (mut children, target) = (self.children_of(parent), child::target(self.kind, &spec.child, name));
+
+        // Find out which of the unwanted children have the only copy of a value.
+        let mut children = self.children_of(parent);
+        let target = child::target(self.kind, &spec.child, name);
         for child in &mut children {
             let is_wanted = child.key.name == name && targets.contains(&child.key.namespace);
             let has_heir = child.target == target && targets.contains(&child.key.namespace);
@@ -302,6 +319,8 @@ impl Controller {
             return Ok(crate::api::object::stale());
         }
         self.stop_waiting(meta, name, &targets, &mut report).await;
+
+        // An unwanted child is held, passed to another parent, or deleted.
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
         let recorded = meta.annotations.get(SELECTORS).map(String::as_str);
         let goal = Goal::Children {
@@ -330,6 +349,7 @@ impl Controller {
         if report.conflict {
             return Ok(crate::api::object::stale());
         }
+
         let provisioned = report.provisioned.clone();
         self.hold_namespaces(meta, |namespace| provisioned.contains(&namespace.name), &mut report).await;
         if report.conflict {
@@ -350,7 +370,8 @@ impl Controller {
         })
     }
 
-    /// ESO never removes a finalizer from a ClusterPushSecret, so it has one only if a value could be lost.
+    /// Whether `parent` needs its finalizer. ESO never removes one from a ClusterPushSecret, so that kind gets it
+    /// only if a value could be lost.
     fn needs_finalizer(&self, parent: &Parent, spec: &Spec) -> bool {
         self.kind.is_external_secret()
             || crate::push_record::object::generates_once(&spec.child)
@@ -358,7 +379,8 @@ impl Controller {
             || self.children_of(parent).iter().any(|child| child.has_only_copy || child.is_too_destructive)
     }
 
-    /// Returns its readiness if the child is current and can take over from one with an earlier name.
+    /// Creates or patches the child at `key`, and adds the result to `report`. Returns its readiness if it is now
+    /// current and not being deleted, so that it can take over from a child with an earlier name.
     async fn write_child(
         &self,
         parent: &Meta,
@@ -366,10 +388,13 @@ impl Controller {
         desired: &Json,
         report: &mut Report,
     ) -> Option<Readiness> {
-        let (api, resource) = (&self.shared.api, &self.kind.child);
-        let (mut readiness, mut deleting) = (Readiness::Pending, false);
+        let api = &self.shared.api;
+        let resource = &self.kind.child;
+        let mut readiness = Readiness::Pending;
+        let mut deleting = false;
         let (resource_version, cached) = self.children.get_versioned(key).unzip();
         let resource_version = resource_version.unwrap_or_default();
+
         let result: Result<IgnoredAny, ApiError> = match cached.as_deref() {
             None => api.create(resource, key, "", desired, FIELD_MANAGER).await,
             Some(Some(child)) if child.parent == parent.name => {
@@ -393,6 +418,7 @@ impl Controller {
                 return None;
             }
         };
+
         if result.is_err() {
             report.record(&key.namespace, &format!("could not create or update {}", resource.kind), result);
             return None;
@@ -401,6 +427,7 @@ impl Controller {
         (!deleting).then_some(readiness)
     }
 
+    /// The cached children of `parent` that are not being deleted.
     fn children_of(&self, parent: &Parent) -> Vec<Existing> {
         let keeps = parent.spec.as_ref().is_ok_and(|(spec, _)| !child::destroys(self.kind, &spec.child));
         let is_own = |child: &Child| child.parent == parent.meta.name && !child.deleting;
@@ -408,7 +435,7 @@ impl Controller {
         let existing = keys.into_iter().filter_map(|key| {
             let (resource_version, cached) = self.children.get_versioned(&key)?;
             let child = cached.as_deref().filter(|child| is_own(child))?;
-            // An ExternalSecret counts as having it until `has_only_copy` has shown otherwise.
+            // An ExternalSecret counts as having the only copy until `Self::has_only_copy` has shown otherwise.
             let has_only_copy = self.kind.is_external_secret() || child.pushes_only_copy(self.kind);
             let target = child.target(self.kind, &key.name);
             let is_too_destructive = keeps && child.destroys(self.kind);
@@ -424,47 +451,51 @@ impl Controller {
         existing.collect()
     }
 
+    /// Whether an ExternalSecret `child` owns values that are generated only once. If the caches disagree about its
+    /// version, this assumes so and reports a conflict.
     fn has_only_copy(&self, child: &Existing, report: &mut Report) -> bool {
         let object = self.shared.caches.external_secrets.get(&child.key);
         let Some(object) = object.filter(|object| object.resource_version == child.resource_version) else {
             report.conflict = true;
             return true;
         };
-        only_copy::generates_once(
-            &object,
-            object.spec.as_deref().is_ok_and(|spec| Stored::is_needed(&self.shared, &object, spec)),
-        )
+        let has_record =
+            object.spec.as_deref().is_ok_and(|spec| Stored::is_needed(&self.shared, &object, spec));
+        only_copy::generates_once(&object, has_record)
     }
 
     /// Whether the child `key` owns a password with an interval that stands for "never", and no other parent
     /// waits to continue it.
     fn rarely_generates(&self, key: &ObjectKey) -> bool {
-        let (object, child) = (self.shared.caches.external_secrets.get(key), self.children.get(key));
-        let is_awaited = child.as_deref().and_then(Option::as_ref).is_some_and(|child| {
+        let object = self.shared.caches.external_secrets.get(key);
+        let cached = self.children.get(key);
+        let child = cached.as_deref().and_then(Option::as_deref);
+        let is_awaited = child.is_some_and(|child| {
+            let is_continued_by = |spec: &Spec| child.is_continued_by(self.kind, &spec.child, &key.name);
             let mut parents =
                 child.waiting.iter().filter_map(|name| self.parents.get(&ObjectKey::new("", name)));
-            parents.any(|it| {
-                !it.meta.is_deleting()
-                    && self.wants(&it, key)
-                    && it
-                        .spec
-                        .as_ref()
-                        .is_ok_and(|(spec, _)| child.is_continued_by(self.kind, &spec.child, &key.name))
+            parents.any(|parent| {
+                !parent.meta.is_deleting()
+                    && self.wants(&parent, key)
+                    && parent.spec.as_ref().is_ok_and(|(spec, _)| is_continued_by(spec))
             })
         });
-        !is_awaited
-            && match self.kind.is_external_secret() {
-                true => (object.iter().flat_map(|it| &it.spec)).any(|spec| {
-                    only_copy::rarely_generates(spec) && spec.target.creation == CreationPolicy::Owner
-                }),
-                false => child
-                    .as_deref()
-                    .and_then(Option::as_ref)
-                    .is_some_and(|it| it.pushes_rare_password(self.kind)),
-            }
+        if is_awaited {
+            return false;
+        }
+
+        if self.kind.is_external_secret() {
+            let mut specs = object.iter().flat_map(|it| &it.spec);
+            specs.any(|spec| {
+                only_copy::rarely_generates(spec) && spec.target.creation == CreationPolicy::Owner
+            })
+        } else {
+            child.is_some_and(|child| child.pushes_rare_password(self.kind))
+        }
     }
 
-    /// The parent stays Ready, as in ESO, because its namespaces may be created later.
+    /// Records an event that `parent` selects no namespace. It stays Ready, as in ESO, because its namespaces may
+    /// be created later.
     fn warn_about_empty_selection(&self, parent: &Meta, spec: &Spec) {
         let about = parent.reference(&self.kind.parent);
         let message =
@@ -472,8 +503,8 @@ impl Controller {
         self.shared.recorder.record(&about, Severity::Warning, "NoNamespaceSelected", message);
     }
 
-    /// Gives the parent's policy None to a PushSecret that gets no other edit, because the garbage collector
-    /// deletes it with the parent.
+    /// Sets `deletionPolicy: None` on a PushSecret child that gets no other edit, so that its values stay when the
+    /// garbage collector deletes it with the parent.
     async fn leave_values(&self, key: &ObjectKey, report: &mut Report) {
         let patch = json!({"spec": {"deletionPolicy": "None"}});
         let result: Result<IgnoredAny, ApiError> =
@@ -488,7 +519,9 @@ impl Controller {
     }
 
     async fn delete_child(&self, removal: Removal, report: &mut Report) {
-        let (api, resource, key) = (&self.shared.api, &self.kind.child, removal.key());
+        let api = &self.shared.api;
+        let resource = &self.kind.child;
+        let key = removal.key();
         let result = if let Err(stale) = self.require_current() {
             report.provisioned.insert(key.namespace.clone());
             Err(stale.into())
@@ -501,7 +534,8 @@ impl Controller {
         report.record(&removal.key().namespace, &action, result);
     }
 
-    /// A failure only leaves the terms new, so it does not fail the parent.
+    /// Writes the annotation [`SELECTORS`]. After a failure the terms merely still count as new, so it causes a
+    /// retry but does not fail the parent.
     async fn record_selectors(&self, parent: &Meta, selectors: &str, report: &mut Report) {
         let patch = json!({"metadata": {"uid": parent.uid, "annotations": {SELECTORS: selectors}}});
         let result: Result<IgnoredAny, ApiError> =
@@ -518,6 +552,7 @@ impl Controller {
         if !self.kind.is_external_secret() || !is_qualified_name(&finalizer).is_empty() {
             return;
         }
+
         let outdated = self.namespaces.select("", |_, namespace| {
             (namespace.has_finalizer(&finalizer) != wanted(namespace)).then(|| namespace.clone())
         });
@@ -542,7 +577,7 @@ impl Controller {
         }
     }
 
-    /// An empty `message` means ready.
+    /// Patches the parent's status if it differs, with a Ready condition that is true if `message` is empty.
     async fn write_status(
         &self,
         parent: &Parent,
@@ -554,10 +589,8 @@ impl Controller {
         self.metrics.condition(&parent.meta.name, "", &condition);
         let status = (self.kind.encode_status)(status, condition);
         if status != parent.status {
-            parent
-                .meta
-                .patch_status(&self.shared.api, &self.kind.parent, merge_diff(&parent.status, &status))
-                .await?;
+            let patch = merge_diff(&parent.status, &status);
+            parent.meta.patch_status(&self.shared.api, &self.kind.parent, patch).await?;
         }
         Ok(())
     }

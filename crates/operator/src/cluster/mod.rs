@@ -50,7 +50,7 @@ struct Kind {
     noun: &'static str,
     /// The field that holds the children's name, for messages.
     name_field: &'static str,
-    /// Keeps a deleted parent until its children have passed to their successors.
+    /// The finalizer that keeps a deleted parent until its children have passed to their successors.
     finalizer: &'static str,
     /// Names of the condition and duration metrics.
     metrics: (&'static str, &'static str),
@@ -86,7 +86,8 @@ const CLUSTER_PUSH_SECRET: Kind = Kind {
 };
 
 impl Kind {
-    /// Only ClusterExternalSecret uses namespace finalizers and forwards the force-sync annotation.
+    /// Whether this is ClusterExternalSecret. Only that kind uses namespace finalizers and forwards the force-sync
+    /// annotation.
     fn is_external_secret(&self) -> bool {
         self.child == EXTERNAL_SECRETS
     }

@@ -15,7 +15,8 @@ pub(super) fn rarely_generates(spec: &Spec) -> bool {
     RARE_INTERVAL <= spec.interval && spec.generators().any(|(_, it)| makes_passwords(&it.kind))
 }
 
-/// Whether `child` owns values that are generated once. A record outlasts an edit that caused no refresh.
+/// Whether `child` owns values that are generated only once. `has_record` counts even if the spec has no generator,
+/// because the record outlasts an edit that caused no refresh.
 pub(super) fn generates_once(child: &ExternalSecret, has_record: bool) -> bool {
     // An invalid spec does not show what it has written.
     let Ok(spec) = child.spec.as_deref() else { return !child.status.synced.is_empty() };

@@ -30,7 +30,8 @@ fn keep_child(kind: &Kind, object: Object) -> Option<Kept<Option<Box<Child>>>> {
     kept(&object.into_json(), |meta, object| Child::parse(kind, meta, object))
 }
 
-/// A tenant cannot list parents or namespaces, which matters only if its namespace has a child.
+/// The pending changes of one kind in the namespace `scope`, or in all. A tenant cannot list parents or namespaces,
+/// but that is an error only if its namespace has a child.
 async fn of_kind(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<ChildEntry>, ApiError> {
     let error = match compare(view, kind, scope).await {
         Err(error) if error.code == 403 && !scope.is_empty() => error,
@@ -44,6 +45,7 @@ async fn of_kind(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<Ch
     }
 }
 
+/// Lists the parents, the children and the namespaces, and compares what each parent wants with what exists.
 async fn compare(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<ChildEntry>, ApiError> {
     let parents = match all_parents(&view.api, kind).await {
         // The CRD is optional.
@@ -57,13 +59,16 @@ async fn compare(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<Ch
         // Only to find the parents' unknown fields.
         list(view, &kind.parent, "", &Informer::<()>::default(), |_| None).await?;
     }
-    let (children, namespaces) = (Informer::default(), Informer::<Meta>::default());
+
+    let children = Informer::default();
+    let namespaces = Informer::<Meta>::default();
     list(view, &kind.child, scope, &children, |object| keep_child(kind, object)).await?;
     list(view, &NAMESPACES, "", &namespaces, |object| kept(&object.into_json(), |meta, _| meta)).await?;
 
     let mut entries = Vec::new();
     for parent in &parents {
         let meta = &parent.meta;
+        // Each child counts as removed until the parent turns out to want it.
         let own = children.select("", |key, child| {
             let is_own = child.as_deref().is_some_and(|it| it.parent == meta.name && !it.deleting);
             is_own.then(|| (key.clone(), ChildChange::Remove))

@@ -14,8 +14,10 @@ use crate::context::shared::Shared;
 /// Attempts to remove the finalizer while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;
 
-/// If a parent waits for the name of this deleted object, or its own parent has come to leave values, makes the deletion
-/// an orphaning one, removes `finalizer` and returns true. Reads from the API server, because the parent may be only
+/// Turns the deletion of an ExternalSecret or a PushSecret into an orphaning one, if a parent waits for its name or
+/// the policy of its own parent now leaves values. In that case it also removes `finalizer`.
+///
+/// Returns whether the caller has nothing left to do. Parents are read from the API server, because one may be only
 /// milliseconds old.
 pub(crate) async fn make_way(
     shared: &Shared,
@@ -32,6 +34,7 @@ pub(crate) async fn make_way(
     if !enabled {
         return Ok(false);
     }
+
     let api = &shared.api;
     let parents = match all_parents(api, kind).await {
         // Without the CRD or the permission, no parent gets a child.
@@ -45,6 +48,8 @@ pub(crate) async fn make_way(
     if waiting.is_none() && !parents.iter().any(|parent| leaves(&parent)) {
         return Ok(false);
     }
+
+    // Read the object again, to see whether its own parent or a waiting one needs the values.
     let read = async || {
         let object = shared.look_up(resource, key).await?.map(Object::into_json).unwrap_or_default();
         Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
@@ -58,16 +63,18 @@ pub(crate) async fn make_way(
         .iter()
         .filter(owns)
         .find(|it| child.as_ref().is_some_and(|child| child.parent == it.meta.name));
+
     let text = match waiting {
         _ if destroys(kind, &object["spec"]) && own.as_ref().is_some_and(leaves) => {
             format!("its values stay, as the policy of its {} says", kind.parent.kind)
         }
-        // Deleting a living parent's own child asks for new values.
+        // Deleting the child of a parent that still exists is a request for new values.
         Some(parent) if own.is_none_or(|it| it.meta.is_deleting()) => {
             format!("its values stay for the child of {} {parent}", kind.parent.kind)
         }
         _ => return Ok(false),
     };
+
     api.delete_orphaning(resource, key, Preconditions { uid, resource_version: "" }).await?;
     shared.recorder.record(&reference, Severity::Normal, "HandedOver", text);
     let mut result = Ok(());
@@ -81,7 +88,7 @@ pub(crate) async fn make_way(
     result.map(|()| true)
 }
 
-/// The name of a living parent that wants a child at `key`.
+/// The name of one of `parents` that wants a child at `key`.
 async fn waiting_parent(
     shared: &Shared,
     mut parents: Vec<&Parent>,

@@ -15,7 +15,7 @@ pub(super) const SELECTORS: &str = "coffer.dev/selectors";
 /// The proof that one version of a child may be deleted. Only [`decide`] constructs it.
 pub(super) struct Removal {
     child: Existing,
-    /// Its values stay, for a successor or because the parent's policy has changed.
+    /// Whether the deletion leaves the child's values, for a successor or because the parent's policy has changed.
     orphans: bool,
 }
 
@@ -28,7 +28,8 @@ impl Removal {
         self.orphans
     }
 
-    /// The cache may not show yet that the child was orphaned or edited; then its resource version has changed.
+    /// The preconditions that make the deletion fail if the child was orphaned or edited before the cache showed
+    /// it.
     pub(super) fn preconditions(&self) -> Preconditions<'_> {
         Preconditions { uid: &self.child.uid, resource_version: &self.child.resource_version }
     }
@@ -39,6 +40,7 @@ pub(super) struct Existing {
     pub(super) key: ObjectKey,
     pub(super) uid: String,
     pub(super) resource_version: String,
+    /// Whether deleting it could destroy a value that exists nowhere else.
     pub(super) has_only_copy: bool,
     /// Its policy deletes its values, but the parent's current one would leave them.
     pub(super) is_too_destructive: bool,
@@ -46,7 +48,7 @@ pub(super) struct Existing {
     pub(super) target: Option<String>,
 }
 
-/// What the parent asks for.
+/// The children that a parent wants.
 pub(super) enum Goal<'a> {
     /// The parent is being deleted.
     NoChildren,
@@ -66,7 +68,7 @@ pub(super) enum Goal<'a> {
 #[derive(Default)]
 pub(super) struct Decision {
     pub(super) removals: Vec<Removal>,
-    /// The children that stay although the parent does not ask for them.
+    /// The children that stay although the parent does not want them.
     pub(super) held: Vec<(ObjectKey, Hold)>,
     /// The new value of [`SELECTORS`], if it must be written.
     pub(super) record: Option<String>,
@@ -74,19 +76,24 @@ pub(super) struct Decision {
 
 /// Why a child stays.
 pub(super) enum Hold {
-    /// A new term matches no namespace, so it may be a typo. This is its description.
+    /// A new selector term matches no namespace, so it may be a typo. The string describes the problem.
     UnmatchedTerm(String),
+    /// Its namespace is no longer selected, but it has the only copy of a value.
     OnlyCopyDeselected,
+    /// The children have a new name, but this one has the only copy of a value.
     OnlyCopyRenamed,
+    /// The child with the new name has not delivered its values yet.
     NoSuccessor,
 }
 
+/// Sorts the `children` that `goal` does not want into those to delete and those to hold.
 pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
     let Goal::Children { spec, name, recorded, namespaces, target, written } = goal else {
         let removals =
             children.into_iter().map(|child| Removal { orphans: child.is_too_destructive, child }).collect();
         return Decision { removals, ..Decision::default() };
     };
+
     let namespaces: BTreeMap<&str, &Meta> =
         namespaces.iter().map(|namespace| (namespace.name.as_str(), &**namespace)).collect();
     let known: BTreeSet<&str> = recorded.unwrap_or_default().split(',').collect();
@@ -123,6 +130,7 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
             None => decision.removals.push(Removal { orphans: orphans || child.is_too_destructive, child }),
         }
     }
+
     // The terms of a new parent stay new until one matches, because it may yet inherit children.
     let has_matched = recorded.is_some() || namespaces.values().any(|namespace| spec.selects(namespace));
     if has_matched && !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {

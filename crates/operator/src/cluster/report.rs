@@ -12,20 +12,21 @@ use super::status::Status;
 use crate::api::denial::is_denial;
 
 pub(super) const NAMESPACES_FAILED: &str = "one or more namespaces failed";
-/// It has no counts, so that the status is not written again for each child that becomes ready.
+/// The Ready message while a child is pending. It has no counts, so that the status is not written again for each
+/// child that becomes ready.
 const NAMESPACES_PENDING: &str = "waiting for one or more namespaces to become ready";
 
 #[derive(Default)]
 pub(super) struct Report {
     /// The namespaces with a child that is current or held back. ESO cleans up from this list.
     pub(super) provisioned: BTreeSet<String>,
-    /// The reasons by namespace.
+    /// The reasons for failures, by namespace.
     pub(super) failed: BTreeMap<String, Vec<String>>,
     /// A child has not reported its readiness.
     pending: bool,
     /// A request failed.
     pub(super) retry: bool,
-    /// A cache was behind. That is not worth a status update.
+    /// Whether a cache was behind, in which case the reconcile is repeated without a status update.
     pub(super) conflict: bool,
     /// The last request that was denied. A parent that is being deleted has no status to show it.
     pub(super) denial: Option<ApiError>,
@@ -36,6 +37,7 @@ impl Report {
         self.failed.entry(namespace.to_owned()).or_default().push(reason);
     }
 
+    /// Notes the `result` of a request for `namespace`. An error is reported after the text `action`.
     pub(super) fn record<T>(&mut self, namespace: &str, action: &str, result: Result<T, ApiError>) {
         if let Err(error) = result {
             self.retry = true;
@@ -47,7 +49,8 @@ impl Report {
         }
     }
 
-    /// The child's message is not copied, because it belongs to that namespace and can change at every retry.
+    /// Notes that `namespace` has a current child. A failing child's message is not copied, because it belongs to
+    /// that namespace and can change at every retry.
     pub(super) fn written(&mut self, kind: &Kind, namespace: &str, readiness: Readiness) {
         self.provisioned.insert(namespace.to_owned());
         match readiness {
@@ -59,7 +62,7 @@ impl Report {
         }
     }
 
-    /// The name is taken by an object that belongs to the parent `owner`, or to no parent.
+    /// Reports that the child's name is taken by an object that belongs to the parent `owner`, or to no parent.
     pub(super) fn taken(&mut self, kind: &Kind, key: &ObjectKey, owner: Option<&str>) {
         let advice = match owner {
             Some(owner) => format!(
@@ -71,13 +74,15 @@ impl Report {
                 kind.child.plural, key.name, key.namespace
             ),
         };
-        let (noun, field) = (kind.noun, kind.name_field);
+        let noun = kind.noun;
+        let field = kind.name_field;
         self.fail(&key.namespace, format!("{noun} already exists in namespace; change {field}, or {advice}"));
     }
 
     pub(super) fn held(&mut self, kind: &Kind, key: &ObjectKey, hold: &Hold) {
         const ONLY_COPY: &str = "deleting it could destroy the only copy of a value";
-        let (name, field) = (&key.name, kind.name_field);
+        let name = &key.name;
+        let field = kind.name_field;
         let why = match hold {
             Hold::UnmatchedTerm(problem) => format!("{problem}, or delete the {} by hand", kind.noun),
             Hold::OnlyCopyDeselected => {

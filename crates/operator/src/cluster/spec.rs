@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use crate::api::object::Meta;
 
-/// The spec of either kind.
+/// The spec of a ClusterExternalSecret or a ClusterPushSecret.
 pub(super) struct Spec {
     pub(super) child: Json,
     name: Option<Name>,
@@ -61,6 +61,7 @@ impl Spec {
         }
     }
 
+    /// Splits the selection of namespaces into the terms that are each checked for a typo.
     pub(super) fn terms(&self) -> Vec<Term<'_>> {
         let names = self.namespaces.iter().map(|name| Term::Name(&name.0));
         let valid = self.selectors.iter().filter_map(|selector| selector.valid().ok());
@@ -95,7 +96,7 @@ impl Term<'_> {
         }
     }
 
-    /// It is stored on parents, so it must stay the same across releases.
+    /// A short digest of this term. It is stored on parents, so it must stay the same across releases.
     pub(super) fn digest(&self) -> String {
         let text = match self {
             Self::Labels(selector) => format!("labels:{}", selector_text(selector)),
@@ -106,7 +107,7 @@ impl Term<'_> {
         text_hash(&text)[..12].to_owned()
     }
 
-    /// Says that this term matches no namespace, and what to do.
+    /// The message that this term matches no namespace, with the remedy.
     pub(super) fn problem(&self) -> String {
         let term = match self {
             Self::Labels(selector) => {

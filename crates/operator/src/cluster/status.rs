@@ -4,7 +4,7 @@ use coffer_model::eso::cluster::{ClusterExternalSecretStatus, ClusterPushSecretS
 use coffer_model::eso::{self, Condition};
 use serde_json::{Value as Json, json};
 
-/// The status of either kind, without its conditions.
+/// The status of a ClusterExternalSecret or a ClusterPushSecret, without its conditions.
 pub(super) struct Status {
     pub(super) child_name: String,
     pub(super) namespaces: Namespaces,
@@ -24,14 +24,16 @@ impl Status {
     pub(super) fn for_external_secrets(self, ready: Condition) -> Json {
         let mut status = ClusterExternalSecretStatus::default();
         status.external_secret_name = self.child_name;
-        (status.namespaces, status.conditions) = (self.namespaces, vec![ready]);
+        status.namespaces = self.namespaces;
+        status.conditions = vec![ready];
         json!(status)
     }
 
     pub(super) fn for_push_secrets(self, ready: Condition) -> Json {
         let mut status = ClusterPushSecretStatus::default();
         status.push_secret_name = self.child_name;
-        (status.namespaces, status.conditions) = (self.namespaces, vec![ready]);
+        status.namespaces = self.namespaces;
+        status.conditions = vec![ready];
         json!(status)
     }
 }

@@ -26,7 +26,7 @@ impl Controller {
     /// Adds or removes `parent` as an owner of another parent's child.
     pub(super) async fn set_waiting(&self, parent: &Meta, key: &ObjectKey, waits: bool, report: &mut Report) {
         let added = waits.then(|| owner_reference(self.kind, parent, false));
-        self.change_owners(key, Owners::Waiting(&parent.name, added), report).await;
+        self.change_owners(key, OwnerChange::Waiting(&parent.name, added), report).await;
     }
 
     /// Removes `parent` from the children of other parents, except those called `name` in `targets`.
@@ -58,23 +58,19 @@ impl Controller {
         self.pass_on_if(parent, children, key, |other, child| self.wants(other, key(child)), report).await
     }
 
-    /// Like [`Self::pass_on`], for parents that select no namespace, as after a typo. They hold the children back.
+    /// Like [`Self::pass_on`], but passes the children to a parent that selects no namespace, probably because of a
+    /// typo. That parent then holds them instead of deleting them.
     pub(super) async fn pass_on_misspelled(
         &self,
         parent: &Meta,
         children: Vec<Existing>,
         report: &mut Report,
     ) -> Result<Vec<Existing>, ApiError> {
-        self.pass_on_if(
-            parent,
-            children,
-            |child| &child.key,
-            |other, child| self.may_want(other, child),
-            report,
-        )
-        .await
+        let takes = |other: &Parent, child: &Existing| self.may_want(other, child);
+        self.pass_on_if(parent, children, |child| &child.key, takes, report).await
     }
 
+    /// Passes each of `children` to the first parent that `takes` it and is not being deleted. Returns the rest.
     async fn pass_on_if<T>(
         &self,
         parent: &Meta,
@@ -87,12 +83,13 @@ impl Controller {
         if children.is_empty() {
             return Ok(unwanted);
         }
+
         let mut living = all_parents(&self.shared.api, self.kind).await?;
         living.retain(|parent| !parent.meta.is_deleting());
         for child in children {
             match living.iter().find(|other| takes(other, &child)) {
                 Some(successor) => {
-                    let change = Owners::Passed { from: &parent.name, to: &successor.meta };
+                    let change = OwnerChange::Passed { from: &parent.name, to: &successor.meta };
                     self.change_owners(key(&child), change, report).await;
                 }
                 None => unwanted.push(child),
@@ -101,6 +98,8 @@ impl Controller {
         Ok(unwanted)
     }
 
+    /// Whether `parent` wants a child at `key`, and could take over the one that is there without endangering its
+    /// values.
     pub(super) fn wants(&self, parent: &Parent, key: &ObjectKey) -> bool {
         let cached = self.children.get(key);
         let child = cached.as_deref().and_then(Option::as_ref);
@@ -108,15 +107,17 @@ impl Controller {
             // What it wanted before its spec became invalid still counts.
             return child.is_some_and(|child| child.waiting.contains(&parent.meta.name));
         };
+        let is_selected = || {
+            let namespace = self.namespaces.get(&ObjectKey::new("", &key.namespace));
+            namespace.is_some_and(|namespace| !namespace.is_deleting() && spec.selects(&namespace))
+        };
         spec.child_name(&parent.meta) == key.name
             && !child.is_some_and(|child| child.is_endangered_by(self.kind, &spec.child))
-            && self
-                .namespaces
-                .get(&ObjectKey::new("", &key.namespace))
-                .is_some_and(|namespace| !namespace.is_deleting() && spec.selects(&namespace))
+            && is_selected()
     }
 
-    /// Whether `parent` selects no namespace, and has the spec of `child`, or the name of one with an only copy.
+    /// Whether `parent` looks like a mistyped successor for `child`. It must select no namespace, and either have
+    /// the child's spec, or its name if the child has the only copy of a value.
     fn may_want(&self, parent: &Parent, child: &Existing) -> bool {
         let (Ok((spec, _)), Some(cached)) = (&parent.spec, self.children.get(&child.key)) else {
             return false;
@@ -124,20 +125,20 @@ impl Controller {
         let name = spec.child_name(&parent.meta);
         let has_spec =
             |child: &Child| child.has_spec_of(&child::desired(self.kind, &parent.meta, spec, name));
-        // Its own parent's policy leaves its values, which the deletion of this one would not.
+        // The policy of the child's own parent leaves its values, but a deletion by the new parent would not.
         !child.is_too_destructive
             && (child.has_only_copy && name == child.key.name || cached.as_deref().is_some_and(has_spec))
             && self.namespaces.select("", |_, namespace| spec.selects(namespace).then_some(())).is_empty()
     }
 
-    async fn change_owners(&self, key: &ObjectKey, change: Owners<'_>, report: &mut Report) {
+    async fn change_owners(&self, key: &ObjectKey, change: OwnerChange<'_>, report: &mut Report) {
         let Some((resource_version, cached)) = self.children.get_versioned(key) else { return };
         let Some(child) = cached.as_deref().filter(|child| !child.deleting) else { return };
         let owners = match change {
-            Owners::Waiting(name, added) if child.parent != name => {
+            OwnerChange::Waiting(name, added) if child.parent != name => {
                 child.owners_with(self.kind, &[name], added)
             }
-            Owners::Passed { from, to } if child.parent == from => {
+            OwnerChange::Passed { from, to } if child.parent == from => {
                 let added = owner_reference(self.kind, to, true);
                 child.owners_with(self.kind, &[from, to.name.as_str()], Some(added))
             }
@@ -153,7 +154,8 @@ impl Controller {
     }
 }
 
-/// Reads from the API server, because the cache may still show a successor that is gone, or miss a new one.
+/// Lists all parents of `kind` from the API server, because the cache may still show a successor that is gone, or
+/// miss a new one.
 pub(super) async fn all_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, ApiError> {
     let mut pages = Pages::new(api.client(), format!("{}?limit={PAGE_SIZE}", kind.parent.path("", "", "")));
     let mut parents = Vec::new();
@@ -164,7 +166,7 @@ pub(super) async fn all_parents(api: &Api, kind: &Kind) -> Result<Vec<Parent>, A
 }
 
 /// A change to the owner references of a child.
-enum Owners<'a> {
+enum OwnerChange<'a> {
     /// Sets or removes the reference to the parent of this name, which does not control the child.
     Waiting(&'a str, Option<Json>),
     Passed {
